@@ -42,7 +42,7 @@ class Facts:
     hidden_by: str = ""
     """What may hide settings, in words for people, such as "the script"."""
     managed: bool = True
-    """Gauntlet started the members. Otherwise any member may be behind an address."""
+    """Gauntlet started the members. Otherwise somebody else may administer them."""
     full_api: bool = True
     virtual_time: bool = False
     any_program: bool = False
@@ -56,6 +56,10 @@ class Facts:
     """The versions reported by members that are neither identified as etcd nor Gauntlet's own node."""
     flags: tuple[str, ...] | None = None
     """The value of `Run.flags`, for users' checks. No built-in rule reads it."""
+    distinct_members: bool = False
+    """Each endpoint of an external cluster was found to be one member, and no two the same."""
+    latency_ms: dict[str, float] = field(default_factory=dict)
+    """By endpoint of an external cluster: how long a linearizable read took there before the load."""
 
     def is_unknown(self, setting: str) -> bool:
         """Returns whether the setting is unknown for at least one member."""

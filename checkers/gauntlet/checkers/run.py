@@ -113,7 +113,7 @@ class Run:
     seconds: float | None = 120.0
     memory: Callable[[], int] | None = None
     direct: bool = False
-    """Is the cluster ours? Behind somebody's endpoint may be any member, and others may add some."""
+    """Is the cluster ours? Otherwise others may change its members, users and alarms."""
     known: Callable[..., str | None] | None = None
     """Names the bug that a finding shows, where the cluster is known to have it (`guarantees.Known`)."""
     notes: dict[str, Any] = field(default_factory=dict)
@@ -163,6 +163,8 @@ class Run:
     """What an application did after each phase of faults, as in members.json."""
     facts: Facts | None = field(default=None, kw_only=True)
     """What is known of the cluster and of each member's settings. A run that is made by hand has none."""
+    distinct_members: bool = field(default=False, kw_only=True)
+    """Of a cluster that is not ours: whether each endpoint was one member throughout, and no two the same."""
     derived: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
     """The results of the functions with `once`."""
 
@@ -185,6 +187,11 @@ class Run:
             if getattr(self.model, name) == (default := getattr(Model(), name)):
                 narrowest[name], widest[name] = self.limit(name.replace("_", "-"), default)
         return Model(**asdict(self.model) | narrowest), replace(self.model, **widest)
+
+    @property
+    def knows_members(self) -> bool:
+        """Whether a call's `member` is one process. Behind a load balancer may be any."""
+        return self.direct or self.distinct_members
 
     @property
     def private(self) -> bool:

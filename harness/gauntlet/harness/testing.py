@@ -84,7 +84,7 @@ T = TypeVar("T")
 
 _NOTICE_SECONDS = 0.02  # for which the loop turns, to learn of processes that have ended
 DURATION = 10.0  # seconds of load where nothing else is said; tests should be short
-OF_THE_CLUSTER = frozenset(("target", "credentials", *names_in(Scope.STARTUP)))
+OF_THE_CLUSTER = frozenset(("target", "credentials", "shell", *names_in(Scope.STARTUP)))
 # The test's own steps are the subject of a scenario, so its load is light, and nobody else administers.
 SCENARIO_DEFAULTS = {"workload": NO_WORKLOAD, "rate": 50.0, "clients": 6, "unattended": True, "shared": False}
 

@@ -19,7 +19,7 @@ from gauntlet.checkers.timeline.store import EVERYTHING
 
 
 def judge_backups(run: Run, tally: Tally) -> None:
-    answered = run.answered("Maintenance/Snapshot") if run.direct else ()
+    answered = run.answered("Maintenance/Snapshot") if run.knows_members else ()
     ends = ((operation, message) for operation, _, got in answered for message in got["messages"][-1:])
     backups = [(operation, message["contents"]) for operation, message in ends if "contents" in message]
     if not backups:

@@ -47,14 +47,14 @@ def check_cluster(run: Run, tally: Tally) -> CheckResult:
     judge_hashes(run, tally)
     judge_progress(run, tally)
     for headers in by_cluster(run):
-        judge_identity(headers, run.direct, tally)
+        judge_identity(headers, run.knows_members, tally)
     judge_learners(run, tally)
     judge_compaction(run.history, range(1, NEVER) if run.others_compact else inherited_revisions(run), tally)
     judge_members(run, tally)
     judge_alarms(run, tally)
     judge_snapshots(run, tally)
     judge_backups(run, tally)
-    if run.direct:
+    if run.knows_members:
         judge_service(run, tally)
     if run.election_ms is not None:
         judge_leaders(run, run.election_ms, tally)

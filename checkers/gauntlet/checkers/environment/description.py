@@ -78,14 +78,14 @@ class Environment:
         self.leadership = Leadership(run)
         self.causes = [cause for record in run.faults for cause in causes_of(record)]
         self.own_faults = sum(CARRIED not in record for record in run.faults)  # and no other epoch's
-        self._direct, self._members = run.direct, {each.member for each in run.headers}
+        self._knows_members, self._members = run.knows_members, {each.member for each in run.headers}
         self._windows: dict[tuple[frozenset[Effect], str], Windows] = {}
         self._interruptions: dict[str, Windows] = {}
 
     def of(self, effects: Collection[Effect], member: str = ANY) -> Iterator[Cause]:
-        """The causes with one of these effects on the member. Behind a foreign endpoint may be any."""
+        """The causes with one of these effects on the member. Behind a load balancer may be any."""
         for cause in self.causes:
-            if cause.effect in effects and (cause.hits(member) or not self._direct):
+            if cause.effect in effects and (cause.hits(member) or not self._knows_members):
                 yield cause
 
     def windows(self, effects: Iterable[Effect], member: str = ANY) -> Windows:
@@ -181,7 +181,7 @@ def _until_reconnected(cause: Cause) -> Span:
 
 def environment(run: Run) -> Environment:
     """Built once, unless a program changes what it is built from."""
-    setup = (run.facts, run.flags, run.election_ms, run.direct)
+    setup = (run.facts, run.flags, run.election_ms, run.knows_members)
     source = (list(run.faults), run.leader_changes, run.leaders, setup)
     if run.derived.get(Settings) != source:
         run.derived[Settings], run.derived[Environment] = source, Environment(run)

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 
 NEVER: Final = 1 << 62
 ANY: Final = ""  # as a member: it is not known which
+OUTSIDE: Final = "outside"  # the kind of a fault that the run has observed, and not injected
 
 
 class Effect(StrEnum):
@@ -85,7 +86,8 @@ def causes_of(record: Mapping[str, Any]) -> Iterator[Cause]:
     whole = Cause(Effect.UNDECLARED, ANY, start, end, record.get("served_ns") or end, _name(record))
     targets, kind = record.get("targets") or [ANY], record.get("kind")
     for member in record.get("paused", ()):
-        yield whole._replace(effect=Effect.PAUSE, member=member, exact=kind not in ("recovery", "network"))
+        exact = kind not in ("recovery", "network", OUTSIDE)
+        yield whole._replace(effect=Effect.PAUSE, member=member, exact=exact)
     if (declared := record.get("effects")) is not None:
         effects = [Effect(name) if name in tuple(Effect) else Effect.UNDECLARED for name in declared]
     elif "effects" not in record and kind in _OF_LINKS:

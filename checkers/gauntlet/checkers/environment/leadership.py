@@ -50,7 +50,7 @@ class Leadership:
 
     def is_current(self, member: str, call: int, back: int) -> bool:
         """Do terms prove that the member's leader was the cluster's from `call` to `back`?"""
-        shown = self._shown.get(member, []) if self._run.direct else []
+        shown = self._shown.get(member, []) if self._run.knows_members else []
         before = bisect_left(shown, call, key=lambda header: header.back)
         after = bisect_left(self._writes, back, key=lambda header: header.call)
         return (

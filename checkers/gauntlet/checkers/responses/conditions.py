@@ -139,7 +139,7 @@ class Conditions:
     def _accepted(self) -> dict[Any, tuple[int, int]]:
         """By member: the most operations and bytes of a request that it served."""
         most: dict[Any, tuple[int, int]] = defaultdict(lambda: (0, 0))
-        for each in self.run.history if self.run.direct else ():
+        for each in self.run.history if self.run.knows_members else ():
             if isinstance(each.response, (c.PutAnswer, c.TxnAnswer)):
                 operations, size = most[member := each.tags.get("member")]
                 written = sum(len(put.key) + len(put.value) for put in puts(each.call))

@@ -18,6 +18,7 @@ from gauntlet.checkers.environment.effects import ANY, Effect
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd.calls import Other, Range, data
 from gauntlet.checkers.etcd.watches import Event, Watcher
+from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.run import Failure, Fields, Run, error_of
 from gauntlet.checkers.service import messages
@@ -25,7 +26,7 @@ from gauntlet.checkers.timeline.known import Known, watched_store
 from gauntlet.checkers.timeline.writers import observed_writes
 from porcupine.history import Operation
 
-TICK: Final = 100_000_000  # ns; a prompt response takes no longer
+TICK: Final = 100_000_000  # ns; a prompt response takes no longer, beside the latency of a distant member
 WATCH_TICKS: Final = 25
 RESPONSE_TICKS: Final = 10
 LOSSES: Final = 3  # of responses: fewer may be chance
@@ -44,9 +45,11 @@ class Promptness:
 
     def __init__(self, run: Run) -> None:
         ticks: dict[object, set[int]] = defaultdict(set)
+        latency_ms = run.facts.latency_ms if isinstance(run.facts, Facts) else {}
         for each in run.history:
             local = isinstance(each.call, Other) or getattr(each.call, "serializable", False)
-            if each.is_ok and not local and (each.return_time_ns or 0) - each.call_time_ns <= TICK:
+            prompt = TICK + latency_ms.get(str(each.tags.get("member")), 0) * 1_000_000
+            if each.is_ok and not local and (each.return_time_ns or 0) - each.call_time_ns <= prompt:
                 ticks[each.tags.get("member")].add(each.call_time_ns // TICK)
         self._ticks = {}
         self.held: dict[object, Windows] = defaultdict(Windows)

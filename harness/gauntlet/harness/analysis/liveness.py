@@ -39,7 +39,7 @@ def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
         _check_trial(trial, tally)
     if (members.trials or members.border) and members.workload:
         prompt, clients = Promptness(run), frozenset(members.workload.clients)
-        if run.direct:  # elsewhere one endpoint may lead to several members
+        if run.knows_members:  # elsewhere one endpoint may lead to several members
             lost_responses(run, clients, prompt, tally)
             needless_unavailability(run, prompt, tally)
             stalled_watches(run, frozenset(members.workload.prompt_readers), prompt, tally)

@@ -10,6 +10,7 @@ from gauntlet.checkers.application.check import HOLDERS
 from gauntlet.checkers.registry import UnknownCheck
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
 from gauntlet.harness.analysis.totals import added_up
+from gauntlet.harness.analysis.unexamined import reservations
 from gauntlet.harness.errors import counted
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan
@@ -24,11 +25,13 @@ from gauntlet.harness.records.rundir import (
 )
 from gauntlet.harness.records.schema import (
     EpochSummary,
+    FaultRecord,
     Part,
     Parts,
     Results,
     Undecided,
     WeakenedRule,
+    faults_of,
     members_of,
     results_of,
 )
@@ -43,6 +46,7 @@ class Checked(NamedTuple):
     plan: Mapping[str, Any]
     results: Results
     whole: bool
+    faults: Sequence[FaultRecord] = ()
 
 
 def checked(run: RunDirectory, number: int, check: Callable[[], None]) -> Checked:
@@ -54,9 +58,9 @@ def checked(run: RunDirectory, number: int, check: Callable[[], None]) -> Checke
             raise RunDirectoryError(f"{epoch.path} is not epoch {number} of this run")
         results = results_of(epoch) or Results()
         complete = results.state == COMPLETE
-        return Checked(
-            stored, results, complete and (results.verdict is Verdict.VALID or not epoch.missing_lines())
-        )
+        whole = complete and (results.verdict is Verdict.VALID or not epoch.missing_lines())
+        from_outside = faults_of(epoch) if results.faults.get("unplanned") else ()
+        return Checked(stored, results, whole, from_outside)
     except RunFormatError:
         raise
     except RunDirectoryError as error:
@@ -107,6 +111,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         not_undone=members.not_undone,
         weakened=_weakened(every),
         hints=deciding.hints,
+        reservations=reservations(members, [fault for epoch in epochs for fault in epoch.faults]),
     )
 
 

@@ -15,7 +15,8 @@ from gauntlet.harness.analysis.member_logs import check_logs
 from gauntlet.harness.faults.episode import TRAP
 from gauntlet.harness.faults.triggered import NEVER_AROSE
 from gauntlet.harness.records import earlier
-from gauntlet.harness.records.schema import FaultRecord
+from gauntlet.harness.records.examination import Examination
+from gauntlet.harness.records.schema import Examined, FaultRecord, Hashes
 from gauntlet.harness.settings.terms import in_mib
 from msgspec import to_builtins
 from porcupine.search import Verdict
@@ -129,21 +130,40 @@ def check_hashes(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
         f"{name} {answer['hash']}" if "hash" in answer else f"{name} ({answer['error']})"
         for name, answer in hashes.members.items()
     )
-    by_keys = any("keys" in answer for answer in hashes.members.values())
     if hashes.equal is None:
         return CheckResult("hashes", Verdict.UNKNOWN, f"not comparable {at}: {listed}", details)
+    examination = cluster.members.examination
+    if examined and examination and hashes.ids:  # a load balancer leads to more members than it has addresses
+        examined = Examined(len(hashes.ids), examined.of)
     if hashes.equal:
-        equal = f"equal {at}{', compared by keys' if by_keys else ''}"
+        equal = f"equal {at}{', compared by keys' if hashes.by_keys else ''}"
         summary = f"all members are {equal}{f'; {examined}' if examined else ''}"
         if examined and examined.partly:
             summary = f"{examined}, so none were compared" if examined.members < 2 else f"{examined}: {equal}"
         return CheckResult("hashes", Verdict.VALID, summary, details)
-    what = "the checksum of the keys" if by_keys else "HashKV"
+    what = "the checksum of the keys" if hashes.by_keys else "HashKV"
     text = f"At the end of the run the members hold different stores: {what} {at} is {listed}."
-    finding = Finding("", Code.MEMBERS_DIFFER, text, brief=f"the members hold different stores {at}")
+    brief = f"the members hold different stores {at}"
+    if outliers := _outliers(hashes):
+        labels = map((examination or Examination()).label, outliers)
+        brief += f": the data of {' and '.join(labels)} differs from the majority's"
+    finding = Finding("", Code.MEMBERS_DIFFER, text, brief=brief)
     if tally.excuses(finding):
         return CheckResult("hashes", Verdict.VALID, f"members differ {at}", details)
     return CheckResult("hashes", Verdict.INVALID, f"members differ {at}", details, finding.to_json())
+
+
+def _outliers(hashes: Hashes) -> list[str]:
+    """Returns the members that differ from a majority with one hash, or none if there is no such majority."""
+    hashed = {
+        name: (response["compact_revision"], response["hash"])
+        for name, response in hashes.members.items()
+        if "hash" in response
+    }
+    usual, count = Counter(hashed.values()).most_common(1)[0]
+    if 2 * count <= len(hashes.members):
+        return []
+    return [name for name, own in hashed.items() if own != usual and own[0] == usual[0]]
 
 
 @checker("guard", "On an external cluster no request had to be refused, and the run left no key or lease.")

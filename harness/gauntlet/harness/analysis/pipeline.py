@@ -34,6 +34,7 @@ from gauntlet.harness.analysis.member_logs import (
 )
 from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
 from gauntlet.harness.analysis.undecided import why_undecided
+from gauntlet.harness.analysis.unexamined import reservations
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
@@ -264,6 +265,7 @@ def judge(
         weakened=weakened,
         hints=hints if verdict is Verdict.INVALID else [],
         absent=cluster.members.absent,
+        reservations=reservations(cluster.members, cluster.faults),
     )
     if has_parts and not missing:
         results.parts = parts(found, required, cluster.members.exits)
@@ -322,13 +324,16 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         rates = (each.params.get("rate", 1) for each in faults if each.name == "clock")
         run.election_ms = round(facts.election_ms / min([1, *rates]))
     run.direct, run.continued = facts.managed, stored.get("continued") is True
+    run.distinct_members = facts.distinct_members and _endpoints_kept_their_members(run)
     if run.continued and plan.relayed:
         run.holders = _holders_before(directory, stored)
     if members.border:
         run.end_ns, run.end_revision = members.border.at_ns, members.border.revision
     run.others_compact = facts.others_compact
     run.own_prefix = f"{plan.prefix}/".encode() if facts.others_write else None
-    if not facts.managed and (not run.leader_changes or (members.examined and members.examined.partly)):
+    has_moved = facts.distinct_members and not run.distinct_members
+    partly = has_moved or (members.examined and members.examined.partly)
+    if not facts.managed and (not run.leader_changes or partly):
         run.leaders = ()
         run.leader_changes = _new_terms(run) or None  # the leader may be a member that was never asked
     if facts.any_program:
@@ -346,6 +351,12 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         correct_revisions(run)
     apply_traits(run, stored.get("traits", ()))
     return run
+
+
+def _endpoints_kept_their_members(run: Run) -> bool:
+    """A virtual address, or a balancer that is loyal to a client, shows only when its member fails."""
+    pairs = {(header.member, header.member_id) for header in run.headers if header.member_id}
+    return len(pairs) == len(dict(pairs)) == len({member_id for _, member_id in pairs})
 
 
 def _holders_before(epoch: RunDirectory, stored: Mapping[str, Any]) -> list[dict[str, Any]]:

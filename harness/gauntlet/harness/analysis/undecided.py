@@ -8,6 +8,7 @@ from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.registry import FAILED
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.cluster import Cluster
+from gauntlet.harness.faults.command import Command
 from gauntlet.harness.plan import NO_WORKLOAD, Plan
 from gauntlet.harness.records.schema import Undecided
 from gauntlet.harness.settings.terms import DISPOSABLE
@@ -60,7 +61,17 @@ def why_undecided(
     if first == "faults" and cluster.idle_sites and not cluster.members.faults_broke_off:
         return Undecided(reason, ["a FILE:LINE that takes a lock, and a workload that reaches it"])
     if first == "faults" and not cluster.members.faults_broke_off:
-        return Undecided(reason, ["other faults; the report says what was seen of each"])
+        advice = ["other faults; the report says what was seen of each"]
+        if any(fault.kind == Command.kind and not fault.evidence.refused for fault in cluster.faults):
+            advice.insert(0, "a command in `proves`, for a fault that members tolerate")
+        return Undecided(reason, advice)
+    if plan.shell and (member := cluster.members.unserved_member):
+        killed = any(fault.name == "kill" and member in fault.targets for fault in cluster.faults)
+        if killed:
+            reason = f"{reason}: start it by hand, because `kill` leaves that to a supervisor"
+            return Undecided(reason, ["a supervisor that restarts the member, such as Restart=always"])
+    if plan.shell and first == "faults" and not cluster.members.broke_off_unserved:
+        return Undecided(reason, ["the command of --shell by hand: it must open `sh` without a question"])
     if first == "members" and cluster.members.died:
         return Undecided(reason, ["read its log before you run again"])
     advice = [

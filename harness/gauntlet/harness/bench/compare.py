@@ -49,9 +49,12 @@ from gauntlet.harness.confinement.room import affordable
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.provision.cluster import lacks, provide
 from gauntlet.harness.provision.needs import ALL_LINKS, Needs
+from gauntlet.harness.records.examination import Examination, Severity, in_a_line
 from gauntlet.harness.records.versions import commit, versions
+from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.settings.terms import MIB, in_mib, new_run_prefix
 from gauntlet.harness.targets import NETWORK, Member, Target, TargetSpecError
+from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.targets.links import Toxic
 from gauntlet.harness.targets.proxies import LEASING
@@ -100,6 +103,7 @@ class Comparison:
         self._about: dict[str, Any] = {}
         self._samples: list[Sample] = []
         self._versions: dict[str, str] = {}
+        self._sizes: dict[str, int] = {}  # the members of each running cluster, once it was examined
         self._failures: list[str] = []
         self._caveats: list[str] = []
         self._parts = [Part(nodes, *part) for nodes in dict.fromkeys(plan.nodes) for part in in_order(plan)]
@@ -136,6 +140,7 @@ class Comparison:
         about = self._about | {
             "versions": {**self._about.get("versions", {}), "targets": self._versions},
             "machine": {**self._about.get("machine", {}), "end": machine()},
+            "members": self._sizes,
             "failures": [*failures, *dict.fromkeys(self._failures)],
             "caveats": list(dict.fromkeys(self._caveats)),
         }
@@ -161,16 +166,20 @@ class Comparison:
         plan, now = self._plan, asyncio.get_running_loop().time
         began, which = now(), f"{number}, for undecided cells" if only else f"{number} of {plan.rounds}"
         for name, target in list(plan.names.items())[:: 1 if number % 2 else -1]:
-            self._say(f"round {which}: {name}, {members(part.nodes)}")
+            is_running = TargetSpec.parse(target).external
+            visited = name if is_running else f"{name}, {members(part.nodes)}"
+            self._say(f"round {which}: {visited}")
             visit = _Visit(self._plans[name], part, name, number, generators, self._say)
             try:
-                await visit.run(target, self._directory / "members", only)
+                await visit.run(target, self._directory / "members", only, quietly=name in self._sizes)
             except TargetSpecError:
                 raise
             except HarnessError as error:  # what the others measure is worth having
                 why = ": ".join(filter(None, (str(error), error.telling)))
-                self._failures.append(f"{name}, {members(part.nodes)}: {why}")
+                self._failures.append(f"{visited}: {why}")
                 self._say(f"  {why}")
+            if visit.examination.endpoints:
+                self._sizes[name] = len(visit.examination.voters or visit.examination.endpoints)
             self._samples += visit.samples
             self._caveats += visit.caveats
             self._versions[name] = visit.version or self._versions.get(name, "")
@@ -193,18 +202,20 @@ class _Visit:
         self._say = say
         self._varied = varied(plan)
         self.caveats: list[str] = []
+        self.examination = Examination()
         self._guard: Guard | None = None
         self._writing = _cells(plan, part.load, part.sizes) * writes(part.load)  # measurements to come
 
-    async def run(self, given: str, directory: Path, only: Sequence[Cell]) -> None:
-        """`samples` has what was measured, also when it fails."""
+    async def run(self, given: str, directory: Path, only: Sequence[Cell], quietly: bool) -> None:
+        """`samples` has what was measured, also when it fails. quietly: the cluster's start says nothing."""
         plan = self._plan
         needs = Needs(
             spares=TIMED[self._load].spares if self._load in TIMED else 0,
             links=ALL_LINKS if plan.delay else frozenset(),
         )
+        say = (lambda _line: None) if quietly else self._say
         target = provide(
-            plan.cluster(given, self._nodes), needs, directory, proxied=bool(plan.delay), say=self._say
+            plan.cluster(given, self._nodes), needs, directory, proxied=bool(plan.delay), say=say
         )
         if lacking := lacks(target, needs):
             self._say(f"  {self._load}: {lacking}")
@@ -220,10 +231,9 @@ class _Visit:
                     slow = [Toxic("latency", way, {"latency": plan.delay}) for way in (UPSTREAM, DOWNSTREAM)]
                     await target.links.poison("delay", target.links.all(), slow)
                 self.version = ", ".join(dict.fromkeys(target.versions.values()))
-                if not features.managed:
-                    self.caveats.append(
-                        f"{target.name} is a running cluster: it has its own size, whatever the tables say."
-                    )
+                self.examination = examination_of(target)
+                warnings = self.examination.problems_of(Severity.WARNING)
+                self.caveats += (f"{target.name}: {in_a_line([problem.cause])}." for problem in warnings)
                 await self._within_the_terms(target, only)
                 if features.local_processes and not features.any_program:
                     for member in target.members.values():

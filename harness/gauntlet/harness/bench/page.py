@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Final
 
-from gauntlet.harness.bench.cells import SIZES, Cell, members
+from gauntlet.harness.bench.cells import SIZES, Cell
 from gauntlet.harness.bench.conclusion import conclusions, ratios, svg_chart
 from gauntlet.harness.bench.results import Results
 from gauntlet.harness.bench.text import (
@@ -50,7 +50,7 @@ def as_html(results: Results) -> str:
     ]
     for nodes, cells in groupby(results.cells, lambda cell: cell.nodes):
         every = _table(Table(nodes, False, rows(results, list(cells))), (*COLUMNS, *MORE))
-        body.append(f"<details><summary>All measurements, {members(nodes)}</summary>{every}</details>")
+        body.append(f"<details><summary>All measurements, {results.size(nodes)}</summary>{every}</details>")
     footer = f"Repeat with <code>{html.escape(results.about['command'])}</code>"
     return document(
         "bench", title(results), "benchmark", f"{_opening(results)}<section>{''.join(body)}</section>", footer

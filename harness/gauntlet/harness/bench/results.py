@@ -20,7 +20,7 @@ from struct import error as StructError
 from typing import Annotated, Any, Final, NamedTuple, Self
 
 import msgspec
-from gauntlet.harness.bench.cells import KEEPS_UP, Cell, units_of
+from gauntlet.harness.bench.cells import KEEPS_UP, Cell, members, units_of
 from gauntlet.harness.bench.histogram import supports
 from gauntlet.harness.bench.intervals import WIDEST, Spread, error_rate, paired
 from gauntlet.harness.bench.job import histogram
@@ -178,6 +178,14 @@ class Results:
         for sample in self.samples:
             found.setdefault((sample.cell, sample.target), []).append(sample)
         return found
+
+    def size(self, nodes: int) -> str:
+        """Returns the members of the clusters in words. A running cluster has its own, whatever `nodes` is."""
+        running: Mapping[str, int] = self.about.get("members") or {}
+        sizes = {running.get(target, nodes) for target in self.targets} or {nodes}
+        if len(sizes) == 1:
+            return members(sizes.pop())
+        return " and ".join(members(running.get(target, nodes)) for target in self.targets)
 
     @cached_property
     def cells(self) -> list[Cell]:

@@ -56,10 +56,11 @@ class Table(NamedTuple):
     nodes: int
     once: bool
     rows: Sequence[Row]
+    size: str = ""  # in words, where that is not `nodes`
 
     @property
     def title(self) -> str:
-        return members(self.nodes) + (": what happens once" if self.once else "")
+        return (self.size or members(self.nodes)) + (": what happens once" if self.once else "")
 
     def columns(self, wanted: Sequence[str]) -> list[str]:
         """Those that say something."""
@@ -136,7 +137,7 @@ def tables(results: Results) -> Iterator[Table]:
         cells = list(group)
         for once in (False, True):
             if chosen := [cell for cell in cells if cell.once == once]:
-                yield Table(nodes, once, rows(results, chosen))
+                yield Table(nodes, once, rows(results, chosen), results.size(nodes))
 
 
 def rows(results: Results, cells: Sequence[Cell]) -> list[Row]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable
+from dataclasses import fields
 from functools import partial
 from typing import Any
 
@@ -12,10 +13,12 @@ from gauntlet.harness.cli.help import option
 from gauntlet.harness.cli.settings import F as F
 from gauntlet.harness.cli.values import Duration
 from gauntlet.harness.plan import DEFAULT, MUTANTS, Plan
-from gauntlet.harness.settings.option import CLUSTER, HEADINGS, LOAD, OUTPUT, Scope
-from gauntlet.harness.settings.options import OPTIONS, names_in
+from gauntlet.harness.settings.option import CLUSTER, HEADINGS, LOAD, OUTPUT
+from gauntlet.harness.settings.options import OPTIONS
+from gauntlet.harness.settings.terms import Terms
 
-TERMS = names_in(Scope.LIMIT, Scope.PERMISSION)
+# The limits and permissions of the commands that inject no faults.
+TERMS = tuple(field.name for field in fields(Terms))
 # The options of a plan that can be typed, in the order of the help.
 FIELDS = tuple(
     name

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, aclosing, asynccontextmanager, suppress
 from typing import Final, Self
 
-from gauntlet.api.errors import PERMISSION_DENIED, USER_EMPTY, RpcError
+from gauntlet.api.errors import NO_SPACE, PERMISSION_DENIED, USER_EMPTY, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement import cleanup
@@ -24,6 +24,7 @@ from gauntlet.harness.confinement.marker import LOOK_SECONDS, Marker
 from gauntlet.harness.confinement.neighbours import look_at_prefix
 from gauntlet.harness.confinement.room import Room
 from gauntlet.harness.confinement.session import Session
+from gauntlet.harness.examination.survey import NO_SPACE_REMEDY
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Account
 from gauntlet.harness.settings.terms import MIB, Terms, chosen_prefix, disposable_warning, in_mib, probe_key
@@ -101,7 +102,7 @@ class Claim:
             self._marker = Marker(self._session, guard.prefix, guard.leases)
             room = Room(self._target, self._session)
             try:
-                await self._check_cluster()
+                await self._session.call("KV/Range", pb.RangeRequest(key=probe_key(guard.prefix)))
                 self.warning = await look_at_prefix(self._session, guard.prefix, self._allow_used_prefix)
                 guard.budget = min(guard.budget, await room.require())
                 self._say(announcement(self._load, guard.prefix, guard.budget, self._command))
@@ -131,14 +132,9 @@ class Claim:
             advice = "; grant the user readwrite on that prefix, or choose another with --prefix"
         elif error == USER_EMPTY:
             advice = "; set ETCDCTL_USER and ETCDCTL_PASSWORD"
+        elif error == NO_SPACE:
+            advice = f"; the alarm NOSPACE is raised: {NO_SPACE_REMEDY}"
         return f"cannot use the keys below {chosen_prefix(self.guard.prefix)}/: {error.message}{advice}"
-
-    async def _check_cluster(self) -> None:
-        session, read = self._session, pb.RangeRequest(key=probe_key(self.guard.prefix))
-        await session.call("KV/Range", read)
-        responses = [await session.call_at(each, "KV/Range", read) for each in session.clients]
-        if len(clusters := {each.header.cluster_id for each in responses}) > 1:
-            raise TargetError(f"{self._target.name}: the endpoints belong to {len(clusters)} clusters")
 
     async def _keep_measuring(self, room: Room) -> None:
         while True:
@@ -160,6 +156,8 @@ class Claim:
             if marked or self._marked:
                 leases = await cleanup.existing(session, guard.leases) if guard.is_split else guard.granted
                 await cleanup.remove(session, guard.prefix, tuple(leases))
+        except cleanup.KeysRemain as error:
+            self.trouble = f"{error}; run: {self._command}"
         except RpcError as error:
             self.trouble = f"keys and leases may be left ({error.message}); run: {self._command}"
         else:

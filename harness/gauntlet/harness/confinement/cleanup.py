@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shlex
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
@@ -10,7 +11,9 @@ from typing import Any, Final
 from gauntlet.api.errors import LEASE_NOT_FOUND, PERMISSION_DENIED, RpcError
 from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.session import Session
+from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.settings.terms import chosen_prefix
 from gauntlet.harness.targets.foreign import not_offered
@@ -18,6 +21,12 @@ from gauntlet.workloads.client import compare, delete, get
 from gauntlet.workloads.workload import together
 
 AT_ONCE: Final = 32  # requests about leases
+LOOKS: Final = 3  # for keys that outlast their deletion
+_LOOK_AGAIN: Final = 0.3  # seconds
+
+
+class KeysRemain(HarnessError):
+    """The cluster has acknowledged the deletion of a run's keys, and still has some."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,10 +64,31 @@ async def clear(session: Session, prefix: str, leases: Iterable[int]) -> Removed
 
 
 async def remove(session: Session, prefix: str, leases: Iterable[int]) -> Removed:
-    """`clear`, and then the marker."""
+    """`clear`, and then the marker. KeysRemain, with the marker left, if an endpoint still has any."""
     removed = await clear(session, prefix, leases)
+    await _verify(session, f"{prefix}/".encode())
     await _delete(session, prefix.encode())
     return removed
+
+
+async def _verify(session: Session, below: bytes) -> None:
+    """Asks every endpoint that responds, because members that have diverged do not delete the same keys."""
+    request = pb.RangeRequest(key=below, range_end=prefix_end(below), limit=1)
+
+    async def has_keys(client: EtcdClient) -> bool:
+        try:
+            return bool((await session.call_at(client, "KV/Range", request)).kvs)
+        except RpcError:
+            return False
+
+    for _ in range(LOOKS):
+        left = await asyncio.gather(*map(has_keys, session.clients))
+        if not any(left):
+            return
+        await asyncio.sleep(_LOOK_AGAIN)
+        await _delete(session, below, prefix_end(below))
+    addresses = [client.endpoint for client, has in zip(session.clients, left, strict=True) if has]
+    raise KeysRemain(f"{', '.join(addresses)} still has keys below {below.decode()} after their deletion")
 
 
 async def existing(session: Session, leases: range) -> list[int]:

@@ -78,18 +78,29 @@ class Marker:
 async def markers(session: Session, prefix: str) -> AsyncIterator[Marker]:
     """Of all runs below a prefix, or of the one whose prefix it is. TargetError for a newer format."""
     chosen = chosen_prefix(prefix)
-    start = (prefix + RUN if chosen == prefix else prefix).encode()
+    async for run in _keys_of_runs(session, prefix):
+        if chosen_prefix(run) != chosen or not (value := (await _read(session, run)).value).startswith(_HEAD):
+            continue
+        if (known := _VALUE.fullmatch(value)) is None:
+            raise TargetError(f"the marker {run} has a newer format: clean up with a newer Gauntlet")
+        yield Marker(session, run, lease_ids(run, int(known[1])))
+
+
+async def unmarked_runs(session: Session, prefix: str) -> list[str]:
+    """Returns the prefixes of runs that have keys but no marker, so that no cleanup finds them."""
+    chosen = chosen_prefix(prefix)
+    keys = {key async for key in _keys_of_runs(session, prefix)}
+    runs = {f"{chosen}/{key.removeprefix(f'{chosen}/').partition('/')[0]}" for key in keys}
+    return sorted(run for run in runs - keys if chosen_prefix(run) == chosen)
+
+
+async def _keys_of_runs(session: Session, prefix: str) -> AsyncIterator[str]:
+    start = (prefix + RUN if chosen_prefix(prefix) == prefix else prefix).encode()
     page = pb.RangeRequest(key=start, range_end=prefix_end(start), limit=1000, keys_only=True)
     while kvs := (await session.call("KV/Range", page)).kvs:
         page.key = kvs[-1].key + b"\0"
-        for run in (kv.key.decode(errors="replace") for kv in kvs):
-            if chosen_prefix(run) != chosen or not (value := (await _read(session, run)).value).startswith(
-                _HEAD
-            ):
-                continue
-            if (known := _VALUE.fullmatch(value)) is None:
-                raise TargetError(f"the marker {run} has a newer format: clean up with a newer Gauntlet")
-            yield Marker(session, run, lease_ids(run, int(known[1])))
+        for kv in kvs:
+            yield kv.key.decode(errors="replace")
 
 
 async def _read(session: Session, key: str) -> mvccpb.KeyValue:

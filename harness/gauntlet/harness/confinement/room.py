@@ -16,7 +16,9 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.neighbours import look_at_prefix
 from gauntlet.harness.confinement.session import Session
+from gauntlet.harness.examination.survey import NO_SPACE_REMEDY, examine
 from gauntlet.harness.provision.cluster import attach
+from gauntlet.harness.records.examination import Severity, in_a_line
 from gauntlet.harness.settings.terms import MIB, Terms
 from gauntlet.harness.targets.base import Member, Target, TargetError
 
@@ -31,6 +33,7 @@ class Room:
         self._target = target
         self._session = session
         self._quotas: dict[str, int] = {}
+        self._has_alarm = False
 
     async def measure(self) -> int:
         """Bytes."""
@@ -38,10 +41,15 @@ class Room:
 
     async def require(self) -> int:
         """The same; TargetError if that is too little."""
-        if (room := await self.measure()) < LEAST:
+        room = await self.measure()
+        if self._has_alarm:
+            raise TargetError(
+                f"the alarm NOSPACE is raised, so the cluster takes no write; {NO_SPACE_REMEDY}"
+            )
+        if room < LEAST:
             raise TargetError(
                 f"{self._target.name}: a member's database is near or above {CEILING:.0%} of its quota, so"
-                " nothing is written; compact and defragment it first"
+                " nothing is written; compact and defragment it first, and disarm any alarm NOSPACE"
             )
         return room
 
@@ -50,6 +58,7 @@ class Room:
         status = pb.StatusResponse()
         with suppress(RpcError):
             status = await self._session.call_at(client, "Maintenance/Status", pb.StatusRequest())
+        self._has_alarm |= any("NOSPACE" in problem for problem in status.errors)
         if member.name not in self._quotas:
             quota = status.dbSizeQuota or await member.metric(b"etcd_server_quota_backend_bytes")
             self._quotas[member.name] = sys.maxsize if quota < 0 else quota or DEFAULT_QUOTA
@@ -61,6 +70,8 @@ async def affordable(spec: str, terms: Terms) -> tuple[float, str]:
     """For commands that make several runs: the part of the write budget, in MiB, that the cluster has room
     for, and any warning about the prefix. TargetError if it has no room, or the prefix is refused."""
     target = attach(spec, terms)
+    if fatal := (await examine(target)).problems_of(Severity.FATAL):
+        raise TargetError(in_a_line(fatal))
     async with aclosing(Session(target)) as session:
         budget, warning = min(terms.write_budget, await Room(target, session).require() / MIB), ""
         with suppress(RpcError):  # each run meets it again, and explains it

@@ -23,10 +23,17 @@ class Session:
 
     def __init__(self, target: Target) -> None:
         self.clients = [target.connect(each, CALL_SECONDS) for each in target.direct_endpoints.values()]
-        self._user = target.user
+        self._target, self._user = target, target.user
         self._current = 0
         self._logins = {client: Login() for client in self.clients}
         self._tokens = dict.fromkeys(self.clients, NO_TOKEN)
+
+    def connect_again(self, client: EtcdClient) -> EtcdClient:
+        """Returns a further connection to that client's endpoint, with its token, for `call_at`."""
+        another = self._target.connect(client.endpoint, CALL_SECONDS)
+        another.token = client.token
+        self._logins[another], self._tokens[another] = Login(), NO_TOKEN
+        return another
 
     async def call(self, rpc: str, request: Message) -> Any:
         """RpcError for a refusal, or when no endpoint has responded for RETRY_SECONDS."""

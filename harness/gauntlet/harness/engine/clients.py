@@ -17,8 +17,9 @@ from gauntlet.harness.engine.recorder import Recorder
 from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.known_bugs.matching import avoided, meets
-from gauntlet.harness.plan import NotPossible, Plan
+from gauntlet.harness.plan import DEFAULT, NotPossible, Plan
 from gauntlet.harness.targets import Target, TargetError
+from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.transport.channel import Dial
 from gauntlet.workloads.client import PATHS, Client
@@ -26,6 +27,7 @@ from gauntlet.workloads.logins import Logins
 from google.protobuf.message import Message
 
 CONNECT_SECONDS = 20.0
+LATENCIES = 6  # of its member, that a call gets at least
 
 
 class ClientPool:
@@ -122,7 +124,7 @@ class ClientPool:
             member,
             connection,
             self._recorder,
-            self._plan.timeout if timeout is None else timeout,
+            self._timeout_at(member) if timeout is None else timeout,
             self._meets_a_bug,
             self._witnessed,
             None if self._guard is None else self._guard.check,
@@ -133,6 +135,13 @@ class ClientPool:
             client.be(*self._user)
         self._open.append((client, None))
         return client
+
+    def _timeout_at(self, member: str) -> float:
+        """The default grows for a distant member. A timeout that the user has chosen stays."""
+        if self._plan.timeout != DEFAULT.timeout:
+            return self._plan.timeout
+        latency = examination_of(self._target).endpoint(member).latency_ms / 1000
+        return max(self._plan.timeout, LATENCIES * latency)
 
     async def _witnessed(self, revision: int) -> None:
         if self.store is not None:

@@ -14,7 +14,7 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.member_facts import cluster_facts, flags_for_users, member_facts, visibility_of
 from gauntlet.harness.settings.member_settings import MemberSettings, command_of, read_settings
 from gauntlet.harness.settings.terms import probe_key
-from gauntlet.harness.targets.base import Target
+from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.identity import identified_versions
 from gauntlet.harness.text.redaction import redact_arguments
 from gauntlet.harness.tools.cache import cached
@@ -39,6 +39,7 @@ async def gather_facts(plan: Plan, target: Target) -> Facts:
             if members[name].gateway is None:
                 members[name] = await _with_gateway(members[name], dial, endpoint, probe_key(plan.prefix))
     variables = [variable for name in target.members for variable in options.env_of(name).items()]
+    examination = examination_of(target)
     return cluster_facts(
         spec,
         {name: target.versions.get(name, "") for name in target.members},
@@ -47,6 +48,8 @@ async def gather_facts(plan: Plan, target: Target) -> Facts:
         hidden_by=visibility.hidden_by,
         full_api=target.whole,
         others_write=plan.others_write,
+        distinct_members=examination.has_distinct_members,
+        latency_ms={endpoint.name: endpoint.latency_ms for endpoint in examination.endpoints},
         flags=flags_for_users(spec, member_flags(target), variables, tls=options.tls),
     )
 

@@ -19,6 +19,7 @@ from gauntlet.harness.faults.plan import LONG
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.registry import GROUPS
 from gauntlet.harness.faults.rounds import with_rounds
+from gauntlet.harness.faults.shell.faults import BY_SHELL, ShellFault
 from gauntlet.harness.faults.triggered import Triggered
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan
 from gauntlet.harness.targets.base import CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED, Target
@@ -135,7 +136,10 @@ def _kinds(plan: Plan) -> list[type[Fault]]:
     unwanted = _names(plan.left_out)
     kinds = [kind for kind in parse_faults(plan.faults) if kind.name() not in unwanted]
     logs_in = not plan.relayed and not (plan.profile and plan.workload == "kubernetes")
-    return [kind for kind in kinds if logs_in or kind.changes != USERS or kind.name() in named_faults(plan)]
+    named = named_faults(plan)
+    if plan.spec.external:
+        kinds = [BY_SHELL.get(kind, kind) if kind.name() in named else kind for kind in kinds]
+    return [kind for kind in kinds if logs_in or kind.changes != USERS or kind.name() in named]
 
 
 def _draw(plan: Plan, target: Target, seed: str) -> FaultPlan:
@@ -143,4 +147,16 @@ def _draw(plan: Plan, target: Target, seed: str) -> FaultPlan:
     kinds, members, able = _kinds(plan), member_names(target), _capabilities(plan, target)
     triggered = [kind for kind in kinds if issubclass(kind, Triggered)]
     drawn = make_plan([kind for kind in kinds if kind not in triggered], members, seed, seconds, able)
+    for kind in kinds:
+        if issubclass(kind, ShellFault) and kind not in (planned.fault for planned in drawn.faults):
+            drawn = _followed_by(drawn, make_plan([kind], members, f"{seed}:{kind.name()}", 0.0, able))
     return with_rounds(drawn, triggered, members, able).scaled(plan.fault_scale)
+
+
+def _followed_by(drawn: FaultPlan, single: FaultPlan) -> FaultPlan:
+    """Adds the one fault of `single`, if it has one. Faults through a shell seldom overlap, so a short run
+    would otherwise miss some of those that the user has named."""
+    if not single.faults:
+        return drawn
+    added = replace(single.phases[0], faults=(replace(single.faults[0], id=f"f{len(drawn.faults) + 1}"),))
+    return replace(drawn, phases=(*drawn.phases[:-1], added, drawn.phases[-1]))

@@ -6,6 +6,8 @@ Rules:
    local reads at every member, which go through no log, and syncs of the members' disk.
 3. Only then is the cluster written to, and the service tried once more.
 4. Where the control was slow or the leader changed, a failure says nothing, and all of it is repeated.
+5. Distance is no failure: each call of a trial gets its member's latency on top, and the control is measured
+   without its round trips.
 """
 
 from __future__ import annotations
@@ -30,6 +32,7 @@ from gauntlet.harness.known_bugs.matching import affecting
 from gauntlet.harness.known_bugs.shows import NO_RESPONSE
 from gauntlet.harness.records.schema import EARLIER_SPEED, Trial
 from gauntlet.harness.settings.terms import probe_key
+from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import Avoided
@@ -38,6 +41,7 @@ from msgspec import to_builtins
 PATIENCE: Final = (1, 1, 3)  # of the tries, in multiples of the first
 LEAST_SECONDS: Final = 2.0  # of the first try
 PROMPT: Final = 8  # times as fast as that is a healthy control
+LATENCIES: Final = 2  # of its member, for each call: a write takes longer than the read that measured it
 ROUNDS: Final = 2
 CONFIRMATIONS: Final = 200  # requests after one has failed
 _PAUSE: Final = 0.1
@@ -73,6 +77,7 @@ class Liveness:
             clock,
         )
         self._seconds = max(LEAST_SECONDS, run.plan.timeout, PROMPT * (services.usage.fastest_write or 0))
+        self._examination = examination_of(run.target)
         self._slowest = 0.0  # of the control
         self._failure = ""  # the last error of this round that says nothing of the request
         self._trials: list[Trial] = []
@@ -119,10 +124,11 @@ class Liveness:
     async def _round(self, service: Service, trial: Trial) -> None:
         began, term, failures = self._clock.seconds(), self._term(), 0
         self._slowest, self._failure = 0.0, ""
+        seconds = self._seconds + self._on_the_way(trial.member, service.calls)
         control = asyncio.create_task(self._control(), name="liveness control")
         try:
             for patience in PATIENCE:
-                error = await self._try(service.ask, trial.member, patience * self._seconds + service.takes)
+                error = await self._try(service.ask, trial.member, patience * seconds + service.takes)
                 if not error:
                     break
                 trial.error, failures = error, failures + 1
@@ -137,17 +143,23 @@ class Liveness:
         trial.control_seconds = round(self._slowest, 3)
         healthy = self._slowest < prompt and term == self._term()
         if trial.served:
-            at_once = trial.seconds < self._seconds + prompt
-            trial.lost += healthy and at_once and service.unary and features.managed
+            at_once = trial.seconds < seconds + prompt + self._on_the_way(trial.member, 1)
+            is_one_member = features.managed or self._examination.has_distinct_members
+            trial.lost += healthy and at_once and service.unary and is_one_member
             return
-        writes = [not await self._try(self._services.write, member, prompt) for member in self._controls]
-        trial.helped = any(writes) and not await self._try(
-            service.ask, trial.member, self._seconds + service.takes
-        )
+        writes = [
+            not await self._try(self._services.write, member, prompt + self._on_the_way(member, 1))
+            for member in self._controls
+        ]
+        trial.helped = any(writes) and not await self._try(service.ask, trial.member, seconds + service.takes)
         # Of a disk that is not ours, only a write shows that it is not the reason.
         disk = features.local_processes or features.virtual_time or (any(writes) and not trial.helped)
         trial.control_healthy = healthy and disk and self._services.usage.fastest_write is not None
         trial.served = trial.helped and not trial.control_healthy
+
+    def _on_the_way(self, member: str, calls: int) -> float:
+        """Returns the seconds that so many calls in a row may spend between us, the member and its peers."""
+        return LATENCIES * calls * self._examination.endpoint(member).latency_ms / 1000
 
     async def _try(self, ask: Callable[[str], Awaitable[object]], member: str, seconds: float) -> str:
         """What went wrong; empty if it was served in time. After an error it is asked again at once."""
@@ -179,6 +191,7 @@ class Liveness:
     async def _control(self) -> None:
         """A round that is cut off counts with the time that it has taken."""
         key = probe_key(self._run.plan.prefix)
+        round_trips = sum(endpoint.round_trip_ms for endpoint in self._examination.endpoints) / 1000
         while True:
             began = self._clock.seconds()
             try:
@@ -193,7 +206,7 @@ class Liveness:
                 ):
                     self._slowest = self._seconds
             finally:
-                self._slowest = max(self._slowest, self._clock.seconds() - began - _PAUSE)
+                self._slowest = max(self._slowest, self._clock.seconds() - began - _PAUSE - round_trips)
 
     def _sync(self) -> None:
         with tempfile.TemporaryFile(dir=self._run.target.options.directory, buffering=0) as file:

@@ -29,7 +29,6 @@ from gauntlet.harness.engine.aftermath import (
     READ_ATTEMPTS,
     Writer,
     compare_hashes,
-    count_members,
     final_reads,
     until_leases_end,
 )
@@ -43,6 +42,7 @@ from gauntlet.harness.engine.controls import Controls, Script
 from gauntlet.harness.engine.durable_state import DurableState
 from gauntlet.harness.engine.episode_player import EpisodePlayer, Scene
 from gauntlet.harness.engine.epoch import Epochs, Notes
+from gauntlet.harness.engine.external_members import one_for_each_member
 from gauntlet.harness.engine.facts import gather_facts, member_flags
 from gauntlet.harness.engine.fault_choice import extensions, is_punctual, owed_faults
 from gauntlet.harness.engine.liveness import Liveness
@@ -53,15 +53,17 @@ from gauntlet.harness.engine.recorder import Pace, Recorder, RunClock
 from gauntlet.harness.engine.resources import leftovers, levels
 from gauntlet.harness.engine.services import Services
 from gauntlet.harness.engine.store_watch import StoreWatch
+from gauntlet.harness.examination.start import examine_again
 from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
 from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.faults.fault import ROOT
+from gauntlet.harness.faults.outside import OutsideFaults
 from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED
-from gauntlet.harness.records.schema import Border, Incident, Machine, Members
+from gauntlet.harness.records.schema import Border, Examined, Incident, Machine, Members
 from gauntlet.harness.records.versions import versions
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
-from gauntlet.harness.targets.base import NotServing, StatusClient
+from gauntlet.harness.targets.base import NotServing, StatusClient, examination_of
 from gauntlet.harness.targets.roster import death_in, follow_membership
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.machine import machine
@@ -74,6 +76,7 @@ HEALTHY_SECONDS = 30.0  # until every member serves after faults
 FOR_EACH_MEMBER = 10.0  # the same in a larger cluster: one that starts may wait for each other in turn
 ELECTIONS = 6  # the same in election timeouts: one round takes up to two, and votes may split
 SECOND_CHANCE = 5.0  # the same where the schedule has waited in vain
+STATUS_SECONDS = 0.5  # for a member to say who leads, beside its latency
 WATCH_SECONDS = 3.0  # until a member lets the store be read, so that it can be watched
 DRAIN_SECONDS = 5.0  # until every member has told of the last change
 LOST_SECONDS = 1.0  # the same where a member ended by itself: the others may have no quorum
@@ -127,6 +130,7 @@ class Play:
             self._over = asyncio.Event()
         self._claim: Claim | None = None
         self._schedule: Schedule | None = None
+        self._outside: OutsideFaults | None = None  # on an external cluster
         self._faults = Notes(lambda: [epoch.faults for epoch in epochs.open])
         self._leaders = Notes(lambda: [epoch.leaders for epoch in epochs.open])
         self._carry: Carry | None = None  # where the run may get borders
@@ -145,6 +149,7 @@ class Play:
     async def _phases(self) -> None:
         async with self._stack:
             self._stack.callback(self._write_members)
+            await self.stop.unless(self._examine())
             claiming = claimed(self.plan, self.target, self.observer.announce)
             self._claim = await self._stack.enter_async_context(claiming)
             await self._stack.enter_async_context(self._counting_resources())
@@ -199,6 +204,12 @@ class Play:
         yield
         if before and not (self._found_down or any(each.running for each in self.target.spares.values())):
             self.members.leftovers = await leftovers(self.target, before)
+
+    async def _examine(self) -> None:
+        if not self._features.managed:
+            found = self.members.examination = await examine_again(self.target)
+            members = len({endpoint.member_id for endpoint in found.endpoints} - {0})
+            self.members.examined = Examined(members or 1, len(found.voters))
 
     async def _connect(self) -> None:
         target, guard = self.target, self._claim.guard if self._claim else None
@@ -335,7 +346,13 @@ class Play:
 
     async def _load_under_faults(self) -> None:
         """For `plan.duration` seconds, and until the schedule is through: that waits for the cluster."""
-        leader = self._leader = LeaderObserver(self._witnesses(), self.clock, self._leaders)
+        patience = STATUS_SECONDS + max(self._facts.latency_ms.values(), default=0) / 1000
+        leader = self._leader = LeaderObserver(self._witnesses(), self.clock, self._leaders, timeout=patience)
+        if not self._facts.managed:
+            self._outside = OutsideFaults(self.target, self.clock, self._faults, self._own_faults)
+            await self._outside.begin()
+            self._stack.callback(self._outside.close)
+            leader.listener = self._outside.note
         watch = asyncio.create_task(leader.run(), name="leader")
         self._stack.push_async_callback(ended, watch)
         self.view.leader, pool = leader.current, self._clients
@@ -347,15 +364,19 @@ class Play:
             reserved=self._load.reserved(),
             as_root=pool.as_root,
             scripted=self.plan.scripted,
+            may_lose_quorum=self.plan.allow_quorum_loss,
         )
-        if self._carry and not self._facts.managed:
-            self.members.examined = await count_members(self._direct, probe_key(self.plan.prefix))
         self.target.delay_locks(self.plan.delays_locks)
         try:
             await self._drive(self._application.added_to(context) if self._application else context, watch)
         finally:
             self.target.delay_locks(False)
         self.members.workload = self._load.record()
+
+    def _own_faults(self) -> list[dict[str, Any]]:
+        if self._schedule is None:
+            return []
+        return [*self._schedule.records, *self._schedule.in_force(self.clock.ns())]
 
     def _witnesses(self) -> Mapping[str, StatusClient]:
         clients = {name: _Witness(self._direct[name], self._watching[name]) for name in self._direct}
@@ -397,6 +418,8 @@ class Play:
         self._load.start(turn)
         clients = self._load.tasks
         schedule = self._schedule = Schedule(self.prepared.faults, context, self._faults, self._patience)
+        if self._outside is not None:
+            schedule.from_outside = self._outside.in_force
         faults = asyncio.create_task(self._break(schedule, context), name="faults")
         borders = await self._start_borders(schedule)
         over = asyncio.create_task(self._until_over(faults), name="end of load")
@@ -680,11 +703,15 @@ class Play:
         self.phase("comparing the members")
         await self._log_in()
         seconds, scope = 0.0 if self._found_down else self._hash_seconds, self._scope()
-        self.members.hashes = await compare_hashes(
-            self._direct, seconds, None if self.target.whole else scope, scope, self._facts.others_compact
+        members = await one_for_each_member(
+            self._direct, examination_of(self.target), self._connect_again, probe_key(self.plan.prefix)
         )
-        if not self._facts.managed:
-            self.members.examined = await count_members(self._direct, probe_key(self.plan.prefix))
+        self.members.hashes = await compare_hashes(
+            members, seconds, None if self.target.whole else scope, scope, self._facts.others_compact
+        )
+
+    async def _connect_again(self, name: str) -> EtcdClient:
+        return (await self._direct_connections({name: self.target.members[name].direct}))[name]
 
     async def _tidy(self) -> None:
         """Takes our keys out of a disposable cluster, if one member lets us."""

@@ -45,6 +45,7 @@ class Service(NamedTuple):
     takes: float = 0.0
     once: bool = False  # the cluster as a whole provides it
     member: str = ""  # only this one is asked
+    calls: int = 12  # that `ask` makes one after the other, at the most
 
 
 class Services:
@@ -78,7 +79,7 @@ class Services:
         for rpc, (name, ask) in unary.items():
             if calls[rpc]:  # failures under faults may hide a member that fails some requests
                 more = calls[rpc] // (5 * len(self._at)) if rpc in self.usage.failed else 0
-                yield Service(name, ask, True, min(MOST_TIMES, 1 + more))
+                yield Service(name, ask, True, min(MOST_TIMES, 1 + more), calls=1)
         # On an external cluster, other clients' load may be the reason.
         for member in self._at if self._run.has_faults and self._facts.managed else ():
             if member in self.usage.fastest_at:
@@ -99,7 +100,7 @@ class Services:
         if calls[CANCEL]:
             yield Service("creation and cancellation of watches", self._cancellations)
         if calls["Election/Observe"] and calls["Election/Campaign"]:
-            yield Service(OBSERVED, self._observe, takes=VALUES * SLOW_SECONDS / 2)
+            yield Service(OBSERVED, self._observe, takes=VALUES * SLOW_SECONDS / 2, calls=VALUES + 12)
         if calls["Lock/Lock"]:
             yield Service(NEXT_WAITER, partial(self._hand_over, ByService.lock, ByService.unlock))
         if calls["Election/Campaign"]:

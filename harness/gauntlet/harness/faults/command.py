@@ -22,14 +22,17 @@ from random import Random
 from tempfile import gettempdir
 from typing import Any, ClassVar, Final
 
-from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
+from gauntlet.checkers.environment.description import DEPOSES
+from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.quorum import protect_quorum
+from gauntlet.harness.faults.symptoms import Symptoms
 from gauntlet.harness.targets.base import COMMANDS, TargetError
 from gauntlet.harness.text.redaction import redact, redact_bytes, remember_arguments
 from gauntlet.harness.tools.spawn import spawn, tail
 from gauntlet.harness.tools.undo import Note, Undo, needing_repair, new_path, notes_folder
 
 SECONDS: Final = 60.0  # for one command
-ASKED_SECONDS: Final = 1.0  # for a member to show that it serves
 NOT_RUN: Final = (126, 127)  # how sh ends when it cannot run what it was told to
 LOG: Final = "commands.log"  # among those of the members
 _FIELD: Final = re.compile(r"\{(member|host|port)\}")
@@ -52,19 +55,26 @@ class Command(Fault):
     undo: ClassVar[str] = ""
     proves: ClassVar[str] = ""
     """A command that succeeds while the fault is in effect, and only then. Without one it took effect when a
-    member that served before does not."""
+    member that served before does not, has restarted, or was deposed."""
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
         self._undos: dict[str, Undo] = {}  # by member, until they have succeeded
-        self._unharmed: list[str] = []  # those that showed no effect before
+        self._unproven: list[str] = []  # those whose `proves` failed before
+        self._symptoms: Symptoms | None = None
         self._felt = False
 
     @classmethod
-    def called(cls, name: str) -> type[Command]:
-        """For a written plan, which gives the commands as parameters."""
-        about = "Commands of a written plan."
-        return type(cls.__name__, (cls,), {"name": classmethod(lambda _: name), "__doc__": about})
+    def called(cls, name: str, causes: Causes = None) -> type[Command]:
+        """For a written plan, which gives the commands as parameters, and may declare what they do."""
+        attributes: dict[str, Any] = {
+            "name": classmethod(lambda _: name),
+            "__doc__": "Commands of a written plan.",
+        }
+        if causes is not None:
+            takes_down = not DEPOSES.isdisjoint(causes) or Effect.UNDECLARED in causes
+            attributes |= {"causes": causes, "takes_down": takes_down, "__module__": __name__}
+        return type(cls.__name__, (cls,), attributes)
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -76,30 +86,34 @@ class Command(Fault):
             raise Refused(f"{self.name()} needs the commands `do` and `undo`")
         if notes := await asyncio.to_thread(needing_repair, list(self.target.direct_endpoints.values())):
             raise TargetError("; ".join([f"{self.name()} was not begun", *map(str, notes)]))
-        self._unharmed = [name for name in self.members if not await self._harmed(name)]
+        if self.takes_down:
+            await protect_quorum(self, self.members, trust_unseen=True)
+        if self.params["proves"]:
+            self._unproven = [name for name in self.members if not await self._is_proven(name)]
+        holding = self.context.holding
+        self._symptoms = Symptoms(self.target, self.members, lambda: holding.keys() <= {self.id})
+        await self._symptoms.begin()
         for name in self.members:
             self._undos[name] = self._prepare_undo(name)
             await self._must("do", name)
-        await self.took_effect()
+        await self._look_for_proof()
 
     async def took_effect(self) -> bool:
-        """It is looked for at the start and at the end: a member may have come back by itself."""
-        for name in self.members:
-            if name not in self.paused and await self._silent(name):
-                self.paused.append(name)
-        for name in self._unharmed:
-            if not self._felt and await self._harmed(name):
-                how = (
-                    "its proof failed before, and succeeded"
-                    if self.params["proves"]
-                    else "served before, and not"
-                )
-                self.proof.append(f"{name}: {how} then")
-                self._felt = True
+        """`proves` is tried at the start and at the end: a member may have come back by itself."""
+        assert self._symptoms is not None
+        await self._symptoms.end()
+        await self._look_for_proof()
+        if not self.params["proves"] and self._symptoms.seen:
+            self.proof += (f"{name}: {symptom}" for name, symptom in self._symptoms.seen.items())
+            self._felt = True
         return self._felt
 
     async def heal(self) -> None:
         """Every member gets its `undo`, whatever became of the others'."""
+        symptoms, self._symptoms = self._symptoms, None
+        if symptoms is not None:
+            await symptoms.close()
+            self.paused += (name for name in symptoms.paused if name not in self.paused)
         failures = []
         for name, undo in list(self._undos.items()):
             try:
@@ -117,6 +131,7 @@ class Command(Fault):
                     self.target.options.say(f"{self.name()} is undone on {name}")
         if failures:
             raise TargetError("; ".join(failures))
+        self.context.holding.pop(self.id, None)
 
     def words(self) -> str:
         return f"{self.name()} on {self.who}"
@@ -135,18 +150,13 @@ class Command(Fault):
             )
             return Undo(replace(note, path=new_path(Path(gettempdir()), name)), line, SECONDS)
 
-    async def _silent(self, name: str) -> bool:
-        """May it stand still? Not if it answers, or its machine says that it is gone."""
-        try:
-            async with asyncio.timeout(ASKED_SECONDS):
-                await self.target.members[name].ask_version()
-        except TimeoutError:
-            return True
-        return False
+    async def _look_for_proof(self) -> None:
+        for name in self._unproven:
+            if not self._felt and await self._is_proven(name):
+                self.proof.append(f"{name}: its proof failed before, and succeeded then")
+                self._felt = True
 
-    async def _harmed(self, name: str) -> bool:
-        if not self.params["proves"]:
-            return not await self.target.members[name].is_healthy(ASKED_SECONDS)
+    async def _is_proven(self, name: str) -> bool:
         code, failure = await self._run("proves", name)
         if code in NOT_RUN:
             raise TargetError(failure)

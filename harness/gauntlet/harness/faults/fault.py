@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.targets.base import (
     Target,
+    examination_of,
 )
 from gauntlet.harness.targets.capabilities import Capabilities
 
@@ -103,6 +104,10 @@ class FaultContext:
     """For faults that the command's traffic triggers."""
     scripted: bool = False
     """Whether a scenario injects the faults. Then each has to show its effect, also under another."""
+    holding: dict[str, list[str]] = field(default_factory=dict)
+    """On an external cluster: the members that each fault in force takes from the quorum, by its id."""
+    may_lose_quorum: bool = False
+    """Whether a fault may take the quorum of an external cluster because another member is missing."""
 
     def need_all_members(self) -> None:
         """Raises `Refused` while a fault holds any."""
@@ -264,13 +269,16 @@ class Fault(ABC):
         deadline = asyncio.get_running_loop().time() + within
         while (leader := self.context.leader()) is None or leader == other_than:
             if asyncio.get_running_loop().time() >= deadline:
-                raise Refused(
-                    "there is no leader, or a new member leads"
-                    if self.target.spares
-                    else "there is no leader"
-                )
+                raise Refused(_why_no_leader(self.target))
             await asyncio.sleep(0.1)
         return leader
+
+
+def _why_no_leader(target: Target) -> str:
+    examination = examination_of(target)
+    if len({endpoint.member_id for endpoint in examination.endpoints} - {0}) < len(examination.voters):
+        return "no endpoint leads: give the address of every member"
+    return "there is no leader, or a new member leads" if target.spares else "there is no leader"
 
 
 def some_of(random: Random, members: Sequence[str], whom: str) -> list[str]:

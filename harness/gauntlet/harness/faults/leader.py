@@ -8,7 +8,7 @@ Each time that several say so is written down as well: the `cluster` check asks 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -18,6 +18,8 @@ from gauntlet.harness.targets.base import StatusClient
 
 if TYPE_CHECKING:
     from gauntlet.api.messages import etcdserverpb as pb
+
+    Listener = Callable[[int, Mapping[str, pb.StatusResponse | RpcError]], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,6 +43,8 @@ class LeaderObserver:
         self._writer = writer
         self._interval = interval
         self._timeout = timeout
+        self.listener: Listener | None = None
+        """Gets the time of each round of questions, in ns, and what each member returned."""
         self._seen: Leadership | None = None
         self._claimants: list[str] = []  # whose last word was that they lead, the first to say so first
 
@@ -64,9 +68,10 @@ class LeaderObserver:
             await asyncio.sleep(self._interval)
 
     async def sample(self) -> Leadership:
-        clients = self._clients
+        clients, asked_ns = self._clients, self._clock.ns()
         answers = await asyncio.gather(*(self._ask(client) for client in clients.values()))
-        told = {name: status for name, status in zip(clients, answers, strict=True) if status}
+        outcomes = dict(zip(clients, answers, strict=True))
+        told = {name: status for name, status in outcomes.items() if not isinstance(status, RpcError)}
         terms = _claims(told)
         self._claimants = [name for name in self._claimants if name in terms or name not in told]
         self._claimants += [name for name in terms if name not in self._claimants]
@@ -76,17 +81,19 @@ class LeaderObserver:
         if found != self._seen:
             self._seen = found
             self._write("leader", member=found.member, term=found.term)
+        if self.listener is not None:
+            await self.listener(asked_ns, outcomes)
         return found
 
     def _write(self, type: str, **fields: object) -> None:
         self._writer.write({"type": type, "at_ns": self._clock.ns(), **fields})
         self._writer.flush()
 
-    async def _ask(self, client: StatusClient) -> pb.StatusResponse | None:
+    async def _ask(self, client: StatusClient) -> pb.StatusResponse | RpcError:
         try:
             status: pb.StatusResponse = await client.status(timeout=self._timeout)
-        except RpcError:
-            return None
+        except RpcError as error:
+            return error
         return status
 
 

@@ -14,6 +14,7 @@ latency_ms = 100
 name = "stop"                # any name, for commands of one's own (command.py)
 do = "ssh {host} systemctl stop etcd"
 undo = "ssh {host} systemctl start etcd"
+effects = ["restart"]        # all that they can do; where it is not said, anything
 """
 
 from __future__ import annotations
@@ -25,18 +26,21 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults.command import Command
-from gauntlet.harness.faults.fault import LEADER, Fault, as_meant
+from gauntlet.harness.faults.fault import LEADER, Causes, Fault, as_meant
 from gauntlet.harness.faults.legacy import for_cluster_of
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
+from gauntlet.harness.faults.shell.faults import Cut, ShellFault, when_named
 from gauntlet.harness.settings.config import command_from, read_toml, seconds
 from gauntlet.harness.targets.capabilities import Capabilities
 
 QUIET = 1.0  # seconds
 DRAWS = 500
 FEW = 8  # different words: more are no choice among some, but any text
+EFFECTS = "effects"
 _WHEN = ("name", "seconds", "start")
 
 
@@ -80,7 +84,7 @@ def _fault(
 ) -> PlannedFault:
     if not isinstance(table.get("name"), str):
         raise FaultSpecError("a fault has no name")
-    kind = for_cluster_of(len(members), kind_of(table["name"], table))
+    kind = for_cluster_of(len(members), when_named(kind_of(table["name"], table), allowed))
     refusal = kind.refusal(allowed, members)
     if refusal is not None:
         raise FaultSpecError(refusal)
@@ -95,10 +99,23 @@ def kind_of(name: str, given: Mapping[str, Any]) -> type[Fault]:
     own = given.keys() & {"do", "undo"}
     if own and not (given.get("do") and given.get("undo")):
         raise FaultSpecError(f"{name} needs both commands, do and undo")
-    kinds = [Command.called(name)] if own else parse_faults(name)
+    kinds = [Command.called(name, _effects(name, given))] if own else parse_faults(name)
     if len(kinds) != 1:
         raise FaultSpecError(f"{name} is not one fault")
     return kinds[0]
+
+
+def _effects(name: str, given: Mapping[str, Any]) -> Causes:
+    """Returns the effects that a command fault declares, or None if it does not."""
+    if (words := given.get(EFFECTS)) is None:
+        return None
+    known = [str(effect) for effect in Effect]
+    if not (words and isinstance(words, list | tuple) and all(isinstance(word, str) for word in words)):
+        raise FaultSpecError(f"{EFFECTS} of {name} is {words!r}, not a list of some of {', '.join(known)}")
+    for word in words:
+        if word not in known:
+            raise FaultSpecError(unknown(f"effect of {name}", word, known))
+    return tuple(map(Effect, words))
 
 
 def params_of(
@@ -112,6 +129,9 @@ def params_of(
 
     Raises FaultSpecError for a wrong one. `other_keys` are what else a misspelt name may have meant.
     """
+    if issubclass(kind, Command):  # `kind_of` has read them
+        given = {name: value for name, value in given.items() if name != EFFECTS}
+        other_keys = [*other_keys, EFFECTS]
     drawn = kind.draw(random, members)
     usual = usual_values(kind, members)
     for name, value in given.items():
@@ -163,7 +183,8 @@ def _of_members(kind: type[Fault], value: list[Any], usual: Sequence[Any], membe
     if len(names) > len(members):
         return f"at most {len(members)} members"
     shapes = {_shape(each) for each in usual}
-    any_number = (len(shapes) > 1 or issubclass(kind, Command)) and not any(_shape(value))
+    at_will = issubclass(kind, Command | ShellFault) and not issubclass(kind, Cut)
+    any_number = (len(shapes) > 1 or at_will) and not any(_shape(value))
     return "" if any_number or _shape(value) in shapes else f"like {usual[0]!r}"
 
 

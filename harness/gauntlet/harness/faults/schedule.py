@@ -17,6 +17,7 @@ Rules:
     load goes on, and for at least the time of a recovery. Then the schedule breaks off, and the rest is left
     to `keep_undoing`.
 11. The replacement of a hung Toxiproxy is recorded with the faults of its phase (replacements.py).
+12. A fault through a shell lasts as planned from when it is in force, because a login can take longer.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
 from gauntlet.harness.faults.legacy import also_with_target
 from gauntlet.harness.faults.plan import FaultPlan, HeldFault, Phase, PlannedFault
 from gauntlet.harness.faults.replacements import Replacements
+from gauntlet.harness.faults.shell.faults import ShellFault
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.tasks import ended, shielded
@@ -75,6 +77,7 @@ class Schedule:
         self.around_phase: Callable[[Sequence[dict[str, Any]]], AbstractAsyncContextManager[object]]
         self.around_phase = nullcontext  # gets `records`
         self.load_goes_on: Callable[[], bool] = lambda: False
+        self.from_outside: Callable[[], list[dict[str, Any]]] = list  # faults of others that go on now
         self.punctual = False
         self.owed: Collection[str] = ()  # names of faults
         self.ends_with_a_fault = False  # then the last quiet between faults gives way to them
@@ -104,9 +107,12 @@ class Schedule:
     def unwritten(self, now: int) -> list[dict[str, Any]]:
         """The records that the writer has not got yet, as if the faults in force ended now."""
         self.records += self._replacements.new_records(now)
+        return [*self.records[self._written :], *self.in_force(now), *self.from_outside()]
+
+    def in_force(self, now: int) -> list[dict[str, Any]]:
+        """Returns the records of its faults that have not been healed, as if they ended now."""
         cut = {"applied": True, "took_effect": False, "cut short": True}
-        active = (_record(fault, self._begun[fault.id], now, cut) for fault in self._active.values())
-        return [*self.records[self._written :], *active]
+        return [_record(fault, self._begun[fault.id], now, cut) for fault in self._active.values()]
 
     async def run(self, clock: Clock, extensions: Iterable[FaultPlan] = (), endless: bool = False) -> None:
         """Returns when all faults are healed and the cluster serves; else TargetError or ToxiproxyError.
@@ -234,6 +240,8 @@ class Schedule:
         try:
             await fault.start()
             evidence["applied"] = True
+            if isinstance(fault, ShellFault):
+                begin = clock.ns() - int(planned.start * 1e9)
             if isinstance(planned, HeldFault):
                 await planned.hold(fault)
             else:

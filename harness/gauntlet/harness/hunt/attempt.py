@@ -105,7 +105,7 @@ async def _on_a_foreign_cluster(plan: Plan, path: Path, observer: Observer | Non
     if stop.asked:
         raise HarnessError("the run was stopped")
     for fault in faults_of(directory):
-        if fault.kind == Command.kind and fault.evidence.error:
+        if (fault.kind == Command.kind or plan.shell) and fault.evidence.error:
             raise HarnessError(fault.evidence.error)
     return directory
 

@@ -23,6 +23,7 @@ from gauntlet.harness.faults import Command, known_faults, make_plan, parse_faul
 from gauntlet.harness.faults.episode import Episode
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.faults.registry import TRAFFIC
+from gauntlet.harness.faults.shell.faults import BY_SHELL
 from gauntlet.harness.plan import DEFAULT, NO_WORKLOAD, SIMULATED, Plan
 from gauntlet.harness.provision.cluster import provide, target_options
 from gauntlet.harness.settings.instrumentation import drawn_delays
@@ -205,16 +206,18 @@ def _for_a_command(seed: int, target: str, given: Mapping[str, Any]) -> Plan:
 
 def has_episodes(seed: int, target: str, given: Mapping[str, Any]) -> bool:
     """Not where somebody has described a steady load, or has commands for faults."""
-    if given.keys() & {"duration", "lock_delays", "application"} or commanded(given.get("faults", "none")):
+    if given.keys() & {"duration", "lock_delays", "application"}:
+        return False
+    if commanded(given.get("faults", "none"), given.get("shell", "")):
         return False
     return (
         seed % STEADY != 0 if TargetSpec.parse(target).features.controls_goroutines else seed % EPISODIC == 0
     )
 
 
-def commanded(faults: str) -> bool:
-    """Do commands of the user's break the cluster? Then all runs have the same one."""
-    return any(issubclass(kind, Command) for kind in parse_faults(faults))
+def commanded(faults: str, shell: str = "") -> bool:
+    """Do commands of the user's, or the user's shell, break the cluster? Then all runs have the same one."""
+    return any(issubclass(kind, Command) or (shell and kind in BY_SHELL) for kind in parse_faults(faults))
 
 
 def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[Sequence[str]]) -> Plan:

@@ -64,7 +64,7 @@ class Search:
         return self.budget is None or self.budget.allows_search(bool(self.unexamined))
 
     async def _in_turn(self, plan: Plan, place: Path | None) -> Outcome:
-        if not (self.broken or commanded(plan.faults)):
+        if not (self.broken or commanded(plan.faults, plan.shell)):
             return await self.workers.run(plan, place)
         async with self._cluster:
             if self.broken:

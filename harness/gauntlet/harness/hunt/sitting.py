@@ -47,6 +47,7 @@ SECONDS = 600.0  # of hunting, when nobody says how long
 AFTERWARDS = 0.5  # how much more, at most, making findings small may take
 FOR_A_COMMAND = 600.0  # seconds for that at least, since a run that does not recover takes a minute
 GRACE = 30.0  # seconds beyond that, for what has begun
+_CHANGEABLE = {"disposable", "write_budget", "allow_used_prefix", "allow_quorum_loss", "shell"}
 PER_CORE = 2  # runs at a time: clusters of processes wait for most of it
 
 Say = Callable[[str], None]
@@ -91,7 +92,7 @@ def _one_at_a_time(given: Mapping[str, Any], jobs: int | None, dask: str | None)
         if dask is None and (jobs or 1) > 1:
             raise HarnessError("runs side by side would need the same port: leave --jobs out")
         return dask is None
-    if not commanded(given.get("faults", "none")):
+    if not commanded(given.get("faults", "none"), given.get("shell", "")):
         return False
     if dask is not None or (jobs or 1) > 1:
         raise HarnessError("runs side by side would break one cluster together: leave --jobs and --dask out")
@@ -113,9 +114,7 @@ def _workers(given: Mapping[str, Any], jobs: int | None, dask: str | None) -> Wo
 def _again(path: Path, given: Mapping[str, Any]) -> HuntDirectory:
     """A hunt that is there. It stays what it was, apart from what it may do to an external cluster."""
     directory = HuntDirectory(path, given)
-    directory.asked["given"].update(
-        {name: given[name] for name in given.keys() & {"disposable", "write_budget", "allow_used_prefix"}}
-    )
+    directory.asked["given"].update({name: given[name] for name in given.keys() & _CHANGEABLE})
     for name, value in given.items():
         if directory.asked["given"].get(name) != (list(value) if isinstance(value, tuple) else value):
             raise HarnessError(f"{path} holds a hunt with another {name}: leave that out, or hunt elsewhere")

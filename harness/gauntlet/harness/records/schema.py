@@ -13,6 +13,7 @@ from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.harness.errors import counted
 from gauntlet.harness.records import earlier
+from gauntlet.harness.records.examination import Examination
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 from msgspec import Struct, ValidationError, convert, field, to_builtins
 from porcupine.search import Verdict
@@ -46,7 +47,7 @@ class FaultRecord(Struct):
     params: dict[str, Any] = {}
     evidence: Evidence = field(default_factory=Evidence)
     carried: bool = False  # it counts in another epoch
-    unplanned: bool = False  # a hung Toxiproxy was replaced
+    unplanned: bool = False  # it came from outside, or a hung Toxiproxy was replaced
 
     def __post_init__(self) -> None:
         self.words = self.words or self.name
@@ -64,10 +65,20 @@ class Hashes(Struct):
     revision: int = 0
     members: dict[str, dict[str, Any]] = {}
     equal: bool | None = None
+    denied: bool = False  # HashKV, so that they were compared by keys
+
+    @property
+    def by_keys(self) -> bool:
+        return any("keys" in response for response in self.members.values())
+
+    @property
+    def ids(self) -> set[int]:
+        """The IDs of the members that have responded, as far as the run has recorded them."""
+        return {response.get("member_id", 0) for response in self.members.values()} - {0}
 
 
 class Examined(Struct):
-    """How many `members` of an external cluster were reached, `of` how many it lists; 0: unknown."""
+    """How many `members` the endpoints of an external cluster are, `of` how many voters; 0: unknown."""
 
     members: int
     of: int
@@ -229,6 +240,7 @@ class Members(Struct):
     stopped_after: float = 0.0  # seconds, if it was a default limit that stopped the command
     not_undone: list[str] = []  # for each member that a user's command has left broken, how to repair it
     absent: list[str] = []  # members that a test had taken down before the run
+    examination: Examination | None = None  # of an external cluster, before the load
 
     def to_json(self) -> dict[str, Any]:
         """Earlier releases expect an optional part to be absent, not null."""
@@ -241,7 +253,7 @@ class Members(Struct):
             "border",
             "episodes",
         )
-        optional += ("recovered", "stopped_after", "not_undone", "absent")
+        optional += ("recovered", "stopped_after", "not_undone", "absent", "examination")
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 
@@ -332,6 +344,7 @@ class Results(Struct):
     weakened: list[WeakenedRule] = []
     hints: list[str] = []  # what to declare, if a finding comes from something that Gauntlet cannot see
     absent: list[str] = []  # as in `Members`
+    reservations: list[str] = []  # of an external cluster: what was not examined, or was wrong besides
 
     @property
     def setup_notes(self) -> list[str]:
@@ -374,7 +387,7 @@ class Results(Struct):
             )
         if self.absent:
             caveats.append(f"down from the start, and so not examined: {', '.join(self.absent)}")
-        return caveats + self.not_undone
+        return caveats + self.reservations + self.not_undone
 
     @property
     def left_out(self) -> list[str]:

@@ -8,13 +8,16 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from gauntlet.checkers.environment.effects import OUTSIDE
 from gauntlet.checkers.guarantees import listed
 from gauntlet.checkers.registry import CHECKERS
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.liveness import recovery_seconds
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.errors import counted
+from gauntlet.harness.examination import table as examination_table
 from gauntlet.harness.plan import NO_WORKLOAD, UNLIMITED
+from gauntlet.harness.records.examination import Examination
 from gauntlet.harness.records.schema import FaultRecord
 from gauntlet.harness.report.about import cost
 from gauntlet.harness.report.data import OUTCOMES, RunFiles
@@ -201,7 +204,7 @@ def _fault(run: RunFiles, fault: FaultRecord, recovery: float | None) -> str:
             how += f" The command {back}."
         state = chip("took effect", "valid") if evidence.took_effect else chip("no effect seen", "unknown")
         if fault.unplanned:
-            state = chip("unplanned", "unknown")
+            state = chip("from outside" if fault.kind == OUTSIDE else "unplanned", "unknown")
         if lines := run.logs.window(start - BEFORE_NS, (end or run.end_ns) + AFTER_NS, FAULT_LOG_LINES):
             logged = fold(
                 f"What the members {'and the command ' * bool(run.members.exits)}logged", log_lines(lines)
@@ -212,10 +215,23 @@ def _fault(run: RunFiles, fault: FaultRecord, recovery: float | None) -> str:
     )
 
 
+def _examined(examination: Examination | None) -> str:
+    if examination is None:
+        return ""
+    cells = ([text(cell) for cell in row] for row in examination_table.rows(examination))
+    notes = [*map(str, examination.problems), examination_table.advertised(examination)]
+    return (
+        "<h3>The cluster before the load</h3>"
+        + table([heading.capitalize() for heading in examination_table.HEADINGS], cells)
+        + "".join(f'<p class="note">{text(note)}</p>' for note in notes if note)
+    )
+
+
 def _plan(run: RunFiles) -> str:
     plan = run.plan
     if not plan:
         return ""
+    examination = run.members.examination
     clients, nodes, limit = plan.get("clients"), plan.get("nodes"), plan.get("timeout")
     rate, duration = plan.get("rate"), plan.get("duration")
     if plan.get("workload") == NO_WORKLOAD:
@@ -225,7 +241,7 @@ def _plan(run: RunFiles) -> str:
         faults, duration = "those of the scenario", None
     planned = [
         ("target", plan.get("target")),
-        ("members", nodes),
+        ("members", None if examination else nodes),
         ("command", shlex.join(plan.get("application") or ())),
         ("workload", plan.get("workload")),
         ("faults", faults),
@@ -261,7 +277,7 @@ def _plan(run: RunFiles) -> str:
     refused = (plan.get("schedule") or {}).get("refused") or {}
     left = f'<p class="note">Left out: {text("; ".join(refused.values()))}.</p>' if refused else ""
     return (
-        '<section id="plan"><h2>Plan and machine</h2><div class="columns">'
+        f'<section id="plan"><h2>Plan and machine</h2>{_examined(examination)}<div class="columns">'
         f"<div><h3>Plan</h3>{facts(planned)}{left}</div>"
         f"<div><h3>Machine</h3>{facts([*machine_facts(run), ('platform', versions.get('platform'))])}"
         f"<h3>Versions</h3>{facts(known)}</div></div></section>"

@@ -37,6 +37,7 @@ class ScenarioOptions(TypedDict, total=False):
     digests: bool
     unattended: bool
     allow_used_prefix: bool
+    allow_quorum_loss: bool
     profile: str
     port: int
 

@@ -13,6 +13,7 @@ from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.faults.fault import Fault, Refused
 from gauntlet.harness.faults.legacy import for_cluster_of
 from gauntlet.harness.faults.plan_file import kind_of, params_of
+from gauntlet.harness.faults.shell.faults import when_named
 from gauntlet.harness.faults.toxic import ClientToxic, PeerToxic
 from gauntlet.harness.provision.cluster import lacks
 from gauntlet.harness.scenario.session import Session
@@ -125,7 +126,7 @@ async def choose_fault(
     if given.keys() & {"seconds", "start"}:
         raise ScenarioError("a fault lasts as long as its block: call `sleep` in it")
     names = list(session.target.members)
-    kind = for_cluster_of(len(names), fault)
+    kind = for_cluster_of(len(names), when_named(fault, session.target.capabilities))
     _require(session, kind)
     if members:
         given = {**given, "members": await session.resolve(*members)}

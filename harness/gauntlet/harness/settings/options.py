@@ -393,6 +393,21 @@ class Options:
     scripted: bool = option(
         False, Scope.RUN, "", "A scenario injects the faults and ends the run. Only `scenario()` sets this."
     )
+    shell: str = option(
+        "",
+        Scope.PERMISSION,
+        "--shell COMMAND",
+        "Opens a root shell at a member, as 'ssh {host} sudo sh'. Then --faults can name kill, pause, "
+        "isolate and cut.",
+        paths=Paths.COMMAND,
+        secret=True,
+    )
+    allow_quorum_loss: bool = option(
+        False,
+        Scope.PERMISSION,
+        "--allow-quorum-loss",
+        "Inject a fault even if it takes the quorum because another member is missing.",
+    )
 
 
 OPTIONS: Final[dict[str, Option]] = {field.name: field.metadata["option"] for field in fields(Options)}

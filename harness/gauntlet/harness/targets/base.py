@@ -33,6 +33,7 @@ from gauntlet.harness.targets.capabilities import PEER_PACKETS as PEER_PACKETS
 from gauntlet.harness.targets.capabilities import POWER as POWER
 from gauntlet.harness.targets.capabilities import PROCESS as PROCESS
 from gauntlet.harness.targets.capabilities import PROGRAMS as PROGRAMS
+from gauntlet.harness.targets.capabilities import SHELL as SHELL
 from gauntlet.harness.targets.capabilities import TRACED as TRACED
 from gauntlet.harness.targets.errors import MemberDied as MemberDied
 from gauntlet.harness.targets.errors import NotServing as NotServing
@@ -56,6 +57,7 @@ from gauntlet.harness.transport.tls import Tls
 if TYPE_CHECKING:
     from gauntlet.harness.client import EtcdClient
     from gauntlet.harness.instrumented.build import Binary
+    from gauntlet.harness.records.examination import Examination
     from gauntlet.harness.transport.channel import Channel, Dial
 
 FEW_FILES = 1024  # that a process may open under systemd and in most shells, until it asks for more
@@ -109,6 +111,7 @@ class TargetOptions:
     verbose: bool = True  # a simulated cluster says which settings the seed chose
     unlinked: frozenset[str] = frozenset()  # kinds of links (links.py) that no fault needs, and get no proxy
     episodes: bool = False  # the run decides the moments: simulated members crash at once
+    shell: str = ""  # a command that opens a shell at a member of somebody's cluster
 
     def flags_of(self, member: str) -> list[str]:
         return [*self.flags, *self.member_flags.get(member, ())]
@@ -125,6 +128,8 @@ class Target(ABC):
     accepts: tuple[str, ...] = ()
     """Which of `flags`, `env` and `tls` a user's class obeys. Gauntlet reports the others as unused."""
     _gauntlet_ports: PortPool | None = None  # of `free_address`
+    _gauntlet_examination: Examination | None = None  # the latest, of an external cluster
+    _gauntlet_examination_is_used = False  # by a run
 
     def __init__(self, name: str, options: TargetOptions) -> None:
         self.name = name  # as on the command line
@@ -252,7 +257,7 @@ class Target(ABC):
         """
         if capability in LINK_CAPABILITIES:
             return "links that Gauntlet can break, which this target does not have"
-        if capability == COMMANDS:
+        if capability in (COMMANDS, SHELL):
             return "an external cluster: --target endpoints:HOST:PORT,..."
         part = PART_FOR.get(capability)
         if part is not None and self.__has_part(part):
@@ -394,6 +399,13 @@ class Target(ABC):
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         await self.stop()
+
+
+def examination_of(target: Target) -> Examination:
+    """Returns the latest examination of an external cluster, and an empty one for any other target."""
+    from gauntlet.harness.records.examination import Examination  # loads msgspec
+
+    return target._gauntlet_examination or Examination()
 
 
 def connect_members(target: Target) -> None:

@@ -21,6 +21,7 @@ CLOCK = "clock"  # A member's clock can be changed.
 TRACED = "traced"  # A member's system calls can be blocked.
 OPEN_FILES = "open files"  # Members have a limit of open files, and their number can be seen.
 COMMANDS = "commands"  # A user's commands act on the members.
+SHELL = "shell"  # The user has given a command that opens a shell at a member.
 FAILPOINTS = "failpoints"  # Members can crash or wait at named places of their code.
 
 LINK_CAPABILITIES: Final = (NETWORK, PEER_NETWORK, PACKETS, PEER_PACKETS)
@@ -36,7 +37,7 @@ PART_FOR: Final[Mapping[str, type]] = {
     LOCAL_FILES: parts.HostDisk,
     CLOCK: parts.Clock,
 }
-ALL_CAPABILITIES: Final = (*LINK_CAPABILITIES, COMMANDS, *PART_FOR)
+ALL_CAPABILITIES: Final = (*LINK_CAPABILITIES, COMMANDS, SHELL, *PART_FOR)
 
 
 class Capabilities(frozenset[str]):

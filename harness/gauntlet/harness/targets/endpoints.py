@@ -1,5 +1,5 @@
 """Target `endpoints:HOST:PORT,...`: somebody's cluster. Only the clients' own links are ours to break; the
-rest is for commands of the user's own (faults/command.py).
+rest is for the user's shell (faults/shell) or commands (faults/command.py).
 
 Connections are encrypted where an address begins with `https://`, or where it has no scheme and
 credentials.py finds certificates.
@@ -16,18 +16,18 @@ from gauntlet.harness.targets.base import (
     COMMANDS,
     NETWORK,
     PACKETS,
-    NotServing,
+    SHELL,
     Target,
     TargetError,
     TargetOptions,
     TargetSpecError,
+    connect_members,
 )
 from gauntlet.harness.targets.foreign import ApiOnlyMember, offers_all
 from gauntlet.harness.targets.links import CLIENT, links_through
 from gauntlet.harness.targets.packets import missing_for_packet_loss
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.tasks import shielded
-from gauntlet.harness.tools.undo import needing_repair
 from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, start_toxiproxy
 from gauntlet.harness.toxiproxy.launch import check_spec as check_toxiproxy
 from gauntlet.harness.transport.credentials import Credentials
@@ -37,19 +37,6 @@ if TYPE_CHECKING:
     from gauntlet.harness.transport.channel import Channel, Dial, Metadata
 
 _LOGIN = "/etcdserverpb.Auth/Authenticate"
-
-
-async def _why_silent(address: str) -> str:
-    host, _, port = address.rpartition(":")
-    try:
-        async with asyncio.timeout(3):
-            _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
-    except ConnectionRefusedError:
-        return f"{address} refuses connections"
-    except OSError as error:
-        return f"{address} cannot be reached ({error.strerror or 'timed out'})"
-    writer.close()
-    return f"{address} accepts connections, so check its TLS settings and its quorum"
 
 
 class EndpointsTarget(Target):
@@ -72,6 +59,8 @@ class EndpointsTarget(Target):
     def missing_for(self, capability: str) -> str | None:
         if capability in (NETWORK, COMMANDS):
             return None
+        if capability == SHELL:
+            return None if self.options.shell else "members that Gauntlet starts, or --shell"
         if capability == PACKETS:
             return (
                 missing_for_packet_loss() if self.options.toxiproxy in OURS else "a local Toxiproxy process"
@@ -126,22 +115,22 @@ class EndpointsTarget(Target):
                 member.tls = replace(self._tls, server_name=address.rpartition(":")[0].strip("[]"))
 
     async def start(self) -> None:
+        from gauntlet.harness.examination.start import examine_until_serving  # loads grpcio
+
         self.attach()
         self.options.directory.mkdir(parents=True, exist_ok=True)
+        self._gauntlet_examination = await examine_until_serving(self)
         if CLIENT in self.options.unlinked:
             for member in self._remote.values():
                 member.endpoint = member.direct
         else:
             await self._interpose()
-        try:
             await self.wait_healthy(self.options.start_timeout)
-        except NotServing as error:
-            notes = await asyncio.to_thread(needing_repair, list(self._addresses))
-            cause = "; ".join(map(str, notes)) or await _why_silent(self._remote[error.member].direct)
-            raise NotServing(f"{error}: {cause}", error.detail, error.member) from None
-        for member in self._remote.values():
-            member.version = self.versions[member.name] = await member.ask_version()
-            self.whole = self.whole and await offers_all(member)
+        connect_members(self)
+        versions = await asyncio.gather(*(member.ask_version() for member in self._remote.values()))
+        for member, version in zip(self._remote.values(), versions, strict=True):
+            member.version = self.versions[member.name] = version
+        self.whole = all(await asyncio.gather(*map(offers_all, self._remote.values())))
 
     async def _interpose(self) -> None:
         server = await start_toxiproxy(self.options.toxiproxy, self.options.directory / "toxiproxy.log")

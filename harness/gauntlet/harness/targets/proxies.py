@@ -151,7 +151,7 @@ class ProxiedTarget(Target):
         await self._started.enter_async_context(self._behind)
         if self._behind.dial is GatewayChannel and not self.passes_http:
             raise TargetError(f"{self.name}: the members serve no gRPC; try proxy:gateway:")
-        self.whole = self._behind.whole
+        self.whole, self._gauntlet_examination = self._behind.whole, self._behind._gauntlet_examination
         self.members, self.versions = self._behind.members, self._behind.versions  # `start` may replace them
         self._links = self._behind.links if self.can(NETWORK) else None
         ports = self._started.enter_context(closing(PortPool(_HOST)))

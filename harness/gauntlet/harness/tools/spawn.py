@@ -18,6 +18,7 @@ import atexit
 import contextlib
 import os
 import signal
+import socket
 import subprocess
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -155,10 +156,12 @@ def spawn(
     cwd: Path | None = None,
     pass_fds: Sequence[int] = (),
     files: int = 0,
+    connection: socket.socket | None = None,
 ) -> Child:
     """Starts the program with its output appended to the log. Call it inside the event loop.
 
     files: its soft limit of open files; 0 leaves it as ours is.
+    connection: becomes its standard input and output, so that only its errors go to the log.
     """
     loop = asyncio.get_running_loop()
     raise_file_limit()
@@ -167,9 +170,9 @@ def spawn(
     with log.open("ab") as output:
         process = subprocess.Popen(
             launcher,
-            stdin=subprocess.DEVNULL,
-            stdout=output,
-            stderr=subprocess.STDOUT,
+            stdin=connection.fileno() if connection else subprocess.DEVNULL,
+            stdout=connection.fileno() if connection else output,
+            stderr=output,
             env=None if env is None else dict(env),
             cwd=cwd,
             start_new_session=True,

@@ -67,7 +67,8 @@ def _given(config: pytest.Config, name: str) -> Any:
 
 def _test(**run: Any) -> Any:
     words = (run.get("workload"), run["faults"], f"{run['nodes']}-members" if "nodes" in run else None)
-    return pytest.param(run, marks=pytest.mark.gauntlet(**run), id="-".join(filter(None, words)))
+    mark = pytest.mark.gauntlet(**run, shell="")  # a user's shell is for the faults that the user names
+    return pytest.param(run, marks=mark, id="-".join(filter(None, words)))
 
 
 def test_run(run: dict[str, Any], gauntlet_shared_run: Any) -> None:

@@ -35,7 +35,9 @@ def cleanup(as_json: bool, **values: str) -> int:
     member broken, because your `undo` never succeeded, it says how to repair that, and exits with 3.
     """
     from gauntlet.api.errors import RpcError
+    from gauntlet.harness.examination.survey import examine
     from gauntlet.harness.provision.cluster import attach
+    from gauntlet.harness.records.examination import Severity, in_a_line
     from gauntlet.harness.tools.tasks import run_until_interrupted
     from gauntlet.harness.tools.undo import needing_repair
 
@@ -53,42 +55,45 @@ def cleanup(as_json: bool, **values: str) -> int:
     cluster, prefix = attach(resolved.target, terms), terms.prefix
     addresses = list(cluster.direct_endpoints.values())
     say = partial(print, file=sys.stderr if as_json else sys.stdout, flush=True)
+    examination = run_until_interrupted(examine(cluster))
+    fatal = examination.problems_of(Severity.FATAL)
+    if examination.is_split or (fatal and not any(endpoint.serves for endpoint in examination.endpoints)):
+        raise HarnessError(
+            in_a_line([f"cannot clean up below {prefix}/: {fatal[0]}", *needing_repair(addresses)])
+        )
     try:
-        runs = run_until_interrupted(_remove(cluster, prefix, say))
+        runs, unmarked = run_until_interrupted(_remove(cluster, prefix, say))
     except RpcError as error:
         failure = f"cannot clean up below {prefix}/: {error.message}"
         raise HarnessError("; ".join([failure, *map(str, needing_repair(addresses))])) from error
     repairs = [str(note) for note in needing_repair(addresses)]
     if as_json:
-        print_json({"runs": runs, "not_undone": repairs})
+        print_json({"runs": runs, "not_undone": repairs, "unmarked": unmarked})
     if repairs:
         raise HarnessError("; ".join(repairs))
     say(f"no killed run is left below {prefix}/")
+    for run in unmarked:
+        say(printable(f"but {run}/ has keys and no marker; they may be anybody's, and were left alone"))
     for note in needing_repair():
         say(printable(f"but at other addresses, {note}"))
-    for name in run_until_interrupted(_not_serving(cluster)):
-        say(
-            f"but {name} ({cluster.members[name].direct}) does not serve; if a run on another machine had"
-            " fault commands, run `gauntlet cleanup` there"
-        )
+    for endpoint in examination.endpoints:
+        if not endpoint.serves:
+            say(
+                f"but {endpoint.name} ({endpoint.address}) does not serve; if a run on another machine had"
+                " fault commands, run `gauntlet cleanup` there"
+            )
     return 0
-
-
-async def _not_serving(cluster: EndpointsTarget) -> list[str]:
-    import asyncio
-
-    serving = await asyncio.gather(*(member.is_healthy() for member in cluster.members.values()))
-    return [name for name, serves in zip(cluster.members, serving, strict=True) if not serves]
 
 
 async def _remove(
     cluster: EndpointsTarget, prefix: str, say: Callable[[str], None]
-) -> dict[str, dict[str, int]]:
-    """Keys without a marker are never deleted, whichever prefix is given."""
+) -> tuple[dict[str, dict[str, int]], list[str]]:
+    """Returns what became of each run, and the prefixes of runs whose keys have no marker. Those keys are
+    never deleted, whichever prefix is given."""
     import asyncio
 
     from gauntlet.harness.confinement.cleanup import existing, remove
-    from gauntlet.harness.confinement.marker import markers
+    from gauntlet.harness.confinement.marker import markers, unmarked_runs
     from gauntlet.harness.confinement.session import Session
 
     runs: dict[str, dict[str, int]] = {}
@@ -103,4 +108,4 @@ async def _remove(
             removed = await remove(session, marker.prefix, await existing(session, marker.leases))
             runs[marker.prefix] = {"running": False, "keys": removed.keys, "leases": removed.leases}
             say(f"{marker.prefix}: removed (keys: {removed.keys:,}, leases: {removed.leases:,})")
-    return runs
+        return runs, await unmarked_runs(session, prefix)

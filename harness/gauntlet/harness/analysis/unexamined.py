@@ -1,0 +1,40 @@
+"""What the verdict on an external cluster does not cover, and what was wrong there beside the history."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+from gauntlet.checkers.environment.effects import OUTSIDE
+from gauntlet.harness.errors import printable
+from gauntlet.harness.records.examination import Examination, Severity
+from gauntlet.harness.records.schema import FaultRecord, Hashes, Members
+
+
+def reservations(members: Members, faults: Sequence[FaultRecord]) -> list[str]:
+    """Returns the clauses that the line of the verdict needs. There are none for a cluster of ours."""
+    if (examination := members.examination) is None:
+        return []
+    said = [problem.cause for problem in examination.problems_of(Severity.WARNING)]
+    if members.hashes:
+        said += _not_compared(examination, members.hashes)
+    outside = Counter(fault.words for fault in faults if fault.kind == OUTSIDE and not fault.carried)
+    if outside:
+        counted = (words if times == 1 else f"{words} {times} times" for words, times in outside.items())
+        said.append(f"faults from outside the run: {', '.join(counted)}")
+    return [printable(clause) for clause in said]
+
+
+def _not_compared(examination: Examination, hashes: Hashes) -> Iterator[str]:
+    if not examination.members:
+        if len(hashes.members) < 2:
+            yield "no members were compared, and the cluster does not list them"
+        return
+    others = [examination.name_of(member.id) for member in examination.members if member.id not in hashes.ids]
+    if others and len(hashes.ids) < 2:
+        yield f"no members were compared: {', '.join(others)} not examined"
+    elif others:
+        yield f"not examined: {', '.join(others)}"
+    if len(hashes.ids) > 1 and hashes.by_keys:
+        why = "HashKV needs the role root" if hashes.denied else "their hashes could not be had"
+        yield f"members were compared only by the run's keys, because {why}"

@@ -1,0 +1,175 @@
+"""Says why no gRPC connection to an address comes about: the name, TCP, TLS or the protocol."""
+
+from __future__ import annotations
+
+import asyncio
+import datetime
+import socket
+import ssl
+from contextlib import suppress
+from typing import Final
+
+from gauntlet.harness.records.examination import Problem, Severity
+from gauntlet.harness.transport.tls import Tls
+
+SECONDS: Final = 2.0  # for each step
+_GREETING: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes(
+    (0, 0, 0, 4, 0, 0, 0, 0, 0)
+)  # with no settings
+_TLS_ALERT: Final = b"\x15\x03"
+# OpenSSL's results of verifying a certificate.
+_NOT_YET_VALID, _EXPIRED = 9, 10
+_WRONG_NAME: Final = (62, 64)  # for a host name, and for an IP address
+_FROZEN: Final = "its process may be frozen, starting or overloaded: look at it and at its log"
+
+
+async def why_unreachable(address: str, tls: Tls | None) -> Problem | None:
+    """Connects step by step, and returns the first that fails. Its cause follows the endpoint's name."""
+    host, _, port = address.rpartition(":")
+    try:
+        async with asyncio.timeout(SECONDS):
+            reader, writer = await asyncio.open_connection(host.strip("[]"), int(port))
+    except (OSError, UnicodeError) as error:
+        return _of_tcp(error)
+    try:
+        if tls is None:
+            return await _without_tls(reader, writer, address)
+        return await _with_tls(reader, writer, tls)
+    except TimeoutError:
+        return Problem(Severity.TEMPORARY, "accepts connections but does not respond", _FROZEN)
+    finally:
+        writer.transport.abort()
+
+
+def _of_tcp(error: Exception) -> Problem:
+    if isinstance(error, ConnectionRefusedError):
+        return Problem(Severity.TEMPORARY, "refuses connections", "start the member, or check the port")
+    if isinstance(error, socket.gaierror | UnicodeError):
+        return Problem(
+            Severity.TEMPORARY, f"has a name that does not resolve ({error})", "check its spelling"
+        )
+    reason = getattr(error, "strerror", None) or "timed out"
+    return Problem(
+        Severity.TEMPORARY, f"cannot be reached ({reason})", "check the machine, the route and the firewall"
+    )
+
+
+async def _greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
+    """Returns the first bytes with which the server responds to the start of HTTP/2."""
+    writer.write(_GREETING)
+    async with asyncio.timeout(SECONDS):
+        return await reader.read(64)
+
+
+async def _without_tls(
+    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: str
+) -> Problem | None:
+    response = b""
+    with suppress(ConnectionError):
+        response = await _greet(reader, writer)
+    if (not response or response.startswith((_TLS_ALERT, b"HTTP/"))) and await _speaks_tls(address):
+        return Problem(Severity.FATAL, "expects TLS", "write it as https://..., and set ETCDCTL_CACERT")
+    return _of_the_response(response)
+
+
+async def _speaks_tls(address: str) -> bool:
+    """Nothing is sent but the handshake, which fails because it trusts nobody."""
+    host, _, port = address.rpartition(":")
+    try:
+        async with asyncio.timeout(SECONDS):
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            _, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=context)
+            writer.transport.abort()
+    except OSError as error:
+        return isinstance(error, ssl.SSLCertVerificationError)
+    return True
+
+
+async def _with_tls(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, tls: Tls) -> Problem | None:
+    context = tls.context()
+    context.set_alpn_protocols(["h2"])
+    try:
+        async with asyncio.timeout(SECONDS):
+            await writer.start_tls(context, server_hostname=tls.server_name)
+    except ssl.SSLCertVerificationError as error:
+        return _of_the_servers_certificate(error, tls)
+    except ssl.SSLError as error:
+        if "ALERT" in str(error.reason):  # TLS 1.2 checks the client within the handshake.
+            return _of_our_certificate(error, tls)
+        return Problem(Severity.FATAL, f"does not speak TLS ({error.reason})", "write it as http://...")
+    except ConnectionError:
+        return Problem(
+            Severity.TEMPORARY,
+            "closes the connection during the TLS handshake",
+            "write it as http://... if it has no TLS; a load balancer may have no member behind it",
+        )
+    try:
+        return _of_the_response(await _greet(reader, writer))
+    except ssl.SSLError as error:
+        return _of_our_certificate(error, tls)
+    except ConnectionError:  # The reset can overtake the alert.
+        return _outside_its_dates(tls) or _of_the_response(b"")
+
+
+def _of_the_response(response: bytes) -> Problem | None:
+    if not response:
+        return Problem(
+            Severity.TEMPORARY,
+            "closes connections at once",
+            "a load balancer or a tunnel may have no member behind it",
+        )
+    if response[3:4] == b"\x04":  # An HTTP/2 server begins with its settings.
+        return None
+    return Problem(
+        Severity.TEMPORARY,
+        f"does not speak gRPC, and says {response.splitlines()[0][:40]!r}",
+        "give the client port, which is usually 2379",
+    )
+
+
+def _of_the_servers_certificate(error: ssl.SSLCertVerificationError, tls: Tls) -> Problem:
+    if error.verify_code == _EXPIRED:
+        return Problem(Severity.FATAL, "has a certificate that has expired", "renew it, or its authority's")
+    if error.verify_code == _NOT_YET_VALID:
+        return Problem(Severity.TEMPORARY, "has a certificate that is not yet valid", "compare the clocks")
+    if error.verify_code in _WRONG_NAME:
+        return Problem(
+            Severity.FATAL,
+            f"has a certificate that is not valid for the name {tls.server_name}",
+            "use an address that the certificate names, or add this one to its subject alternative names",
+        )
+    return Problem(
+        Severity.FATAL,
+        f"has a certificate that is not trusted ({error.verify_message})",
+        "set ETCDCTL_CACERT to the cluster's certificate authority",
+    )
+
+
+def _of_our_certificate(error: ssl.SSLError, tls: Tls) -> Problem:
+    alert = str(error.reason).rpartition("ALERT_")[2].lower().replace("_", " ")
+    if tls.certificate is None:
+        return Problem(
+            Severity.FATAL, f"requires a client certificate ({alert})", "set ETCDCTL_CERT and ETCDCTL_KEY"
+        )
+    return _outside_its_dates(tls) or Problem(
+        Severity.FATAL,
+        f"rejects the client certificate ({alert})",
+        "use one for clients, from the authority in the member's --trusted-ca-file",
+    )
+
+
+def _outside_its_dates(tls: Tls) -> Problem | None:
+    """Servers often call an expired certificate only "bad", so we look at ours ourselves."""
+    from cryptography import x509  # takes time to load
+
+    try:
+        certificate = x509.load_pem_x509_certificate(tls.certificate or b"")
+    except ValueError:
+        return None
+    now, rejects = datetime.datetime.now(datetime.UTC), "rejects the client certificate, which"
+    if (end := certificate.not_valid_after_utc) < now:
+        return Problem(Severity.FATAL, f"{rejects} expired on {end:%Y-%m-%d}", "renew it (ETCDCTL_CERT)")
+    if (begin := certificate.not_valid_before_utc) > now:
+        cause = f"{rejects} is not valid before {begin:%Y-%m-%d %H:%M} UTC"
+        return Problem(Severity.TEMPORARY, cause, "compare the clocks")
+    return None

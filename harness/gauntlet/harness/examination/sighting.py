@@ -1,0 +1,151 @@
+"""One look at whichever member a connection leads to."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, Final
+
+from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.confinement.session import Session
+from gauntlet.harness.records.examination import ListedMember
+from gauntlet.harness.settings.terms import probe_key
+from gauntlet.harness.targets.base import Target, examination_of
+from gauntlet.harness.targets.health import NOT_PERMITTED
+from google.protobuf.message import Message
+
+ASK_SECONDS: Final = 3.0  # for a call, with its connection and its login
+_OF_A_MEMBER: Final = "etcdserver: "
+
+
+def is_silence(outcome: object) -> bool:
+    """Returns whether the outcome of a call is that nothing came in time."""
+    return isinstance(outcome, RpcError) and outcome.code is Code.DEADLINE_EXCEEDED
+
+
+def is_disconnection(outcome: object) -> bool:
+    """Returns whether the outcome of a call is a connection that was refused or broke."""
+    return (
+        isinstance(outcome, RpcError)
+        and outcome.code is Code.UNAVAILABLE
+        and not outcome.message.startswith(_OF_A_MEMBER)
+    )
+
+
+def seconds_to_respond(target: Target, endpoint: str) -> float:
+    """Returns the time after which a member counts as silent. It allows for a new connection with TLS."""
+    return 1.0 + 5 * examination_of(target).endpoint(endpoint).latency_ms / 1000
+
+
+async def start_time(target: Target, endpoint: str) -> int:
+    """Returns when the member's process started, in seconds since 1970, or 0 if that cannot be known."""
+    if len(examination_of(target).endpoint(endpoint).responders) > 1:
+        return 0
+    return await target.members[endpoint].metric(b"process_start_time_seconds")
+
+
+@dataclass(frozen=True, slots=True)
+class Sighting:
+    """The outcomes of three calls. A store may lack the first two, or deny any of them to this user."""
+
+    status: pb.StatusResponse | RpcError
+    local_read: pb.RangeResponse | RpcError
+    read: pb.RangeResponse | RpcError
+    local_read_seconds: float
+    read_seconds: float
+
+    @property
+    def serves(self) -> bool:
+        """Whether the cluster has confirmed a read through this member."""
+        return not isinstance(self.read, RpcError) or self.read.code in NOT_PERMITTED
+
+    @property
+    def is_silent(self) -> bool:
+        return all(map(is_silence, self._outcomes))
+
+    @property
+    def is_disconnected(self) -> bool:
+        return all(map(is_disconnection, self._outcomes))
+
+    @property
+    def responds(self) -> bool:
+        return not (self.is_silent or self.is_disconnected)
+
+    @property
+    def header(self) -> pb.ResponseHeader:
+        """The header of a response, or an empty one if every call failed."""
+        headers = (outcome.header for outcome in self._outcomes if not isinstance(outcome, RpcError))
+        return next(headers, pb.ResponseHeader())
+
+    @property
+    def known_status(self) -> pb.StatusResponse:
+        """The status, or an empty one if the call failed."""
+        return pb.StatusResponse() if isinstance(self.status, RpcError) else self.status
+
+    @property
+    def leads(self) -> bool:
+        status = self.known_status
+        return status.leader != 0 and status.leader == status.header.member_id
+
+    @property
+    def has_no_leader(self) -> bool:
+        return not isinstance(self.status, RpcError) and self.status.leader == 0
+
+    @property
+    def _outcomes(self) -> Sequence[pb.StatusResponse | pb.RangeResponse | RpcError]:
+        return self.read, self.local_read, self.status
+
+
+class Lookout(Session):
+    """A session that looks at members. It only reads, and only the probe key."""
+
+    def __init__(self, target: Target) -> None:
+        super().__init__(target)
+        self.by_endpoint = dict(zip(target.direct_endpoints, self.clients, strict=True))
+        self._key = probe_key(target.options.prefix)
+
+    async def look(self, client: EtcdClient, seconds: float = ASK_SECONDS) -> Sighting:
+        (status, _), (local_read, local_seconds), (read, read_seconds) = await asyncio.gather(
+            self._timed(client, "Maintenance/Status", pb.StatusRequest(), seconds),
+            self._timed(client, "KV/Range", pb.RangeRequest(key=self._key, serializable=True), seconds),
+            self._timed(client, "KV/Range", pb.RangeRequest(key=self._key), seconds),
+        )
+        return Sighting(status, local_read, read, local_seconds, read_seconds)
+
+    async def look_at_all(self) -> dict[str, Sighting]:
+        """Looks at every endpoint at once, each for its `seconds_to_respond`."""
+        clients = self.by_endpoint
+        looks = (
+            self.look(client, seconds_to_respond(self._target, name)) for name, client in clients.items()
+        )
+        return dict(zip(clients, await asyncio.gather(*looks), strict=True))
+
+    async def list_members(self, client: EtcdClient) -> list[ListedMember]:
+        """Returns the members that this one knows of, or none if it does not tell."""
+        listed, _ = await self._timed(client, "Cluster/MemberList", pb.MemberListRequest(), ASK_SECONDS)
+        if isinstance(listed, RpcError):
+            return []
+        if all(member.ID != listed.header.member_id for member in listed.members):
+            return []  # A gRPC proxy lists itself.
+        return [
+            ListedMember(member.ID, member.name, member.isLearner, [*member.peerURLs], [*member.clientURLs])
+            for member in listed.members
+        ]
+
+    async def _timed(
+        self, client: EtcdClient, rpc: str, request: Message, seconds: float
+    ) -> tuple[Any, float]:
+        """Returns the response or the error, and the seconds that it took."""
+        now = asyncio.get_running_loop().time
+        began = now()
+        try:
+            async with asyncio.timeout(seconds):
+                outcome = await self.call_at(client, rpc, request)
+        except RpcError as error:
+            outcome = error
+        except TimeoutError:
+            outcome = RpcError(Code.DEADLINE_EXCEEDED, f"no response within {seconds:.0f} s")
+        return outcome, now() - began

@@ -1,0 +1,63 @@
+"""An examination as a small table."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from gauntlet.harness.errors import printable
+from gauntlet.harness.records.examination import Endpoint, Examination, Responder, Severity
+
+HEADINGS: Final = ("endpoint", "member", "role", "version", "revision", "latency")
+
+
+def rows(found: Examination) -> list[list[str]]:
+    """Returns the cells below `HEADINGS`: a row for each member at each endpoint, then the other members."""
+    table = [row for endpoint in found.endpoints for row in _rows_of(endpoint, found)]
+    has_all_endpoints = all(endpoint.responders for endpoint in found.endpoints)
+    for member in found.members:
+        if member.id not in found.reached and has_all_endpoints:
+            role = "learner" if member.learner else "voter"
+            table.append(["not given", found.name_of(member.id), role, "", "", ""])
+    return table
+
+
+def _rows_of(endpoint: Endpoint, found: Examination) -> Iterator[list[str]]:
+    place = f"{endpoint.name} {endpoint.address}"
+    latency = f"{endpoint.latency_ms:.0f} ms" if endpoint.serves else "does not serve"
+    if not endpoint.responders:
+        yield [place, "?", "", "", "", latency]
+    for responder in endpoint.responders:
+        name = found.name_of(responder.id) if responder.id else "?"
+        role = ", ".join([_role(responder), *found.alarms.get(responder.id, ())])
+        yield [place, name, role, responder.version, str(responder.revision or ""), latency]
+        place, latency = "   or", ""
+
+
+def _role(responder: Responder) -> str:
+    if responder.learner:
+        return "learner"
+    return "leader" if responder.leads else "voter"
+
+
+def lines(found: Examination) -> list[str]:
+    """Returns the table for a terminal, and below it the warnings and the addresses that are missing."""
+    table = [list(HEADINGS), *([printable(cell) for cell in row] for row in rows(found))]
+    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+    printed = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in table]
+    printed += (printable(f"warning: {problem}") for problem in found.problems_of(Severity.WARNING))
+    if offer := advertised(found):
+        printed.append(printable(offer))
+    return printed
+
+
+def advertised(found: Examination) -> str:
+    """Returns a sentence with the voters' own addresses, unless each is an endpoint already."""
+    given = {endpoint.member_id for endpoint in found.endpoints}
+    urls = [member.client_urls[0] for member in found.voters if member.client_urls]
+    all_serve = all(endpoint.serves for endpoint in found.endpoints)
+    if not (urls and all_serve) or given >= {member.id for member in found.voters}:
+        return ""
+    if found.problems_of(Severity.FATAL):
+        return ""
+    return f"to check each member, give the addresses that they advertise: endpoints:{','.join(urls)}"

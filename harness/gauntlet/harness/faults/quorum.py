@@ -1,0 +1,121 @@
+"""Keeps a fault from taking the quorum of an external cluster by surprise.
+
+A fault is refused if a quorum would be left with all voters up, and is not left with those that are up now.
+One that takes a majority by itself, or with other faults of the run, is what the user has asked for.
+
+Gauntlet connects only to the endpoints. Any other voter counts as up if one of those has a connection to it,
+by the metric `etcd_network_active_peers`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Collection, Sequence
+from contextlib import aclosing, suppress
+from dataclasses import dataclass
+from typing import Final
+
+from gauntlet.harness.errors import printable
+from gauntlet.harness.examination.sighting import Lookout
+from gauntlet.harness.faults.fault import Fault, Refused
+from gauntlet.harness.records.examination import ListedMember
+from gauntlet.harness.targets.base import Target, examination_of
+from gauntlet.harness.targets.member import get_page
+
+PATIENCE_SECONDS: Final = 4.0  # for an election, or for a member that is just coming back
+ALLOW: Final = "--allow-quorum-loss (in pytest: --gauntlet-allow-quorum-loss)"
+_ACTIVE_PEER: Final = re.compile(rb'^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} 1(?:\.0)?$', re.M)
+_PAUSE: Final = 0.3
+
+
+@dataclass(frozen=True, slots=True)
+class Roll:
+    """Who is there now. `unseen` are the voters of which nothing can be known."""
+
+    members: Sequence[ListedMember]
+    ids: dict[str, int]  # by endpoint; 0 for one that is not one member
+    responding: set[str]  # endpoints
+    up: set[int]
+    unseen: set[int]
+
+    @property
+    def voters(self) -> set[int]:
+        return {member.id for member in self.members if not member.learner}
+
+    def missing(self, trust_unseen: bool) -> set[int]:
+        return self.voters - self.up - (self.unseen if trust_unseen else set())
+
+    def loses_quorum(self, taken: Collection[str], missing: Collection[int]) -> bool:
+        """Returns whether no quorum is left without these endpoints and these members."""
+        behind_balancers = sum(not self.ids[name] for name in taken)
+        left = self.voters.difference(missing, (self.ids[name] for name in taken))
+        return len(left) - behind_balancers <= len(self.voters) // 2
+
+    def names(self, ids: Collection[int]) -> str:
+        names = (member.name or f"{member.id:x}" for member in self.members if member.id in ids)
+        return printable(", ".join(names))
+
+
+async def protect_quorum(fault: Fault, taken: Sequence[str], trust_unseen: bool) -> Roll:
+    """Notes that the fault holds these members, and returns the roll. Raises Refused as the module says.
+
+    With `trust_unseen`, a voter of which nothing can be known only gives a warning. The fault has to take its
+    entry out of `FaultContext.holding` when it heals.
+    """
+    context, now = fault.context, asyncio.get_running_loop().time
+    context.holding[fault.id] = list(taken)
+    deadline = now() + PATIENCE_SECONDS
+    while True:
+        roll = await call_roll(fault.target)
+        held = {name for members in context.holding.values() for name in members}
+        if context.may_lose_quorum or roll.loses_quorum(held, ()):
+            return roll
+        missing = roll.missing(trust_unseen) - {roll.ids[name] for name in held}
+        if not roll.loses_quorum(held, missing):
+            if roll.loses_quorum(held, missing | roll.unseen):
+                fault.target.options.say(
+                    f"warning: {fault.words()} takes the quorum if {roll.names(roll.unseen)} is down, which"
+                    " cannot be seen from these endpoints"
+                )
+            return roll
+        if now() >= deadline or missing <= roll.unseen:
+            state = "cannot be seen from these endpoints" if missing <= roll.unseen else "is missing"
+            raise Refused(
+                f"it would take the quorum, because {roll.names(missing)} {state}; {ALLOW} permits it"
+            )
+        await asyncio.sleep(_PAUSE)
+
+
+async def call_roll(target: Target) -> Roll:
+    """Looks at every endpoint once."""
+    earlier = examination_of(target)
+    async with aclosing(Lookout(target)) as lookout:
+        sightings = await lookout.look_at_all()
+        serving = [name for name, sighting in sightings.items() if sighting.serves]
+        members = await lookout.list_members(lookout.by_endpoint[serving[0]]) if serving else []
+    ids = {}
+    for name, sighting in sightings.items():
+        known = earlier.endpoint(name)
+        ids[name] = 0 if len(known.responders) > 1 else sighting.header.member_id or known.member_id
+    responding = {name for name, sighting in sightings.items() if sighting.responds}
+    up = {ids[name] or sightings[name].header.member_id for name in serving}
+    members = members or earlier.members
+    elsewhere = {member.id for member in members if not member.learner} - up - set(ids.values())
+    if not (elsewhere and serving):
+        return Roll(members, ids, responding, up, set())
+    connected = await _connected_peers(target, serving)
+    if connected is None:
+        return Roll(members, ids, responding, up, elsewhere)
+    return Roll(members, ids, responding, up | (elsewhere & connected), set())
+
+
+async def _connected_peers(target: Target, endpoints: Sequence[str]) -> set[int] | None:
+    """Returns the IDs of the peers that these have connections to, or None if none has the metric."""
+    pages = []
+    for name in endpoints:
+        with suppress(OSError):
+            pages.append((await get_page(target.members[name], "/metrics")).body)
+    if not any(b"etcd_network_active_peers" in page for page in pages):
+        return None
+    return {int(peer, 16) for page in pages for peer in _ACTIVE_PEER.findall(page)}

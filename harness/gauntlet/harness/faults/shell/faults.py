@@ -1,0 +1,238 @@
+"""`kill`, `pause`, `isolate` and `cut` for a cluster that is not ours.
+
+They take the place of the built-in faults of the same names, and only where the user has named one. They are
+in no group, and a seed never lets them take more than a minority.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import abstractmethod
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from random import Random
+from typing import Any, ClassVar, Final
+
+from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.errors import printable
+from gauntlet.harness.faults import network, process
+from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.quorum import Roll, protect_quorum
+from gauntlet.harness.faults.shell import firewall
+from gauntlet.harness.faults.shell.connection import Shell, filled
+from gauntlet.harness.faults.shell.hold import Hold, Steps
+from gauntlet.harness.faults.shell.machine import Machine, survey
+from gauntlet.harness.records.examination import ListedMember
+from gauntlet.harness.targets.base import COMMANDS, SHELL, TargetError
+from gauntlet.workloads.workload import together
+
+
+class ShellFault(Fault):
+    """Opens a shell at each of its members, finds their processes, and only then begins."""
+
+    needs = SHELL
+    whom = "one minority"
+    takes_down = True
+    in_groups = False
+    overhead = 1.0
+    tools: ClassVar[tuple[str, ...]] = ()  # that it needs there, beside those of every fault
+
+    def __init__(self, id: str, params: Params, context: FaultContext) -> None:
+        super().__init__(id, params, context)
+        self._holds: dict[str, Hold] = {}
+        self._machines: dict[str, Machine] = {}
+        self._listed: Sequence[ListedMember] = ()
+        self._began = 0.0
+
+    @abstractmethod
+    def _steps(self, name: str) -> Steps:
+        """Returns the commands for one of its members. Raises Refused."""
+
+    def _taken(self) -> list[str]:
+        """Returns the members that the quorum has to do without."""
+        return self.members
+
+    async def start(self) -> None:
+        await super().start()
+        roll = await protect_quorum(self, self._taken(), trust_unseen=False)
+        self._listed = roll.members
+        members = {name: _member_at(name, roll, self.context) for name in self.members}
+        for name, member in members.items():
+            self._holds[name] = Hold(name, partial(self._open, name, self._command(name, member)))
+        await together(self._survey(name, member) for name, member in members.items())
+        steps = {name: self._steps(name) for name in self.members}
+        self._began = asyncio.get_running_loop().time()
+        await together(hold.begin(steps[name]) for name, hold in self._holds.items())
+
+    async def took_effect(self) -> bool:
+        """One that has ended early is not the fault that was asked for."""
+        proofs = await asyncio.gather(*(hold.look() for hold in self._holds.values()))
+        for (name, hold), proof in zip(self._holds.items(), proofs, strict=True):
+            self.proof.append(printable(f"{name}: {proof or 'nothing was seen'}"))
+            if hold.lost_at is not None:
+                self.proof.append(f"it ended after {hold.lost_at - self._began:.1f} s, because {hold.lost}")
+        return all(proofs) and not any(hold.lost for hold in self._holds.values())
+
+    async def heal(self) -> None:
+        ends = await asyncio.gather(*(hold.end() for hold in self._holds.values()), return_exceptions=True)
+        self.context.holding.pop(self.id, None)
+        for error in filter(None, ends):
+            raise error
+
+    def _command(self, name: str, member: ListedMember) -> str:
+        host, _, port = self.target.members[name].direct.rpartition(":")
+        values = {"member": name, "name": member.name, "host": host.strip("[]"), "port": port}
+        return filled(self.target.options.shell, values)
+
+    async def _open(self, name: str, command: str) -> Shell:
+        return await Shell.open(name, command, self.target.options.directory / f"shell-{name}.log")
+
+    async def _survey(self, name: str, member: ListedMember) -> None:
+        shell = await self._holds[name].connect()
+        self._machines[name] = await survey(shell, name, member, self._listed, self.tools)
+
+
+def _member_at(name: str, roll: Roll, context: FaultContext) -> ListedMember:
+    member = next((member for member in roll.members if member.id == roll.ids[name]), None)
+    if not roll.members:
+        raise Refused("the cluster does not list its members")
+    if member is None:
+        raise Refused(f"{name} is not one member: give each member's own address")
+    is_ours = sum(name in held for held in context.holding.values()) > 1
+    if name not in roll.responding and not is_ours:
+        raise Refused(f"{name} does not respond")
+    return member
+
+
+class Kill(ShellFault):
+    """Members are killed (SIGKILL), and their supervisors restart them."""
+
+    kind = "process"
+    causes = (Effect.RESTART,)
+    seconds = process.Kill.seconds
+
+    def _steps(self, name: str) -> Steps:
+        pid = self._machines[name].pid
+        return Steps(
+            do=f"kill -KILL {pid}",
+            undo="true",
+            prove=f"grep -qs '^State:.[^ZX]' /proc/{pid}/status || echo process {pid} is gone",
+        )
+
+    def words(self) -> str:
+        return f"{self.who} killed"
+
+
+class Pause(ShellFault):
+    """Members are paused (SIGSTOP), then resumed; their sockets still accept."""
+
+    kind = "process"
+    causes = (Effect.PAUSE,)
+    only_holds = True
+    seconds = process.Pause.seconds
+
+    async def start(self) -> None:
+        await super().start()
+        self.paused += self.members
+
+    def _steps(self, name: str) -> Steps:
+        pid = self._machines[name].pid
+        return Steps(
+            do=f"kill -STOP {pid}",
+            undo=f"kill -CONT {pid} 2>/dev/null || test ! -e /proc/{pid}",
+            prove=f"grep -qs '^State:.T' /proc/{pid}/status && echo process {pid} is stopped",
+        )
+
+    async def heal(self) -> None:
+        """The checks of leases have to know when a member went on."""
+        for name, hold in self._holds.items():
+            if hold.lost_at is not None:
+                self.spans[name] = self._began, hold.lost_at
+        await super().heal()
+
+    def words(self) -> str:
+        return f"{self.who} paused"
+
+
+class _Partition(ShellFault):
+    kind = "network"
+    causes = (Effect.PARTITION,)
+    only_holds = True
+    tools = ("nft",)
+
+    def _peers_of(self, name: str) -> list[ListedMember]:
+        """Returns the other members. Raises Refused if one is on the same machine."""
+        machine = self._machines[name]
+        peers = [peer for peer in self._listed if peer.id != machine.member.id]
+        for peer in peers:
+            if any(machine.is_local(address) for address, _ in machine.routes_to(peer)):
+                raise Refused(
+                    f"{name} shares its network with {printable(peer.name)}, so a firewall cannot tell their"
+                    " connections apart"
+                )
+        return peers
+
+    def _note_links(self, name: str, others: Iterable[str]) -> None:
+        links = {link for other in others for link in (f"{name}>{other}", f"{other}>{name}") if other != name}
+        self.links = sorted({*self.links, *links})
+
+
+class Isolate(_Partition):
+    """Members are cut off from all others; their clients still reach them."""
+
+    seconds = network.Isolate.seconds
+
+    def _steps(self, name: str) -> Steps:
+        machine, peers = self._machines[name], self._peers_of(name)
+        if not peers:
+            raise Refused(f"{name} is the only member")
+        self._note_links(name, self.target.members)
+        routes = machine.dialled(peers).union(*map(machine.routes_to, peers))
+        return firewall.drop(routes, machine.listeners)
+
+    def words(self) -> str:
+        return f"{self.who} isolated"
+
+
+class Cut(_Partition):
+    """Two members cannot reach each other; both still reach the rest.
+
+    Each side drops the connections that it dials, because NAT may hide where others come from.
+    """
+
+    least_members = 2
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return network.Cut.draw(random, members)
+
+    def _taken(self) -> list[str]:
+        """A quorum can have one of the two."""
+        return self.members[:1]
+
+    def _steps(self, name: str) -> Steps:
+        self._peers_of(name)
+        (other,) = set(self.members) - {name}
+        here, there = self._machines[name], self._machines[other]
+        dialled = {route for route in here.dialled([there.member]) if route[0] in there.addresses}
+        routes = dialled | here.routes_to(there.member)
+        if not routes:
+            raise TargetError(f"the shell at {name} cannot tell at which address it reaches {other}")
+        self._note_links(name, [other])
+        return firewall.drop(routes)
+
+    def words(self) -> str:
+        return f"{' and '.join(self.members)} cut apart"
+
+
+BY_SHELL: Final[Mapping[type[Fault], type[Fault]]] = {
+    process.Kill: Kill,
+    process.Pause: Pause,
+    network.Isolate: Isolate,
+    network.Cut: Cut,
+}
+
+
+def when_named(kind: type[Fault], capabilities: Iterable[str]) -> type[Fault]:
+    """Returns what a fault that the user has named is on a target with these capabilities."""
+    return BY_SHELL.get(kind, kind) if COMMANDS in capabilities else kind

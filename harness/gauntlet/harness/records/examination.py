@@ -1,0 +1,114 @@
+"""What is behind the addresses of an external cluster. A run saves it in members.json, as `examination`.
+
+An *endpoint* is an address that the user gave, and is named m1, m2 and so on. A *member* is what the cluster
+itself lists, with its own name and ID. An endpoint may lead to one member or to several.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import StrEnum
+
+from gauntlet.harness.errors import printable
+from msgspec import Struct
+
+
+class Severity(StrEnum):
+    FATAL = "fatal"  # Nothing can begin until somebody mends it.
+    TEMPORARY = "temporary"  # Nothing can begin now, but a cluster that is starting looks the same.
+    WARNING = "warning"
+
+
+class Problem(Struct, frozen=True):
+    severity: Severity
+    cause: str
+    remedy: str
+
+    def __str__(self) -> str:
+        return f"{self.cause}; {self.remedy}"
+
+
+def in_a_line(problems: Iterable[object]) -> str:
+    """Joins their sentences, with any control characters of the cluster's texts escaped."""
+    return printable("; ".join(map(str, problems)))
+
+
+class ListedMember(Struct):
+    """An entry of `MemberList`. The texts are the cluster's, and must not be trusted."""
+
+    id: int
+    name: str
+    learner: bool = False
+    peer_urls: list[str] = []
+    client_urls: list[str] = []
+
+
+class Responder(Struct):
+    """A member as it has responded at one endpoint. IDs are 0 where it does not tell them."""
+
+    id: int
+    cluster_id: int
+    revision: int = 0
+    version: str = ""
+    leads: bool = False
+    learner: bool = False
+
+
+class Endpoint(Struct):
+    """`round_trip_ms` is the time of a local read. `latency_ms` is that of one which the leader confirms."""
+
+    name: str
+    address: str
+    responders: list[Responder] = []
+    round_trip_ms: float = 0.0
+    latency_ms: float = 0.0
+    serves: bool = False
+
+    @property
+    def member_id(self) -> int:
+        """The ID of the one member to which every connection led, or else 0."""
+        return self.responders[0].id if len(self.responders) == 1 else 0
+
+
+class Examination(Struct):
+    """`members` is empty if the cluster does not list them. `alarms` has their names by the member's ID."""
+
+    endpoints: list[Endpoint] = []
+    members: list[ListedMember] = []
+    alarms: dict[int, list[str]] = {}
+    problems: list[Problem] = []
+    is_split: bool = False  # into several clusters
+
+    def endpoint(self, name: str) -> Endpoint:
+        """Returns the endpoint of that name, or one of which nothing is known."""
+        return next((known for known in self.endpoints if known.name == name), Endpoint(name, ""))
+
+    def name_of(self, member_id: int) -> str:
+        """Returns the member's own name, or its ID as etcdctl prints it."""
+        names = (member.name for member in self.members if member.id == member_id)
+        return next(names, "") or f"{member_id:x}"
+
+    def label(self, endpoint: str) -> str:
+        """Returns `m2 (cp2)`, or `m2` if the endpoint is not one member with another name."""
+        member_id = self.endpoint(endpoint).member_id
+        if not member_id or self.name_of(member_id) == endpoint:
+            return endpoint
+        return f"{endpoint} ({self.name_of(member_id)})"
+
+    @property
+    def voters(self) -> list[ListedMember]:
+        return [member for member in self.members if not member.learner]
+
+    @property
+    def reached(self) -> set[int]:
+        """The IDs of the members that have responded at some endpoint."""
+        return {responder.id for endpoint in self.endpoints for responder in endpoint.responders}
+
+    @property
+    def has_distinct_members(self) -> bool:
+        """Whether each endpoint is one member, and no two are the same."""
+        ids = [endpoint.member_id for endpoint in self.endpoints]
+        return bool(ids) and all(ids) and len(set(ids)) == len(ids)
+
+    def problems_of(self, severity: Severity) -> list[Problem]:
+        return [problem for problem in self.problems if problem.severity is severity]
