@@ -12,8 +12,10 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from distributed import KilledWorker, LocalCluster
+from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome
-from gauntlet.harness.hunt.machines import Machines
+from gauntlet.harness.hunt.machines import Machines, run_on_worker
+from gauntlet.harness.hunt.own_modules import pack
 from gauntlet.harness.hunt.workers import WorkersLost
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
@@ -71,7 +73,7 @@ def test_an_error_costs_a_run_and_a_lost_cluster_ends_the_hunt(lost, monkeypatch
             LocalCluster(asynchronous=True, **options) as cluster,
             Machines(cluster.scheduler_address) as machines,
         ):
-            for error in (KilledWorker("run", Mock(), 3), subprocess.TimeoutExpired("run", 1), ImportError()):
+            for error in (KilledWorker("run", Mock(), 3), ImportError()):
                 with monkeypatch.context() as patch:
                     patch.setattr(machines._client, "submit", Mock(side_effect=error))
                     assert "dask worker" in (await machines.run(Plan())).failed
@@ -101,8 +103,55 @@ def test_the_machines_close_although_a_cancellation_is_swallowed(monkeypatch) ->
         async with asyncio.timeout(20), Machines("tcp://127.0.0.1:1", size=1):
             await asked.wait()
 
-    client = AsyncMock()
+    client = AsyncMock(run=AsyncMock(return_value={}))
     monkeypatch.setattr("gauntlet.harness.hunt.machines.Client", AsyncMock(return_value=client))
     monkeypatch.setattr(asyncio, "wait_for", swallowing)
     asyncio.run(open_and_close())
     client.close.assert_awaited_once()
+
+
+def test_the_machines_that_lack_gauntlet_are_named(monkeypatch) -> None:
+    absent = ModuleNotFoundError("No module named 'gauntlet'")
+    workers = {"tcp://a:1": run_on_worker, "tcp://b:1": AttributeError(), "tcp://c:1": ImportError("no grpc")}
+    client = AsyncMock(run=AsyncMock(return_value=workers), run_on_scheduler=AsyncMock(side_effect=absent))
+    monkeypatch.setattr("gauntlet.harness.hunt.machines.Client", AsyncMock(return_value=client))
+    with pytest.raises(HarnessError) as raised:
+        asyncio.run(Machines("tcp://s:1").__aenter__())
+    assert str(raised.value) == (
+        "the dask scheduler at tcp://s:1 lacks Gauntlet; the dask worker tcp://b:1 has an older Gauntlet;"
+        " the dask worker tcp://c:1 cannot import Gauntlet: no grpc"
+    )
+    client.close.assert_awaited_once()
+
+
+@pytest.fixture
+def failure_on_a_worker(monkeypatch):
+    monkeypatch.setattr("gauntlet.harness.hunt.machines.get_worker", lambda: Mock(address="tcp://a:1"))
+    return lambda plan, modules=b"", **files: run_on_worker(plan.to_json(), modules, files)[0]["failed"]
+
+
+def test_a_worker_names_the_file_that_it_lacks(failure_on_a_worker, tmp_path) -> None:
+    failed = failure_on_a_worker(Plan(), **{"--credentials": f"{tmp_path}/login.toml"})
+    assert failed.startswith(
+        f"the dask worker tcp://a:1 lacks the file {tmp_path}/login.toml of --credentials"
+    )
+
+
+def test_a_worker_is_named_when_its_run_does_not_end(failure_on_a_worker, monkeypatch) -> None:
+    monkeypatch.setattr(
+        "gauntlet.harness.hunt.machines.run", Mock(side_effect=subprocess.TimeoutExpired("", 1))
+    )
+    assert failure_on_a_worker(Plan()) == "a run on the dask worker tcp://a:1 did not end in time"
+
+
+@pytest.mark.integration
+def test_a_worker_gets_own_modules_and_names_what_they_lack(
+    failure_on_a_worker, tmp_path, monkeypatch
+) -> None:
+    (tmp_path / "own_fault.py").write_text("import own_library")
+    (tmp_path / "own_library.py").write_text("import third_party")
+    with monkeypatch.context() as patch:
+        patch.chdir(tmp_path)
+        modules = pack(["own_fault"])
+    failed = failure_on_a_worker(Plan("simulated", faults="own_fault:Mine"), modules)
+    assert failed.startswith("the dask worker tcp://a:1 lacks the module third_party: ")

@@ -1,8 +1,9 @@
 """Runs on the machines of a dask cluster (extra `distributed`). What one of them shows comes back with its
 files.
 
-Each machine needs Gauntlet, and the programs of the target or a way to get them. A worker of dask has threads
-of its own, so every run there is a process that begins anew.
+The scheduler needs Gauntlet. Each worker needs it too, and the programs of the target or a way to get them.
+The user's own modules travel with each run (own_modules.py). A worker of dask has threads of its own, so
+every run there is a process that begins anew.
 """
 
 from __future__ import annotations
@@ -11,31 +12,41 @@ import asyncio
 import io
 import json
 import logging
+import re
 import subprocess
 import time
+from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Any, Self
 from zipfile import ZIP_DEFLATED, ZipFile
 
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.hunt import own_modules
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.workers import LONGEST, Workers, WorkersLost
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.settings.option import Paths
+from gauntlet.harness.settings.options import OPTIONS, option_of
 from gauntlet.harness.targets.base import PATIENCE
 from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.tools.watchdog import scratch
 
 try:
-    from distributed import Client, KilledWorker
+    from distributed import Client, KilledWorker, get_worker
 except ModuleNotFoundError as error:
     raise HarnessError("--dask needs dask.distributed: pip install '.[distributed]' in a clone") from error
 
 CONNECT_SECONDS = 60
 ABSENT_SECONDS = 20.0  # for which the cluster may be without workers
+NAMED = 3  # machines that one line names
 _LOGGERS = ("distributed.client", "distributed.batched", "distributed.core", "tornado.application")
+_NO_MODULE = re.compile(r"No module named '([\w.]+)'")
+_RUN = f"{__name__}:run_on_worker"
 
 
 class Machines(Workers):
@@ -46,6 +57,7 @@ class Machines(Workers):
         super().__init__(size)
         self._address = address
         self._given = size
+        self._pack = cache(own_modules.pack)  # all runs get the same sources
 
     async def __aenter__(self) -> Self:
         try:
@@ -53,6 +65,9 @@ class Machines(Workers):
             self._client = await connect(self._address, asynchronous=True, timeout=CONNECT_SECONDS)
         except (OSError, ValueError) as error:
             raise HarnessError(f"there is no dask scheduler at {self._address}: {error}") from error
+        if lacking := await self._who_lacks_gauntlet():
+            await self._client.close(timeout=ABSENT_SECONDS)
+            raise HarnessError(lacking)
         self.size = self._given or sum((await self._client.nthreads()).values()) or 1
         self._lost = asyncio.create_task(self._until_lost())
         for logger in map(logging.getLogger, _LOGGERS):
@@ -64,6 +79,25 @@ class Machines(Workers):
         with suppress(OSError):
             await self._client.close(timeout=ABSENT_SECONDS)
         await super().__aexit__(*why)
+
+    async def _who_lacks_gauntlet(self) -> str:
+        """Says which machines cannot import the function that makes a run; empty if all can. They are asked
+        through the standard library, which each of them has."""
+        errors: dict[str, object] = {}
+        try:
+            await self._client.run_on_scheduler(resolve_name, _RUN)
+        except Exception as error:  # whatever was raised there
+            errors[f"the dask scheduler at {self._address}"] = error
+        with suppress(OSError):  # `_until_lost` reports a lost scheduler
+            found = await self._client.run(resolve_name, _RUN, on_error="return")
+            errors |= {f"the dask worker {address}": found[address] for address in sorted(found)}
+        lacking = [
+            f"{who} {_lack(error)}"
+            for who, error in errors.items()
+            if isinstance(error, ImportError | AttributeError | HarnessError)
+        ]
+        more = f"; and {len(lacking) - NAMED} more" if len(lacking) > NAMED else ""
+        return "; ".join(lacking[:NAMED]) + more
 
     async def _until_lost(self) -> str:
         """Says why the cluster can make no more runs. dask itself waits for new workers indefinitely."""
@@ -91,14 +125,17 @@ class Machines(Workers):
             await ended(running)
 
     async def _on_a_worker(self, plan: Plan, place: Path) -> Outcome:
+        modules = self._pack(own_modules.named_modules(plan))
         try:
-            said, files = await self._client.submit(run, plan.to_json(), pure=False)
-        except KilledWorker:
-            return Outcome(plan, failed="every dask worker that tried this run died")
-        except subprocess.TimeoutExpired:
-            return Outcome(plan, failed="a run on a dask worker did not end in time")
-        except Exception as error:  # whatever was raised there
-            return Outcome(plan, failed=f"on a dask worker: {type(error).__name__}: {error}")
+            said, files = await self._client.submit(
+                run_on_worker, plan.to_json(), modules, _named_files(plan), pure=False
+            )
+        except KilledWorker as error:
+            died = f"every dask worker that tried this run died, the last one at {error.last_worker.address}"
+            return Outcome(plan, failed=await self._who_lacks_gauntlet() or died)
+        except Exception as error:  # whatever was raised there, perhaps by a worker that joined later
+            raised = f"on a dask worker: {type(error).__name__}: {error}"
+            return Outcome(plan, failed=await self._who_lacks_gauntlet() or raised)
         outcome = Outcome.from_json(said)
         if files:
             ZipFile(io.BytesIO(files)).extractall(place)
@@ -110,11 +147,56 @@ def _not_a_lost_connection(record: logging.LogRecord) -> bool:
     return not (record.exc_info and isinstance(record.exc_info[1], OSError))
 
 
-def run(plan: dict[str, Any]) -> tuple[dict[str, Any], bytes]:
+def _lack(error: Exception) -> str:
+    """Says what a machine lacks, by the error with which it failed to import `run_on_worker`."""
+    if "No module named 'gauntlet'" in str(error):
+        return "lacks Gauntlet"
+    if isinstance(error, AttributeError):
+        return "has an older Gauntlet"
+    return f"cannot import Gauntlet: {error}"
+
+
+def _named_files(plan: Plan) -> dict[str, str]:
+    """Returns the files of this machine that the plan names, by their options."""
+    names = (name for name, option in OPTIONS.items() if option.paths in (Paths.FILE, Paths.NAME_OR_FILE))
+    return {option_of(name): getattr(plan, name) for name in names if _is_file(getattr(plan, name))}
+
+
+def _is_file(path: str) -> bool:
+    return Path(path).expanduser().is_file()
+
+
+def run_on_worker(
+    plan: dict[str, Any], modules: bytes, files: Mapping[str, str]
+) -> tuple[dict[str, Any], bytes]:
+    """Returns the outcome, and the packed directory of a run that shows something. A failure names the
+    worker. modules: from `own_modules.pack`. files: those that the worker must have, by their options."""
+    worker = f"the dask worker {get_worker().address}"
+
+    def failure(why: str) -> tuple[dict[str, Any], bytes]:
+        return Outcome(Plan.from_json(plan), failed=why).to_json(), b""
+
+    for option, path in files.items():
+        if not _is_file(path):
+            return failure(f"{worker} lacks the file {path} of {option}: copy it there")
+    try:
+        outcome, packed = run(plan, modules)
+    except subprocess.TimeoutExpired:
+        return failure(f"a run on {worker} did not end in time")
+    if outcome["failed"]:
+        missing = _NO_MODULE.search(outcome["failed"])
+        where = f"{worker} lacks the module {missing[1]}" if missing else f"on {worker}"
+        outcome["failed"] = f"{where}: {outcome['failed']}"
+    return outcome, packed
+
+
+def run(plan: dict[str, Any], modules: bytes = b"") -> tuple[dict[str, Any], bytes]:
     """On a machine of the cluster: the outcome, and the packed directory of a run that shows something."""
     with scratch() as parent:
-        place = Path(parent, "run")
-        command = python_command("-m", "gauntlet.harness.hunt.attempt", json.dumps(plan), str(place))
+        place, unpacked = Path(parent, "run"), Path(parent, "modules")
+        if modules:
+            ZipFile(io.BytesIO(modules)).extractall(unpacked)
+        command = python_command("-m", own_modules.__name__, str(unpacked), json.dumps(plan), str(place))
         done = subprocess.run(
             command,
             capture_output=True,
@@ -123,9 +205,10 @@ def run(plan: dict[str, Any]) -> tuple[dict[str, Any], bytes]:
             check=False,
         )
         if done.returncode:
-            why = done.stderr[-300:] or f"the process of a run ended with {done.returncode}"
+            why = done.stderr.strip().rpartition("\n")[2][-300:]
+            why = why or f"the process of a run ended with {done.returncode}"
             return Outcome(Plan.from_json(plan), failed=why).to_json(), b""
-        outcome = json.loads(done.stdout)
+        outcome = json.loads(done.stdout.replace(f"{unpacked}/", ""))  # that folder differs in every run
         packed = io.BytesIO()
         if outcome["symptoms"] and place.exists():
             with ZipFile(packed, "w", ZIP_DEFLATED) as files:
