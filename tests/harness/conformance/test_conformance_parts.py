@@ -201,14 +201,30 @@ def test_text_report() -> None:
     text = as_text(outcome())
     assert "kv.bad: count: expected 2, got <1>" in text
     assert "kv.late: needs 3.7" in text
-    assert "3 cases in 1.5 s, seed 7" in text
+    assert text.endswith("\nFAILED: 1 of 2 cases in 1.5 s, seed 7; 1 more did not run (1 not offered)")
     assert not outcome().ok
+
+
+@pytest.mark.parametrize(
+    ("statuses", "line"),
+    [
+        ([Status.PASS, Status.KNOWN, Status.ACCEPTED], "PASSED: 3 cases in 1.5 s, seed 7"),
+        (
+            [Status.NOT_POSSIBLE, Status.PASS, Status.NOT_OFFERED, Status.NOT_POSSIBLE],
+            "PASSED: 1 case in 1.5 s, seed 7; 3 more did not run (1 not offered, 2 not possible)",
+        ),
+    ],
+)
+def test_the_last_line_counts_the_cases_that_ran(statuses: list[Status], line: str) -> None:
+    results = [Result(made(), status) for status in statuses]
+    assert as_text(Outcome("reference", "3.7.1", None, "", 7, results, 1.5)).splitlines()[-1] == line
 
 
 def test_json_report() -> None:
     data = json.loads(as_json(outcome()))
     assert data["counts"]["fail"] == 1
     assert data["ok"] is False
+    assert data["ran"] == 2
     assert [row["status"] for row in data["cases"]] == ["pass", "fail", "not offered"]
 
 
@@ -217,7 +233,8 @@ def test_html_report_escapes() -> None:
     assert "expected 2, got &lt;1&gt;" in page
     assert "Promises &lt;nothing&gt;." in page
     assert "<1>" not in page
-    assert "1 of 3 cases need a look" in page
+    assert "1 of 2 cases need a look" in page
+    assert "2 cases in 1.5 s, seed 7; 1 more did not run (1 not offered)" in page
 
 
 def test_html_report_puts_what_needs_a_look_first_and_links_known_bugs() -> None:

@@ -29,7 +29,8 @@ from gauntlet.api.errors import AUTH_NOT_ENABLED, LEASE_NOT_FOUND, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.claim import Claim, claim_cluster
-from gauntlet.harness.conformance.case import Needs
+from gauntlet.harness.conformance.case import Case, Needs
+from gauntlet.harness.conformance.external import Obstacles, obstacle_among, probe_https
 from gauntlet.harness.conformance.talk import Place
 from gauntlet.harness.provision.cluster import lacks, provide
 from gauntlet.harness.provision.needs import Needs as ClusterNeeds
@@ -94,6 +95,7 @@ class Arena:
         self._token: str | None = None
         self._next_login = 0.0
         self._pages: bool | None = None
+        self._https: Obstacles | None = None
         self._clusters: dict[Needs, Target] = {}
         self._count = 0
 
@@ -114,7 +116,8 @@ class Arena:
             raise NotPossible(f"needs {needs.nodes} members")
         assert self.version is not None
         await self._log_in(target)
-        place = partial(Place, target.tested_endpoints, self.version, traits=self._traits)
+        tls = {name: member.tls for name, member in target.members.items() if member.tls}
+        place = partial(Place, target.tested_endpoints, self.version, traits=self._traits, tls=tls)
         if claim := await self._claim_once(target):
             return place(claim.connect, self._token, guard=claim.guard)
         return place(target.connect, self._token, whole=self.whole, restart=partial(_restart, target))
@@ -146,10 +149,9 @@ class Arena:
     async def _claim_once(self, target: Target) -> Claim | None:
         if self._claimed is None:
             load = "conformance cases, one at a time and without a pause"
-            say = partial(print, file=sys.stderr, flush=True)
             held = contextlib.AsyncExitStack()
             self._claim = await held.enter_async_context(
-                claim_cluster(target, Terms.of(self._options), load, say)
+                claim_cluster(target, Terms.of(self._options), load, _say)
             )
             self._claimed = held
         return self._claim
@@ -166,17 +168,26 @@ class Arena:
         return ""
 
     async def has_pages(self) -> bool:
-        """Is HTTP/1.1 spoken where clients come, and without TLS?"""
+        """Is HTTP/1.1 spoken where clients come? Under TLS, `https_obstacle` has more to say."""
         if self._pages is None:
             target = next(iter(self._clusters.values()))
             member = next(iter(target.members.values()))
-            self._pages = member.tls is None and target.passes_http
+            self._pages = target.passes_http
             if self._pages and not self.whole:
                 try:
-                    await http1.request(member.direct, "GET", "/version", timeout=3.0)
+                    await http1.request(member.direct, "GET", "/version", timeout=3.0, tls=member.tls)
                 except (OSError, ValueError):
                     self._pages = False
         return self._pages
+
+    async def https_obstacle(self, case: Case, place: Place) -> str:
+        """Why a case cannot use HTTP at members with TLS; empty if it can. They are probed only once, so
+        that an endpoint that breaks later fails its cases."""
+        if not place.tls:
+            return ""
+        if self._https is None:
+            self._https = await probe_https(place, probe_key(self._options.prefix))
+        return obstacle_among(self._https, case)
 
     async def has_v2(self, needs: Needs) -> bool:
         """Does the cluster of these needs serve the v2 API? etcd has had no flag for it since 3.6."""
@@ -186,9 +197,10 @@ class Arena:
             self.version < (3, 6, 0) and self._features.takes_flags
         ):
             return False
-        address = next(iter((await self.place(needs)).addresses.values()))
+        place = await self.place(needs)
+        name, address = next(iter(place.addresses.items()))
         try:
-            return (await http1.request(address, "GET", "/v2/members")).status != 404
+            return (await http1.request(address, "GET", "/v2/members", tls=place.tls.get(name))).status != 404
         except (OSError, ValueError):
             return await self.has_pages()  # if so, the case tells what is wrong
 
@@ -239,6 +251,7 @@ class Arena:
             folder,
             proxied=False,
             start_timeout=_START_SECONDS if self.ours else _THERE,
+            **({} if self.ours else {"say": _say}),
         )
         if lacking := lacks(target, of_the_case):
             raise NotPossible(lacking)
@@ -277,6 +290,10 @@ class Arena:
         finally:
             await client.close()
         return True
+
+
+def _say(message: str) -> None:
+    print(message, file=sys.stderr, flush=True)
 
 
 async def _restart(target: Target) -> None:

@@ -6,6 +6,10 @@ refused before its first request, and keep a healthy cluster from failing for it
 
 from __future__ import annotations
 
+import base64
+import json
+import ssl
+from contextlib import suppress
 from fnmatch import fnmatchcase
 from typing import Any, Final
 
@@ -13,6 +17,10 @@ from gauntlet.api.errors import PERMISSION_DENIED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.conformance.case import Case
+from gauntlet.harness.conformance.talk import Place, Talk
+from gauntlet.harness.transport.http import HttpAnswer
+
+Obstacles = dict[tuple[str, ...], str]  # why cases cannot run, by patterns of their names
 
 _DISPOSABLE: Final = (
     # Requests about the whole cluster.
@@ -57,7 +65,14 @@ _NO_AUTH: Final = (
     "lock.a_contender_that_gives_up_leaves_no_key",  # etcd deletes that key without the user's token
 )
 _HASH: Final = ("maintenance.hash*", "gateway.maintenance_hash")
-_STATUS: Final = ("maintenance.status*", "gateway.maintenance_status", "http.grpc_and_http_share_the_port")
+_STATUS: Final = (
+    *("maintenance.status*", "gateway.maintenance_status", "gateway.an_empty_body_is_an_empty_request"),
+    "http.grpc_and_http_share_the_port",
+)
+_CORS: Final = ("http.cors_*",)
+_NO_PROFILING: Final = ("http.profiling_is_off",)
+_GATEWAY: Final = ("gateway.*", "auth.the_gateway_*")
+_HTTP: Final = (*_GATEWAY, "http.*", "health.health*", "health.livez*", "health.readyz*")
 
 
 def needs_disposable(case: Case) -> bool:
@@ -84,6 +99,67 @@ async def obstacle(case: Case, client: EtcdClient) -> str:
         if error == PERMISSION_DENIED:
             return "needs the role root"
     return ""
+
+
+def obstacle_among(obstacles: Obstacles, case: Case) -> str:
+    """Returns the reason that applies to this case; empty if none does."""
+    return next((why for patterns, why in obstacles.items() if _among(case, patterns)), "")
+
+
+async def probe_https(place: Place, key: bytes) -> Obstacles:
+    """Finds the settings of a cluster with TLS that keep a healthy etcd from passing HTTP cases. The
+    requests only read, and pass the guard. key: one that the run may read."""
+    talk = Talk(place, key, 0, 0)
+    try:
+        version = await talk.http("GET", "/version", headers={"Origin": "http://example.org"})
+    except ssl.SSLCertVerificationError as error:
+        return {_HTTP: f"needs a server certificate that can be verified: {error.verify_message}"}
+    except OSError as error:
+        return {_HTTP: _no_http(str(error) or "no response")}
+    if version.status != 200:
+        return {_HTTP: _no_http(_shown(version))}
+    reasons: Obstacles = {}
+    if version.headers.get("access-control-allow-origin") != "*":
+        reasons[_CORS] = "needs --cors=*, the default"
+    read = json.dumps({"key": base64.b64encode(key).decode(), "serializable": True}).encode()
+    try:
+        reasons[_GATEWAY] = _gateway_obstacle(await talk.http("POST", "/v3/kv/range", read))
+    except OSError as error:
+        reasons[_GATEWAY] = f"needs the JSON gateway: a read there got {str(error) or 'no response'}"
+    if place.guard is None:  # which does not admit this page
+        with suppress(OSError):
+            if (await talk.http("GET", "/debug/pprof/")).status == 200:
+                reasons[_NO_PROFILING] = "needs --enable-pprof and --log-level=debug off"
+    return reasons
+
+
+def _no_http(observed: str) -> str:
+    return (
+        "needs HTTP on the clients' port, which --listen-client-http-urls or a gRPC proxy takes away:"
+        f" GET /version got {observed}"
+    )
+
+
+def _gateway_obstacle(response: HttpAnswer) -> str:
+    """Says why the JSON gateway cannot be used, by its response to a read; empty if it can."""
+    if response.status == 200:
+        return ""
+    if response.status == 404:
+        return "needs the JSON gateway, which is off (--enable-grpc-gateway)"
+    if "CommonName" in response.text:
+        return (
+            "needs a client certificate without a CommonName: with authentication on, the gateway refuses it"
+        )
+    if response.status == 503:
+        return (
+            "needs a JSON gateway that can connect to its own member, for which the member's certificate must"
+            f" allow client authentication: a read got {_shown(response)}"
+        )
+    return f"needs the JSON gateway: a read there got {_shown(response)}"
+
+
+def _shown(response: HttpAnswer) -> str:
+    return f"{response.status} {' '.join(response.text.split())[:200]}".strip()
 
 
 async def _has_auth(client: EtcdClient) -> bool:

@@ -9,7 +9,7 @@ import html
 import re
 from collections.abc import Iterable
 
-from gauntlet.harness.conformance.report import counts, head
+from gauntlet.harness.conformance.report import counts, extent, head
 from gauntlet.harness.conformance.runner import Outcome, Result, Status
 from gauntlet.harness.report.shell import document
 
@@ -35,13 +35,13 @@ def as_html(outcome: Outcome) -> str:
 
 def _banner(title: str, outcome: Outcome) -> str:
     bad = sum(result.status.bad for result in outcome.results)
-    words = f"{bad} of {len(outcome.results)} cases need a look" if bad else "Nothing failed"
+    words = f"{bad} of {outcome.ran} cases need a look" if bad else "Nothing failed"
     if not bad and outcome.against is not None:
         words += " or differed"
     return (
         f'<section class="banner {"invalid" if bad else "valid"}"><p class="verdict">'
         f'<b class="word">{words}</b> '
-        f"<span>{len(outcome.results)} cases in {outcome.seconds:.0f} s, seed {outcome.seed}</span></p>"
+        f"<span>{extent(outcome)}</span></p>"
         f"<h1>{html.escape(title)}</h1></section>"
     )
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from gauntlet.harness.conformance.case import AREAS
 from gauntlet.harness.conformance.runner import Outcome, Result, Status
+from gauntlet.harness.errors import counted
 from gauntlet.harness.records.formats import FIELD, OUTPUT_FORMAT
 
 _COLUMNS = tuple(Status)
@@ -54,8 +55,18 @@ def as_text(outcome: Outcome, passed_over: Sequence[str] = ()) -> str:
     bad = sum(result.status.bad for result in outcome.results)
     verdict = "PASSED:" if outcome.ok else f"FAILED: {bad} of"
     lines += ["", f"target: {head(outcome)}", *passed_over]
-    lines += [f"{verdict} {len(outcome.results)} cases in {outcome.seconds:.1f} s, seed {outcome.seed}"]
+    lines += [f"{verdict} {extent(outcome)}"]
     return "\n".join(lines)
+
+
+def extent(outcome: Outcome) -> str:
+    """Says how many cases ran, in what time and with which seed, and how many did not."""
+    text = f"{counted(outcome.ran, 'case')} in {outcome.seconds:.1f} s, seed {outcome.seed}"
+    skipped = {status: count for status in _COLUMNS if not status.ran and (count := outcome.count(status))}
+    if skipped:
+        reasons = ", ".join(f"{count} {status.value}" for status, count in skipped.items())
+        text += f"; {sum(skipped.values())} more did not run ({reasons})"
+    return text
 
 
 def cause_of(detail: str) -> str:
@@ -87,6 +98,7 @@ def as_json(outcome: Outcome) -> str:
             "seed": outcome.seed,
             "seconds": round(outcome.seconds, 3),
             "ok": outcome.ok,
+            "ran": outcome.ran,
             "counts": {status.value: outcome.count(status) for status in _COLUMNS},
             "cases": [_row(result) for result in outcome.results],
         },

@@ -54,6 +54,11 @@ class Status(Enum):
     def bad(self) -> bool:
         return self in (Status.FAIL, Status.DIFFERENT)
 
+    @property
+    def ran(self) -> bool:
+        """Was the case judged?"""
+        return self not in (Status.NOT_OFFERED, Status.NOT_POSSIBLE)
+
 
 @dataclass(frozen=True, slots=True)
 class Result:
@@ -82,6 +87,11 @@ class Outcome:
     @property
     def ok(self) -> bool:
         return not any(result.status.bad for result in self.results)
+
+    @property
+    def ran(self) -> int:
+        """The number of cases that were judged."""
+        return sum(result.status.ran for result in self.results)
 
     def count(self, status: Status) -> int:
         return sum(result.status is status for result in self.results)
@@ -136,11 +146,13 @@ async def _run_once(case: Case, arena: Arena, nonce: str, compared: bool, last: 
             return Result(case, Status.NOT_OFFERED, "there is no v2 API")
         place = await arena.place(case.needs)
         if case.name.startswith(OVER_HTTP) and not await arena.has_pages():
-            return Result(case, Status.NOT_OFFERED, "there is no plain HTTP/1.1 for clients")
+            return Result(case, Status.NOT_OFFERED, "there is no HTTP/1.1 for clients")
         if case.name.startswith(OVER_HTTP) and arena.settings.values.get("listen-client-http-urls"):
             raise NotPossible("needs HTTP on the clients' port: the command has --listen-client-http-urls")
         if case.name.startswith(BY_THE_GATEWAY) and arena.settings.boolean("enable-grpc-gateway") is False:
             raise NotPossible("needs the JSON gateway: the command has --enable-grpc-gateway=false")
+        if case.name.startswith(OVER_HTTP) and (why := await arena.https_obstacle(case, place)):
+            raise NotPossible(why)
         if not arena.ours:
             async with place.client() as client:
                 if why := await obstacle(case, client):
@@ -238,7 +250,7 @@ def compare(case: Case, one: Result, other: Result, names: Sequence[str]) -> Res
     """The result of a comparison: the exchanges of both must read the same."""
     seconds = one.seconds + other.seconds
     for result in (one, other):
-        if result.status in (Status.NOT_OFFERED, Status.NOT_POSSIBLE):
+        if not result.status.ran:
             return Result(case, result.status, result.detail, seconds)
     bug = next((result for result in (one, other) if result.status is Status.KNOWN), None)
 

@@ -26,6 +26,7 @@ from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.transport import http as http1
 from gauntlet.harness.transport.http import HttpAnswer, HttpCall
+from gauntlet.harness.transport.tls import Tls
 from google.protobuf.message import Message
 
 Key = str | bytes
@@ -95,6 +96,7 @@ class Place:
     restart: Callable[[], Awaitable[None]] | None = (
         None  # kills the members, and waits until they serve again
     )
+    tls: Mapping[str, Tls] = field(default_factory=dict)  # for HTTP, by the members that ask for it
 
     def client(self) -> EtcdClient:
         """A new one of the first member, for calls beside those of a case."""
@@ -129,6 +131,10 @@ class Talk:
         """HOST:PORT of the member's HTTP/1.1."""
         member = via.split("/")[0] or next(iter(self.place.addresses))
         return self.place.pages.get(member, self.place.addresses[member])
+
+    def page_tls(self, via: str = "") -> Tls | None:
+        """What the member's HTTP/1.1 asks of a client; None where it is not encrypted."""
+        return self.place.tls.get(via.split("/")[0] or next(iter(self.place.addresses)))
 
     def client(self, via: str = "") -> EtcdClient:
         if via not in self._clients:
@@ -303,7 +309,8 @@ class Talk:
         via: str = "",
     ) -> HttpAnswer:
         body, headers = self.admitted(method, path, body), self._with_token(headers)
-        answer = await http1.request(self.page_address(via), method, path, body, headers)
+        address, tls = self.page_address(via), self.page_tls(via)
+        answer = await http1.request(address, method, path, body, headers, tls=tls, verify=True)
         shown = self.names.http(answer) if path != "/metrics" else str(answer.status)
         self.record.append(Exchange(via, f"{method} {path}", "", shown))
         return answer
@@ -311,7 +318,8 @@ class Talk:
     async def http_stream(self, path: str, body: bytes, via: str = "") -> HttpCall:
         """POST whose answer comes by and by; the caller closes it."""
         sent = self.admitted("POST", path, body)
-        return await HttpCall.send(self.page_address(via), "POST", path, sent, self._with_token(None))
+        address, tls = self.page_address(via), self.page_tls(via)
+        return await HttpCall.send(address, "POST", path, sent, self._with_token(None), tls, verify=True)
 
     def admitted(self, method: str, path: str, body: bytes | None) -> bytes | None:
         """The body to send in an HTTP request. Refused if the guard does not admit it."""

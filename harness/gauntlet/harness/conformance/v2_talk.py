@@ -67,7 +67,8 @@ class V2Talk:
     async def watch(self, key: str, via: str = "", **fields: object) -> Callable[[], Awaitable[Any]]:
         """Returns once the watch is made. Each call of the result gives the next event, None at the end."""
         target = f"{self._path(key)}?wait=true&{self._form(fields)}"
-        call = await HttpCall.send(self.talk.page_address(via), "GET", target)
+        address, tls = self.talk.page_address(via), self.talk.page_tls(via)
+        call = await HttpCall.send(address, "GET", target, tls=tls, verify=True)
         await self._streams.enter_async_context(call)
         head = self.last = await call.head()
         expect("status of the watch", head.status, 200)
@@ -100,7 +101,8 @@ class V2Talk:
         if self.user:
             headers["Authorization"] = "Basic " + base64.b64encode(self.user.encode()).decode()
         body = self.talk.admitted(method, target, body)
-        self.last = await http1.request(self.talk.page_address(via), method, target, body, headers)
+        address, tls = self.talk.page_address(via), self.talk.page_tls(via)
+        self.last = await http1.request(address, method, target, body, headers, tls=tls, verify=True)
         return self.last
 
     def _note(self, what: str, asked: object, answer: HttpAnswer) -> Any:

@@ -38,11 +38,11 @@ class _VerbatimHost(Origin):
 
 
 @functools.cache
-def _context(tls: Tls) -> ssl.SSLContext:
-    """Accepts any certificate: a proxy changes the host name, and nothing secret is sent over it."""
+def _context(tls: Tls, verify: bool) -> ssl.SSLContext:
     context = tls.context()
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
+    if not verify:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
     return context
 
 
@@ -69,12 +69,24 @@ class HttpCall:
         headers: Mapping[str, str] | None = None,
         tls: Tls | None = None,
         close: bool = True,
+        *,
+        verify: bool = False,
     ) -> Self:
-        """address: HOST:PORT. close: ask the server to close the connection after its response."""
+        """address: HOST:PORT. close: ask the server to close the connection after its response.
+
+        verify: under TLS, send nothing unless the server's certificate is trusted, and is for
+        `tls.server_name` or else the host. Set it for every request that carries a secret. Without it any
+        certificate is accepted, because a proxy changes the host name.
+        """
         host, _, port = address.rpartition(":")
         fields = ({"Connection": "close"} if close else {}) | dict(headers or {})
         origin = _VerbatimHost("https" if tls else "http", fields.pop("Host", address), int(port))
-        reader, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=tls and _context(tls))
+        reader, writer = await asyncio.open_connection(
+            host.strip("[]"),
+            int(port),
+            ssl=tls and _context(tls, verify),
+            server_hostname=tls.server_name if tls and verify else None,
+        )
         call = cls(reader, writer, origin)
         call._connection.begin(method, path, fields, body, call)
         return call
@@ -140,8 +152,10 @@ async def request(
     *,
     tls: Tls | None = None,
     close: bool = True,
+    verify: bool = False,
 ) -> HttpAnswer:
     """TimeoutError after `timeout` seconds; ConnectionRefusedError only if nothing was sent."""
     async with asyncio.timeout(timeout):
-        async with await HttpCall.send(address, method, path, body, headers, tls, close) as call:
+        call = await HttpCall.send(address, method, path, body, headers, tls, close, verify=verify)
+        async with call:
             return await call.whole()
