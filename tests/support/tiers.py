@@ -27,6 +27,7 @@ TIERS = {"smoke": "unit", "integration": "integration", "nightly": "nightly"}  #
 ALLOWED_SKIPS = (
     "the native kernel is not installed",  # tox -e native
     "needs pwsh",
+    "needs root",  # for network namespaces; hosted runners test as an ordinary user
     "needs public test files",
     "other programs keep the cores",  # a speed cannot be measured
 )

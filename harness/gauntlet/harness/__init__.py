@@ -13,6 +13,7 @@ from types import ModuleType
 _MOVED = {
     "gauntlet.harness.apart": "gauntlet.harness.runner.apart",
     "gauntlet.harness.config": "gauntlet.harness.settings.config",
+    "gauntlet.harness.confinement.session": "gauntlet.harness.targets.session",
     "gauntlet.harness.confinement.terms": "gauntlet.harness.settings.terms",
     "gauntlet.harness.early_check": "gauntlet.harness.runner.early_check",
     "gauntlet.harness.instrumented.settings": "gauntlet.harness.settings.instrumentation",

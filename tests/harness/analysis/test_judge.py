@@ -2,7 +2,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import itertools
 import json
 import os
 import subprocess
@@ -270,23 +269,44 @@ def test_hashes(hashes: Hashes, equal: bool | None, verdict: Verdict) -> None:
     assert (check.explanation is not None) == (verdict is Verdict.INVALID)
 
 
-@pytest.mark.parametrize(("changes", "equal"), [(250, True), (10_000, False)])
+@pytest.mark.parametrize(("changes", "equal"), [(25, True), (1000, False)])
 def test_a_hash_that_still_changes_is_waited_for(changes: int, equal: bool) -> None:
-    """Seed 806138 on 3.6.17: its compaction took longer than the comparison. Each member is asked ten times a
-    second."""
-
-    def member(*first: int) -> Any:
-        header, hashes = pb.ResponseHeader(revision=7), itertools.chain(first, itertools.repeat(0))
-        answers = (pb.HashKVResponse(header=header, hash=each, hash_revision=7) for each in hashes)
-        status = AsyncMock(return_value=pb.StatusResponse(header=header))
-        return AsyncMock(status=status, hash_kv=AsyncMock(side_effect=answers))
+    """Seed 806138 on 3.6.17: its compaction took longer than the comparison. changes: for so many seconds."""
 
     async def main() -> None:
         async with simulated_cluster(members=1):  # for its time
-            found = await compare_hashes({"m1": member(), "m2": member(*range(1, changes))}, 10.0)
+            now = asyncio.get_running_loop().time
+            end = now() + changes
+            members = {"m1": hashing(lambda: 0), "m2": hashing(lambda: max(0, round(end - now())))}
+            found = await compare_hashes(members, 10.0)
         assert found.equal is equal
 
     asyncio.run(main())
+
+
+def hashing(hash_now: Any, revision: int = 7) -> Any:
+    """A client of a member whose hash is what the function gives, at any revision."""
+
+    async def hash_kv(at: int, timeout: float) -> pb.HashKVResponse:
+        header = pb.ResponseHeader(revision=revision + 1)
+        return pb.HashKVResponse(header=header, hash=hash_now(), hash_revision=at or revision)
+
+    status = AsyncMock(return_value=pb.StatusResponse(header=pb.ResponseHeader(revision=revision)))
+    return AsyncMock(status=status, hash_kv=AsyncMock(side_effect=hash_kv))
+
+
+@pytest.mark.parametrize("others_compact", [False, True])
+@pytest.mark.parametrize(("third", "scans"), [(1, 1), (2, 2)])
+def test_members_are_scanned_once_and_twice_if_they_differ(third, scans, others_compact):
+    members = {"m1": hashing(lambda: 1), "m2": hashing(lambda: 1), "m3": hashing(lambda: third)}
+
+    async def main():
+        async with simulated_cluster(members=1):  # for its time
+            return await compare_hashes(members, 10.0, others_compact=others_compact)
+
+    check = check_hashes(Run(), Cluster(Members(hashes=asyncio.run(main())), [], {}, False, {}))
+    assert [member.hash_kv.call_count for member in members.values()] == [scans] * 3
+    assert ("the data of m3 differs" in str(check.explanation)) == (third == 2)
 
 
 @pytest.mark.parametrize("behind", [0, 2])

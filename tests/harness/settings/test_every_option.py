@@ -87,6 +87,7 @@ GROUPS = {
         {"prefix": "/team", "write_budget": 50.0, "allow_used_prefix": True, "credentials": "login.toml"},
     ),
     "disposable": (EXTERNAL, {"disposable": True}),
+    "shell": (EXTERNAL, {"shell": "ssh {host} sh", "allow_quorum_loss": True}),
     "command": (
         "reference",
         {
@@ -347,7 +348,8 @@ def test_the_target_variable(seen, pytester, monkeypatch, capsys, entry_point):
 
 
 PERMISSIONS = {
-    name: (GROUPS["external"][1] | GROUPS["disposable"][1])[name] for name in names_in(Scope.PERMISSION)
+    name: (GROUPS["external"][1] | GROUPS["disposable"][1] | GROUPS["shell"][1])[name]
+    for name in names_in(Scope.PERMISSION)
 }
 
 

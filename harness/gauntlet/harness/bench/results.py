@@ -180,7 +180,7 @@ class Results:
         return found
 
     def size(self, nodes: int) -> str:
-        """Returns the members of the clusters in words. A running cluster has its own, whatever `nodes` is."""
+        """Returns the clusters' sizes in words. A running cluster has its own, whatever `nodes` is."""
         running: Mapping[str, int] = self.about.get("members") or {}
         sizes = {running.get(target, nodes) for target in self.targets} or {nodes}
         if len(sizes) == 1:

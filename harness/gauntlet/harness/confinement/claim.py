@@ -23,12 +23,12 @@ from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.confinement.marker import LOOK_SECONDS, Marker
 from gauntlet.harness.confinement.neighbours import look_at_prefix
 from gauntlet.harness.confinement.room import Room
-from gauntlet.harness.confinement.session import Session
-from gauntlet.harness.examination.survey import NO_SPACE_REMEDY
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Account
 from gauntlet.harness.settings.terms import MIB, Terms, chosen_prefix, disposable_warning, in_mib, probe_key
 from gauntlet.harness.targets.base import Target, TargetError
+from gauntlet.harness.targets.examination.survey import NO_SPACE_REMEDY
+from gauntlet.harness.targets.session import Session
 from gauntlet.harness.tools.tasks import ended, shielded
 
 MEASURED_EVERY: Final = 1.0  # seconds

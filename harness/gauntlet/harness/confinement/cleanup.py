@@ -12,11 +12,11 @@ from gauntlet.api.errors import LEASE_NOT_FOUND, PERMISSION_DENIED, RpcError
 from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.confinement.session import Session
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.settings.terms import chosen_prefix
 from gauntlet.harness.targets.foreign import not_offered
+from gauntlet.harness.targets.session import Session
 from gauntlet.workloads.client import compare, delete, get
 from gauntlet.workloads.workload import together
 

@@ -20,9 +20,9 @@ from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.harness.confinement.guard import lease_ids
-from gauntlet.harness.confinement.session import Session
 from gauntlet.harness.settings.terms import RUN, chosen_prefix
 from gauntlet.harness.targets.base import TargetError
+from gauntlet.harness.targets.session import Session
 from gauntlet.workloads.client import compare, get, put
 
 LOOK_SECONDS: Final = 0.5

@@ -17,11 +17,11 @@ from gauntlet.api.errors import PERMISSION_DENIED, RpcError
 from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
-from gauntlet.harness.confinement.session import Session
 from gauntlet.harness.errors import counted
 from gauntlet.harness.settings.terms import ALLOW_USED_PREFIX, chosen_prefix
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.foreign import not_offered
+from gauntlet.harness.targets.session import Session
 
 SAMPLE: Final = 200  # keys that are listed of a range
 PAGES: Final = 20  # requests to get past the keys of runs

@@ -15,12 +15,12 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.neighbours import look_at_prefix
-from gauntlet.harness.confinement.session import Session
-from gauntlet.harness.examination.survey import NO_SPACE_REMEDY, examine
 from gauntlet.harness.provision.cluster import attach
 from gauntlet.harness.records.examination import Severity, in_a_line
 from gauntlet.harness.settings.terms import MIB, Terms
 from gauntlet.harness.targets.base import Member, Target, TargetError
+from gauntlet.harness.targets.examination.survey import NO_SPACE_REMEDY, examine
+from gauntlet.harness.targets.session import Session
 
 CEILING: Final = 0.8
 SHARE: Final = 0.25
@@ -42,14 +42,14 @@ class Room:
     async def require(self) -> int:
         """The same; TargetError if that is too little."""
         room = await self.measure()
-        if self._has_alarm:
-            raise TargetError(
-                f"the alarm NOSPACE is raised, so the cluster takes no write; {NO_SPACE_REMEDY}"
-            )
+        causes = []
         if room < LEAST:
+            causes.append(f"a member's database is near or above {CEILING:.0%} of its quota")
+        if self._has_alarm:
+            causes.append("the alarm NOSPACE is raised")
+        if causes:
             raise TargetError(
-                f"{self._target.name}: a member's database is near or above {CEILING:.0%} of its quota, so"
-                " nothing is written; compact and defragment it first, and disarm any alarm NOSPACE"
+                f"{self._target.name}: {' and '.join(causes)}, so nothing is written; {NO_SPACE_REMEDY}"
             )
         return room
 

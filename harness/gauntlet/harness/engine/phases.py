@@ -53,7 +53,6 @@ from gauntlet.harness.engine.recorder import Pace, Recorder, RunClock
 from gauntlet.harness.engine.resources import leftovers, levels
 from gauntlet.harness.engine.services import Services
 from gauntlet.harness.engine.store_watch import StoreWatch
-from gauntlet.harness.examination.start import examine_again
 from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
 from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.faults.fault import ROOT
@@ -64,6 +63,7 @@ from gauntlet.harness.records.versions import versions
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
 from gauntlet.harness.targets.base import NotServing, StatusClient, examination_of
+from gauntlet.harness.targets.examination.start import examine_again
 from gauntlet.harness.targets.roster import death_in, follow_membership
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.machine import machine

@@ -22,11 +22,8 @@ from random import Random
 from tempfile import gettempdir
 from typing import Any, ClassVar, Final
 
-from gauntlet.checkers.environment.description import DEPOSES
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused
-from gauntlet.harness.faults.quorum import protect_quorum
-from gauntlet.harness.faults.symptoms import Symptoms
 from gauntlet.harness.targets.base import COMMANDS, TargetError
 from gauntlet.harness.text.redaction import redact, redact_bytes, remember_arguments
 from gauntlet.harness.tools.spawn import spawn, tail
@@ -35,6 +32,7 @@ from gauntlet.harness.tools.undo import Note, Undo, needing_repair, new_path, no
 SECONDS: Final = 60.0  # for one command
 NOT_RUN: Final = (126, 127)  # how sh ends when it cannot run what it was told to
 LOG: Final = "commands.log"  # among those of the members
+_HARMLESS_TO_THE_QUORUM: Final = frozenset((Effect.LAG, Effect.CLIENTS, Effect.CLOCK, Effect.REQUESTS))
 _FIELD: Final = re.compile(r"\{(member|host|port)\}")
 
 
@@ -58,10 +56,13 @@ class Command(Fault):
     member that served before does not, has restarted, or was deposed."""
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
+        from gauntlet.harness.faults.symptoms import Symptoms  # loads protobuf, which help must not wait for
+
         super().__init__(id, params, context)
         self._undos: dict[str, Undo] = {}  # by member, until they have succeeded
         self._unproven: list[str] = []  # those whose `proves` failed before
-        self._symptoms: Symptoms | None = None
+        self._symptoms = Symptoms(self.target)
+        self._healed_before: set[str] = set()  # the ids of other faults
         self._felt = False
 
     @classmethod
@@ -72,7 +73,7 @@ class Command(Fault):
             "__doc__": "Commands of a written plan.",
         }
         if causes is not None:
-            takes_down = not DEPOSES.isdisjoint(causes) or Effect.UNDECLARED in causes
+            takes_down = not _HARMLESS_TO_THE_QUORUM.issuperset(causes)
             attributes |= {"causes": causes, "takes_down": takes_down, "__module__": __name__}
         return type(cls.__name__, (cls,), attributes)
 
@@ -81,6 +82,8 @@ class Command(Fault):
         return {**super().draw(random, members), "do": cls.do, "undo": cls.undo, "proves": cls.proves}
 
     async def start(self) -> None:
+        from gauntlet.harness.faults.quorum import protect_quorum  # late, as in `__init__`
+
         await super().start()
         if not (self.params["do"] and self.params["undo"]):
             raise Refused(f"{self.name()} needs the commands `do` and `undo`")
@@ -90,30 +93,28 @@ class Command(Fault):
             await protect_quorum(self, self.members, trust_unseen=True)
         if self.params["proves"]:
             self._unproven = [name for name in self.members if not await self._is_proven(name)]
-        holding = self.context.holding
-        self._symptoms = Symptoms(self.target, self.members, lambda: holding.keys() <= {self.id})
-        await self._symptoms.begin()
+        self._healed_before = {id for id, members in self.context.holding.items() if not members}
+        await self._symptoms.begin(self.members)
         for name in self.members:
             self._undos[name] = self._prepare_undo(name)
             await self._must("do", name)
-        await self._look_for_proof()
+        await self.took_effect()
 
     async def took_effect(self) -> bool:
-        """`proves` is tried at the start and at the end: a member may have come back by itself."""
-        assert self._symptoms is not None
-        await self._symptoms.end()
-        await self._look_for_proof()
+        """It is looked for at the start and at the end: a member may have come back by itself."""
+        await self._symptoms.look(lambda: self.context.holding.keys() <= {self.id, *self._healed_before})
+        self.paused = self._symptoms.paused
+        for name in self._unproven:
+            if not self._felt and await self._is_proven(name):
+                self.proof.append(f"{name}: its proof failed before, and succeeded then")
+                self._felt = True
         if not self.params["proves"] and self._symptoms.seen:
-            self.proof += (f"{name}: {symptom}" for name, symptom in self._symptoms.seen.items())
+            self.proof = [f"{name}: {symptom}" for name, symptom in self._symptoms.seen.items()]
             self._felt = True
         return self._felt
 
     async def heal(self) -> None:
         """Every member gets its `undo`, whatever became of the others'."""
-        symptoms, self._symptoms = self._symptoms, None
-        if symptoms is not None:
-            await symptoms.close()
-            self.paused += (name for name in symptoms.paused if name not in self.paused)
         failures = []
         for name, undo in list(self._undos.items()):
             try:
@@ -131,7 +132,8 @@ class Command(Fault):
                     self.target.options.say(f"{self.name()} is undone on {name}")
         if failures:
             raise TargetError("; ".join(failures))
-        self.context.holding.pop(self.id, None)
+        if self.id in self.context.holding:
+            self.context.holding[self.id] = []
 
     def words(self) -> str:
         return f"{self.name()} on {self.who}"
@@ -149,12 +151,6 @@ class Command(Fault):
                 f" {notes_folder()} ({error.strerror}); set XDG_STATE_HOME"
             )
             return Undo(replace(note, path=new_path(Path(gettempdir()), name)), line, SECONDS)
-
-    async def _look_for_proof(self) -> None:
-        for name in self._unproven:
-            if not self._felt and await self._is_proven(name):
-                self.proof.append(f"{name}: its proof failed before, and succeeded then")
-                self._felt = True
 
     async def _is_proven(self, name: str) -> bool:
         code, failure = await self._run("proves", name)

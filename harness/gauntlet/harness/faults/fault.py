@@ -105,7 +105,7 @@ class FaultContext:
     scripted: bool = False
     """Whether a scenario injects the faults. Then each has to show its effect, also under another."""
     holding: dict[str, list[str]] = field(default_factory=dict)
-    """On an external cluster: the members that each fault in force takes from the quorum, by its id."""
+    """On an external cluster: the members that each fault takes from the quorum, until it is healed."""
     may_lose_quorum: bool = False
     """Whether a fault may take the quorum of an external cluster because another member is missing."""
 

@@ -22,9 +22,9 @@ from typing import Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.environment.effects import OUTSIDE, Effect, causes_of
-from gauntlet.harness.examination.sighting import is_disconnection, is_silence, start_time
 from gauntlet.harness.faults.schedule import Clock, Writer
 from gauntlet.harness.targets.base import Target, examination_of
+from gauntlet.harness.targets.examination.sighting import is_disconnection, is_silence, start_time
 
 Record = dict[str, Any]
 Outcome = pb.StatusResponse | RpcError

@@ -10,22 +10,19 @@ by the metric `etcd_network_active_peers`.
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Collection, Sequence
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Final
 
 from gauntlet.harness.errors import printable
-from gauntlet.harness.examination.sighting import Lookout
 from gauntlet.harness.faults.fault import Fault, Refused
 from gauntlet.harness.records.examination import ListedMember
 from gauntlet.harness.targets.base import Target, examination_of
-from gauntlet.harness.targets.member import get_page
+from gauntlet.harness.targets.examination.sighting import Lookout, connected_peers, look_at_all
 
 PATIENCE_SECONDS: Final = 4.0  # for an election, or for a member that is just coming back
 ALLOW: Final = "--allow-quorum-loss (in pytest: --gauntlet-allow-quorum-loss)"
-_ACTIVE_PEER: Final = re.compile(rb'^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} 1(?:\.0)?$', re.M)
 _PAUSE: Final = 0.3
 
 
@@ -60,8 +57,8 @@ class Roll:
 async def protect_quorum(fault: Fault, taken: Sequence[str], trust_unseen: bool) -> Roll:
     """Notes that the fault holds these members, and returns the roll. Raises Refused as the module says.
 
-    With `trust_unseen`, a voter of which nothing can be known only gives a warning. The fault has to take its
-    entry out of `FaultContext.holding` when it heals.
+    With `trust_unseen`, a voter of which nothing can be known only gives a warning. The fault has to empty
+    its entry in `FaultContext.holding` when it heals.
     """
     context, now = fault.context, asyncio.get_running_loop().time
     context.holding[fault.id] = list(taken)
@@ -90,9 +87,9 @@ async def protect_quorum(fault: Fault, taken: Sequence[str], trust_unseen: bool)
 async def call_roll(target: Target) -> Roll:
     """Looks at every endpoint once."""
     earlier = examination_of(target)
+    sightings = await look_at_all(target)
+    serving = [name for name, sighting in sightings.items() if sighting.serves]
     async with aclosing(Lookout(target)) as lookout:
-        sightings = await lookout.look_at_all()
-        serving = [name for name, sighting in sightings.items() if sighting.serves]
         members = await lookout.list_members(lookout.by_endpoint[serving[0]]) if serving else []
     ids = {}
     for name, sighting in sightings.items():
@@ -104,18 +101,7 @@ async def call_roll(target: Target) -> Roll:
     elsewhere = {member.id for member in members if not member.learner} - up - set(ids.values())
     if not (elsewhere and serving):
         return Roll(members, ids, responding, up, set())
-    connected = await _connected_peers(target, serving)
+    connected = await connected_peers(target, serving)
     if connected is None:
         return Roll(members, ids, responding, up, elsewhere)
     return Roll(members, ids, responding, up | (elsewhere & connected), set())
-
-
-async def _connected_peers(target: Target, endpoints: Sequence[str]) -> set[int] | None:
-    """Returns the IDs of the peers that these have connections to, or None if none has the metric."""
-    pages = []
-    for name in endpoints:
-        with suppress(OSError):
-            pages.append((await get_page(target.members[name], "/metrics")).body)
-    if not any(b"etcd_network_active_peers" in page for page in pages):
-        return None
-    return {int(peer, 16) for page in pages for peer in _ACTIVE_PEER.findall(page)}

@@ -44,6 +44,7 @@ class FaultRecord(Struct):
     paused: list[str] = []
     files: list[str] = []
     checks: list[str] = []
+    effects: list[str] | None = None  # if it declares them
     params: dict[str, Any] = {}
     evidence: Evidence = field(default_factory=Evidence)
     carried: bool = False  # it counts in another epoch

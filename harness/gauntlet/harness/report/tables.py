@@ -15,7 +15,6 @@ from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.liveness import recovery_seconds
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.errors import counted
-from gauntlet.harness.examination import table as examination_table
 from gauntlet.harness.plan import NO_WORKLOAD, UNLIMITED
 from gauntlet.harness.records.examination import Examination
 from gauntlet.harness.records.schema import FaultRecord
@@ -24,6 +23,7 @@ from gauntlet.harness.report.data import OUTCOMES, RunFiles
 from gauntlet.harness.report.html import chip, facts, fold, table, text
 from gauntlet.harness.report.sections import link, log_lines
 from gauntlet.harness.report.words import clock, machine_facts, seconds
+from gauntlet.harness.targets.examination import table as examination_table
 
 MOST_FAULTS = 400
 MOST_CODES, MOST_MEMBERS = 20, 9  # in the table of errors

@@ -115,7 +115,7 @@ class EndpointsTarget(Target):
                 member.tls = replace(self._tls, server_name=address.rpartition(":")[0].strip("[]"))
 
     async def start(self) -> None:
-        from gauntlet.harness.examination.start import examine_until_serving  # loads grpcio
+        from gauntlet.harness.targets.examination.start import examine_until_serving  # loads grpcio
 
         self.attach()
         self.options.directory.mkdir(parents=True, exist_ok=True)

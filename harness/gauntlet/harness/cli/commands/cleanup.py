@@ -35,9 +35,9 @@ def cleanup(as_json: bool, **values: str) -> int:
     member broken, because your `undo` never succeeded, it says how to repair that, and exits with 3.
     """
     from gauntlet.api.errors import RpcError
-    from gauntlet.harness.examination.survey import examine
     from gauntlet.harness.provision.cluster import attach
     from gauntlet.harness.records.examination import Severity, in_a_line
+    from gauntlet.harness.targets.examination.survey import examine
     from gauntlet.harness.tools.tasks import run_until_interrupted
     from gauntlet.harness.tools.undo import needing_repair
 
@@ -94,7 +94,7 @@ async def _remove(
 
     from gauntlet.harness.confinement.cleanup import existing, remove
     from gauntlet.harness.confinement.marker import markers, unmarked_runs
-    from gauntlet.harness.confinement.session import Session
+    from gauntlet.harness.targets.session import Session
 
     runs: dict[str, dict[str, int]] = {}
     async with aclosing(Session(cluster)) as session:

@@ -11,6 +11,7 @@ from gauntlet.harness.analysis.parts import APPLICATION
 from gauntlet.harness.application.output import FOLDER
 from gauntlet.harness.cli.terminal.layout import command, folded, near, width_of
 from gauntlet.harness.errors import counted
+from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.triggered import NEVER_AROSE
 from gauntlet.harness.instrumented.coverage import PROFILE, Profile
 from gauntlet.harness.records.schema import Results, faults_of, members_of
@@ -138,6 +139,11 @@ def _summary(result: RunResult, plan: Mapping[str, Any]) -> Iterator[tuple[str, 
             yield "never arose", ", ".join(never)
         if results.left_out:
             yield "left out", ", ".join(results.left_out)
+        commands = (fault for fault in faults_of(result.directory) if fault.kind == Command.kind)
+        if undeclared := {
+            fault.name: None for fault in commands if fault.effects is None and not fault.evidence.refused
+        }:
+            yield "undeclared", f"{', '.join(undeclared)}: with their `effects` declared, more is judged"
         if weakened := [f"{rule.guarantee} (--{rule.setting})" for rule in results.weakened if rule.mattered]:
             yield "weakened", f"by unknown settings: {', '.join(weakened)}"
     if known := dict.fromkeys(bug for check in results.checks for bug in check.known_bugs):

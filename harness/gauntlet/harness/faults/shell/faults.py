@@ -11,20 +11,21 @@ from abc import abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from random import Random
-from typing import Any, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.errors import printable
 from gauntlet.harness.faults import network, process
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
-from gauntlet.harness.faults.quorum import Roll, protect_quorum
 from gauntlet.harness.faults.shell import firewall
 from gauntlet.harness.faults.shell.connection import Shell, filled
 from gauntlet.harness.faults.shell.hold import Hold, Steps
 from gauntlet.harness.faults.shell.machine import Machine, survey
 from gauntlet.harness.records.examination import ListedMember
 from gauntlet.harness.targets.base import COMMANDS, SHELL, TargetError
-from gauntlet.workloads.workload import together
+
+if TYPE_CHECKING:
+    from gauntlet.harness.faults.quorum import Roll
 
 
 class ShellFault(Fault):
@@ -53,6 +54,10 @@ class ShellFault(Fault):
         return self.members
 
     async def start(self) -> None:
+        # These load protobuf, which help and Tab must not wait for.
+        from gauntlet.harness.faults.quorum import protect_quorum
+        from gauntlet.workloads.workload import together
+
         await super().start()
         roll = await protect_quorum(self, self._taken(), trust_unseen=False)
         self._listed = roll.members
@@ -75,7 +80,7 @@ class ShellFault(Fault):
 
     async def heal(self) -> None:
         ends = await asyncio.gather(*(hold.end() for hold in self._holds.values()), return_exceptions=True)
-        self.context.holding.pop(self.id, None)
+        self.context.holding[self.id] = []
         for error in filter(None, ends):
             raise error
 

@@ -15,8 +15,6 @@ from typing import Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.examination.connection import why_unreachable
-from gauntlet.harness.examination.sighting import Lookout, Sighting
 from gauntlet.harness.records.examination import (
     Endpoint,
     Examination,
@@ -26,6 +24,8 @@ from gauntlet.harness.records.examination import (
     Severity,
 )
 from gauntlet.harness.targets.base import Member, Target
+from gauntlet.harness.targets.examination.connection import why_unreachable
+from gauntlet.harness.targets.examination.sighting import Lookout, Sighting, connected_peers
 
 CONNECTIONS: Final = 8  # to each endpoint; a balancer that draws among three then hides once in 2,000 times
 ROUNDS: Final = 2  # of reads after the first
@@ -83,6 +83,7 @@ async def examine(target: Target) -> Examination:
     ]
     if not found.problems_of(Severity.FATAL):
         found.problems += _members_behind(found, serving)
+        found.problems += await _missing_elsewhere(found, target)
     return found
 
 
@@ -249,3 +250,20 @@ def _members_behind(found: Examination, contacts: Sequence[_Contact]) -> Iterato
             f" had {reached[-2]}: its data has diverged, as after a restore from an older snapshot",
             "replace that member, or restore all from one snapshot",
         )
+
+
+async def _missing_elsewhere(found: Examination, target: Target) -> list[Problem]:
+    """Of the voters that no endpoint leads to, only the others' metrics tell."""
+    elsewhere = [voter.id for voter in found.voters if voter.id not in found.reached]
+    if not (elsewhere and all(endpoint.serves for endpoint in found.endpoints)):
+        return []
+    connected = await connected_peers(target, list(target.members))
+    return [
+        Problem(
+            Severity.WARNING,
+            f"{found.name_of(member_id)} is missing: no endpoint has a connection to it",
+            "start it or remove it, because the cluster now tolerates one failure fewer",
+        )
+        for member_id in elsewhere
+        if connected is not None and member_id not in connected
+    ]

@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from typing import Final
 
-from gauntlet.harness.examination import table
-from gauntlet.harness.examination.survey import examine
 from gauntlet.harness.records.examination import Examination, Severity, in_a_line
 from gauntlet.harness.targets.base import NotServing, Target, TargetError
+from gauntlet.harness.targets.examination import table
+from gauntlet.harness.targets.examination.survey import examine
 from gauntlet.harness.tools.undo import needing_repair
 
 QUIET_SECONDS: Final = 2.0  # of waiting, before the user is told why

@@ -1,16 +1,18 @@
-"""Unrecorded calls for taking and clearing a prefix: to any endpoint that responds, as the target's user."""
+"""Unrecorded calls to an external cluster: to any endpoint that responds, as the target's user."""
 
 from __future__ import annotations
 
 import asyncio
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from gauntlet.api.errors import PERMISSION_DENIED, REQUEST_TOO_MANY_REQUESTS, Code, RpcError
-from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.targets.base import Target
 from gauntlet.workloads.client import OLD_TOKEN, PATHS
 from gauntlet.workloads.logins import LOGIN_SECONDS, NO_TOKEN, Login, Token
 from google.protobuf.message import Message
+
+if TYPE_CHECKING:
+    from gauntlet.harness.client import EtcdClient
 
 CALL_SECONDS: Final = 5.0
 RETRY_SECONDS: Final = 20.0  # for one request, over all endpoints: enough for an election

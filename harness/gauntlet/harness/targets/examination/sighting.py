@@ -3,21 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Sequence
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.confinement.session import Session
 from gauntlet.harness.records.examination import ListedMember
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.health import NOT_PERMITTED
+from gauntlet.harness.targets.member import get_page
+from gauntlet.harness.targets.session import Session
 from google.protobuf.message import Message
 
+if TYPE_CHECKING:
+    from gauntlet.harness.client import EtcdClient
+
 ASK_SECONDS: Final = 3.0  # for a call, with its connection and its login
+_ACTIVE_PEER: Final = re.compile(rb'^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} 1(?:\.0)?$', re.M)
 _OF_A_MEMBER: Final = "etcdserver: "
 
 
@@ -35,16 +41,22 @@ def is_disconnection(outcome: object) -> bool:
     )
 
 
-def seconds_to_respond(target: Target, endpoint: str) -> float:
-    """Returns the time after which a member counts as silent. It allows for a new connection with TLS."""
-    return 1.0 + 5 * examination_of(target).endpoint(endpoint).latency_ms / 1000
-
-
 async def start_time(target: Target, endpoint: str) -> int:
     """Returns when the member's process started, in seconds since 1970, or 0 if that cannot be known."""
     if len(examination_of(target).endpoint(endpoint).responders) > 1:
         return 0
     return await target.members[endpoint].metric(b"process_start_time_seconds")
+
+
+async def connected_peers(target: Target, endpoints: Sequence[str]) -> set[int] | None:
+    """Returns the IDs of the peers that these have connections to, or None if none has that metric."""
+    pages = []
+    for name in endpoints:
+        with suppress(OSError):
+            pages.append((await get_page(target.members[name], "/metrics")).body)
+    if not any(b"etcd_network_active_peers" in page for page in pages):
+        return None
+    return {int(peer, 16) for page in pages for peer in _ACTIVE_PEER.findall(page)}
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,20 +127,12 @@ class Lookout(Session):
         )
         return Sighting(status, local_read, read, local_seconds, read_seconds)
 
-    async def look_at_all(self) -> dict[str, Sighting]:
-        """Looks at every endpoint at once, each for its `seconds_to_respond`."""
-        clients = self.by_endpoint
-        looks = (
-            self.look(client, seconds_to_respond(self._target, name)) for name, client in clients.items()
-        )
-        return dict(zip(clients, await asyncio.gather(*looks), strict=True))
-
     async def list_members(self, client: EtcdClient) -> list[ListedMember]:
         """Returns the members that this one knows of, or none if it does not tell."""
         listed, _ = await self._timed(client, "Cluster/MemberList", pb.MemberListRequest(), ASK_SECONDS)
         if isinstance(listed, RpcError):
             return []
-        if all(member.ID != listed.header.member_id for member in listed.members):
+        if listed.header.member_id not in {member.ID for member in listed.members}:
             return []  # A gRPC proxy lists itself.
         return [
             ListedMember(member.ID, member.name, member.isLearner, [*member.peerURLs], [*member.clientURLs])
@@ -149,3 +153,17 @@ class Lookout(Session):
         except TimeoutError:
             outcome = RpcError(Code.DEADLINE_EXCEEDED, f"no response within {seconds:.0f} s")
         return outcome, now() - began
+
+
+async def look_at_all(target: Target) -> dict[str, Sighting]:
+    """Looks at every endpoint at once, through new connections.
+
+    A member counts as silent after a second, and the round trips of a connection with TLS.
+    """
+
+    async def look(name: str) -> Sighting:
+        latency = examination_of(target).endpoint(name).latency_ms / 1000
+        return await lookout.look(lookout.by_endpoint[name], 1.0 + 5 * latency)
+
+    async with aclosing(Lookout(target)) as lookout:
+        return dict(zip(target.members, await asyncio.gather(*map(look, target.members)), strict=True))
