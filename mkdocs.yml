@@ -80,6 +80,7 @@ nav:
       - test/test-a-cluster-in-ci.md
       - test/write-a-scenario.md
       - test/validate-a-running-cluster.md
+      - test/break-a-deployed-cluster.md
       - test/test-a-service.md
       - test/test-your-store.md
       - test/test-an-etcd-patch.md

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from support.hosts import Hosts
 
-LIGHT = ("--rate", "100", "--clients", "12")
+LIGHT = ("--rate", "100", "--clients", "12", "--seed", "1")
 
 
 @pytest.fixture
@@ -22,6 +22,8 @@ def validate():
     def run(hosts, *arguments, target=None, **options):
         out = hosts.folder / f"run-{len(list(hosts.folder.glob('run-*')))}"
         arguments = arguments or ("--duration", "2", "--faults", "none")
+        if not any(argument.startswith("--workload") for argument in arguments):
+            arguments += ("--workload=register",)  # it needs the least time for its evidence
         done = hosts.gauntlet(
             "run", "--target", target or hosts.target, *LIGHT, "--out", out, *arguments, **options
         )

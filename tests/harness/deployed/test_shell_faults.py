@@ -19,8 +19,8 @@ NO_SSH = "table inet no_ssh { chain in { type filter hook input priority 0; tcp 
 
 
 def write_plan(hosts, name, members, seconds):
-    text = f"[[phase]]\nquiet = 0.5\n[[phase.fault]]\nname = '{name}'\nmembers = {members}\nseconds = {seconds}\n"
-    (hosts.folder / "plan.toml").write_text(text)
+    fault = f"name = '{name}'\nmembers = {members}\nseconds = {seconds}\n"
+    (hosts.folder / "plan.toml").write_text(f"[[phase]]\nquiet = 0.5\n[[phase.fault]]\n{fault}")
     return "--plan", "plan.toml"
 
 
@@ -66,7 +66,7 @@ def test_five_lines_of_settings_give_all_four_faults(hosts):
 def test_a_partition_shows_stale_reads(tmp_path, validate):
     with Hosts(tmp_path, reference("stale-reads")) as hosts:
         plan = write_plan(hosts, "isolate", [f"m{hosts.leader() % 3 + 1}"], 1)
-        run = validate(hosts, *SHELL, *plan, "--workload", "register", "--duration", "1", "--seed", "1")
+        run = validate(hosts, *SHELL, *plan, "--duration", "1")
     assert run.checks["etcd"]["verdict"] == "invalid", run.output
     assert run.faults[0]["evidence"]["took_effect"]
 
@@ -235,7 +235,7 @@ def test_it(gauntlet_cluster):
             assert fault.proof
         with cluster.fault("cut", "follower", "follower"):
             cluster.sleep(1)
-        assert cluster.client().get(key).value == b"pause"
+        assert cluster.client().get(key) == "pause"
 """
 
 

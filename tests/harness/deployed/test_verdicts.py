@@ -65,26 +65,27 @@ def test_a_leader_that_another_program_pauses_is_valid(hosts, validate, seed):
 def test_stale_reads_are_invalid_at_a_distance(tmp_path, validate):
     with Hosts(tmp_path, reference("stale-reads"), ACROSS_REGIONS) as hosts:
         move_away(hosts, DISTANCES["two far"])
-        run = validate(hosts, "--faults=none", "--duration=8", "--workload=register", "--keys=1", "--seed=1")
+        run = validate(hosts, "--faults=none", "--duration=8", "--workload=register", "--keys=1")
     assert run.checks["etcd"]["verdict"] == "invalid", run.output
 
 
 def test_stale_reads_are_invalid_under_pauses(tmp_path, validate):
     with Hosts(tmp_path, reference("stale-reads")) as hosts, leader_paused_now_and_then(hosts):
-        run = validate(hosts, "--faults=none", "--duration=20", "--workload=register", "--seed=1")
+        run = validate(hosts, "--faults=none", "--duration=20", "--workload=register")
     assert run.checks["etcd"]["verdict"] == "invalid", run.output
 
 
 def test_a_restart_from_outside_is_recorded(hosts, validate):
     killer = threading.Timer(5, lambda: os.kill(hosts.pid(2), signal.SIGKILL))
     killer.start()
-    run = validate(hosts, "--faults=none", "--duration=8", "--seed=1")
+    run = validate(hosts, "--faults=none", "--duration=8", "--workload=mixed")
     killer.join()
     assert run.code == 0, run.output
     assert "m2 (cp2) restarted" in run.last
 
 
-PARTITION = "table inet chaos { chain in { type filter hook input priority 0; tcp dport 2380 drop; tcp sport 2380 drop; }; }"
+DROPS = "tcp dport 2380 drop; tcp sport 2380 drop"
+PARTITION = f"table inet chaos {{ chain in {{ type filter hook input priority 0; {DROPS}; }}; }}"
 
 
 def commands(name, members, seconds, do, undo="true", **more):
@@ -111,7 +112,7 @@ def test_declared_effects_let_most_of_a_run_be_judged(hosts, validate):
         ),
     ]
     (hosts.folder / "plan.toml").write_text("".join(f"[[phase]]\nquiet = 2\n{fault}" for fault in faults))
-    run = validate(hosts, "--plan=plan.toml", "--duration=3", "--seed=1")
+    run = validate(hosts, "--plan=plan.toml", "--duration=3", "--workload=mixed")
     assert run.code == 0, run.output
     assert [(fault["evidence"]["took_effect"], bool(fault["paused"])) for fault in run.faults] == [
         (True, False),
@@ -133,7 +134,7 @@ def test_a_command_that_does_nothing_has_no_effect_beside_another(hosts, validat
         "freeze", ["m1", "m2"], 5, supervisor(hosts, "pause"), supervisor(hosts, "cont"), start=0.5
     )
     (hosts.folder / "plan.toml").write_text(f"[[phase]]\n{freeze}{commands('nothing', ['m3'], 4, 'true')}")
-    run = validate(hosts, "--plan=plan.toml", "--duration=3", "--seed=1")
+    run = validate(hosts, "--plan=plan.toml", "--duration=3")
     effects = {fault["name"]: fault["evidence"]["took_effect"] for fault in run.faults}
     assert effects == {"freeze": True, "nothing": False}
 
@@ -145,6 +146,6 @@ def test_a_restart_that_is_over_when_its_command_returns_has_an_effect(hosts, va
     (hosts.folder / "serves").chmod(0o755)
     restart = commands("restart", ["m2"], 1, f"{supervisor(hosts, 'kill')}; sleep 1.5; {wait}")
     (hosts.folder / "plan.toml").write_text(f"[[phase]]\n{restart}")
-    run = validate(hosts, "--plan=plan.toml", "--duration=3", "--seed=1")
+    run = validate(hosts, "--plan=plan.toml", "--duration=3")
     assert run.code == 0, run.output
     assert run.faults[0]["evidence"]["proof"] == "m2: its process has another start time"

@@ -105,13 +105,12 @@ class OutsideFaults:
         return self._absences.setdefault(name, _Absence(self._last_well[name], led_in))
 
     async def _end_absence(self, name: str) -> None:
-        absence, end_ns = self._absences[name], self._clock.ns()
+        absence, end_ns = self._absences.pop(name), self._clock.ns()
         if absence.disconnections or absence.silences:
             before, now = self._start_times[name], await start_time(self._target, name)
             self._start_times[name] = now
             if before and now:
                 absence.restarted = now != before
-        del self._absences[name]
         if record := self._record(name, absence):
             self._writer.write(record | {"id": f"outside-{next(self._numbers)}", "end_ns": end_ns})
             self._writer.flush()

@@ -16,6 +16,7 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.checkers.registry import is_from_a_signal_handler
 from gauntlet.harness.engine.controls import Controls, Script
 from gauntlet.harness.errors import HarnessError, ScenarioError, unknown
+from gauntlet.harness.faults.shell.faults import ShellFault
 from gauntlet.harness.plan import DEFAULT
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.runner.drivers import Driver
@@ -254,15 +255,18 @@ class Session:
         """Returns whether faults have closed the member's links to a majority. A store that serves stale
         reads would confirm one even then."""
         members = self.target.members
-        touched = {link for fault in self.controls.blocks.in_force for link in fault.links}
-        closed = 0
-        for other in members:
-            if {f"{member}>{other}", f"{other}>{member}"} <= touched:
-                links = self.target.links
-                states = [await links.state(links.peer(*ends)) for ends in ((member, other), (other, member))]
-                if not any(state.enabled for state in states):
-                    closed += 1
-        return 2 * (len(members) - closed) <= len(members)
+        closed = [other for other in members if await self._are_cut_apart(member, other)]
+        return 2 * (len(members) - len(closed)) <= len(members)
+
+    async def _are_cut_apart(self, one: str, other: str) -> bool:
+        faults, both_ways = self.controls.blocks.in_force, {f"{one}>{other}", f"{other}>{one}"}
+        if any(isinstance(fault, ShellFault) and both_ways <= set(fault.links) for fault in faults):
+            return True
+        if not both_ways <= {link for fault in faults for link in fault.links}:
+            return False
+        links = self.target.links
+        states = [await links.state(links.peer(*ends)) for ends in ((one, other), (other, one))]
+        return not any(state.enabled for state in states)
 
     async def wait_for_leader(self, timeout: float = WAIT_SECONDS, other_than: str | None = None) -> str:
         began = self.now()
