@@ -22,6 +22,10 @@ from gauntlet.harness.targets import TargetOptions, cluster, create_target, endp
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "faults.md"
 BEGIN, END = "<!-- Written by scripts/document_faults.py -->\n", "<!-- End of it -->\n"
 MEMBERS = ["m1", "m2", "m3", "m4", "m5"]
+BY_SHELL = (
+    "With [a shell](../test/break-a-deployed-cluster.md), `endpoints:...` also has `kill`, `pause`, `isolate`"
+    " and `cut`."
+)
 TARGETS = {
     "reference": "reference",
     "etcd:VERSION": "etcd:3.7.4",
@@ -84,7 +88,7 @@ def tables() -> str:
             seconds = "" if kind == TRAFFIC else " to ".join(f"{each:g}" for each in fault.seconds)
             lines.append(f"| `{fault.name()}` | {fault.about()}{few} | {seconds} | {parameters(fault)} |")
         lines.append("")
-    return "\n".join([*lines, "### Support by target", "", *_targets(), "", ""])
+    return "\n".join([*lines, "### Support by target", "", BY_SHELL, "", *_targets(), "", ""])
 
 
 def _targets() -> list[str]:

@@ -10,6 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
+import dask
 import pytest
 from distributed import KilledWorker, LocalCluster
 from gauntlet.harness.errors import HarnessError
@@ -83,7 +84,8 @@ def test_an_error_costs_a_run_and_a_lost_cluster_ends_the_hunt(lost, monkeypatch
             with pytest.raises(WorkersLost):
                 await asyncio.wait_for(waiting, 60)
 
-    asyncio.run(main())
+    with dask.config.set({"distributed.comm.timeouts.connect": "3s"}):  # a closed scheduler is dialled again
+        asyncio.run(main())
 
 
 @pytest.mark.integration

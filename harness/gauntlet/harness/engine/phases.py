@@ -149,7 +149,8 @@ class Play:
     async def _phases(self) -> None:
         async with self._stack:
             self._stack.callback(self._write_members)
-            await self.stop.unless(self._examine())
+            if not self._features.managed:
+                await self.stop.unless(self._examine())
             claiming = claimed(self.plan, self.target, self.observer.announce)
             self._claim = await self._stack.enter_async_context(claiming)
             await self._stack.enter_async_context(self._counting_resources())
@@ -206,10 +207,8 @@ class Play:
             self.members.leftovers = await leftovers(self.target, before)
 
     async def _examine(self) -> None:
-        if not self._features.managed:
-            found = self.members.examination = await examine_again(self.target)
-            members = len({endpoint.member_id for endpoint in found.endpoints} - {0})
-            self.members.examined = Examined(members or 1, len(found.voters))
+        found = self.members.examination = await examine_again(self.target)
+        self.members.examined = Examined(len(found.given) or 1, len(found.voters))
 
     async def _connect(self) -> None:
         target, guard = self.target, self._claim.guard if self._claim else None

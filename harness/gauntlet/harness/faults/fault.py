@@ -276,7 +276,7 @@ class Fault(ABC):
 
 def _why_no_leader(target: Target) -> str:
     examination = examination_of(target)
-    if len({endpoint.member_id for endpoint in examination.endpoints} - {0}) < len(examination.voters):
+    if len(examination.given) < len(examination.voters):
         return "no endpoint leads: give the address of every member"
     return "there is no leader, or a new member leads" if target.spares else "there is no leader"
 

@@ -86,7 +86,7 @@ class Examination(Struct):
     def name_of(self, member_id: int) -> str:
         """Returns the member's own name, or its ID as etcdctl prints it."""
         names = (member.name for member in self.members if member.id == member_id)
-        return next(names, "") or f"{member_id:x}"
+        return printable(next(names, "")[:80]) or f"{member_id:x}"
 
     def label(self, endpoint: str) -> str:
         """Returns `m2 (cp2)`, or `m2` if the endpoint is not one member with another name."""
@@ -105,10 +105,14 @@ class Examination(Struct):
         return {responder.id for endpoint in self.endpoints for responder in endpoint.responders}
 
     @property
+    def given(self) -> set[int]:
+        """The IDs of the members that have an endpoint of their own."""
+        return {endpoint.member_id for endpoint in self.endpoints} - {0}
+
+    @property
     def has_distinct_members(self) -> bool:
         """Whether each endpoint is one member, and no two are the same."""
-        ids = [endpoint.member_id for endpoint in self.endpoints]
-        return bool(ids) and all(ids) and len(set(ids)) == len(ids)
+        return 0 < len(self.given) == len(self.endpoints)
 
     def problems_of(self, severity: Severity) -> list[Problem]:
         return [problem for problem in self.problems if problem.severity is severity]

@@ -53,10 +53,9 @@ def lines(found: Examination) -> list[str]:
 
 def advertised(found: Examination) -> str:
     """Returns a sentence with the voters' own addresses, unless each is an endpoint already."""
-    given = {endpoint.member_id for endpoint in found.endpoints}
     urls = [member.client_urls[0] for member in found.voters if member.client_urls]
     all_serve = all(endpoint.serves for endpoint in found.endpoints)
-    if not (urls and all_serve) or given >= {member.id for member in found.voters}:
+    if not (urls and all_serve) or found.given >= {member.id for member in found.voters}:
         return ""
     if found.problems_of(Severity.FATAL):
         return ""

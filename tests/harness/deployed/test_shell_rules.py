@@ -1,0 +1,193 @@
+"""What is decided about faults through a shell without any machine."""
+
+import asyncio
+import itertools
+from ipaddress import ip_address
+from pathlib import Path
+
+import pytest
+from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.faults import FaultContext, FaultSpecError, Refused, quorum
+from gauntlet.harness.faults.fault import as_meant
+from gauntlet.harness.faults.quorum import Roll
+from gauntlet.harness.faults.registry import GROUPS
+from gauntlet.harness.faults.shell.connection import filled
+from gauntlet.harness.faults.shell.faults import ShellFault
+from gauntlet.harness.faults.shell.machine import peer_urls, read_survey
+from gauntlet.harness.hunt.draw import commanded, drawn
+from gauntlet.harness.plan import NotPossible, Plan
+from gauntlet.harness.records.examination import ListedMember
+from gauntlet.harness.targets import TargetError
+from gauntlet.workloads.suites import test_suites
+
+THREE, FIVE = (f"endpoints:{','.join(f'127.0.0.1:{port}' for port in range(1, size + 1))}" for size in (3, 5))
+FOUR = "kill,pause,isolate,cut"
+
+
+def schedule(**values):
+    return prepare(Plan(**{"target": THREE, "shell": "ssh {host} sh", **values}), Path()).faults
+
+
+@pytest.mark.parametrize("group", [*GROUPS.keys() - {"none", "traffic"}])
+def test_no_group_has_a_fault_through_the_shell(group):
+    faults = schedule(faults=f"{group},client-cut", duration=100.0).faults
+    assert faults
+    assert not [fault for fault in faults if issubclass(fault.fault, ShellFault)]
+
+
+def test_no_hunt_chooses_one():
+    plans = [drawn(seed, THREE, {"shell": "ssh {host} sh"}, []) for seed in range(40)]
+    assert not [plan.faults for plan in plans if commanded(plan.faults, plan.shell)]
+    assert commanded("client,kill", "ssh {host} sh")
+
+
+def test_a_ready_made_suite_has_no_shell():
+    (mark,) = test_suites._test(faults="isolate").marks
+    assert mark.kwargs["shell"] == ""
+
+
+@pytest.mark.parametrize(("target", "minority"), [(THREE, 1), (FIVE, 2)])
+def test_each_named_fault_gets_a_turn_and_a_minority_at_most(target, minority):
+    for seed, duration in itertools.product(range(10), (1.0, 20.0)):
+        plan = schedule(target=target, faults=FOUR, seed=seed, duration=duration)
+        assert {fault.name for fault in plan.faults} == set(FOUR.split(","))
+        assert len({fault.id for fault in plan.faults}) == len(plan.faults)
+        for phase in plan.phases:
+            taken = [1 if fault.name == "cut" else len(fault.params["members"]) for fault in phase.faults]
+            assert sum(taken) <= minority
+
+
+def test_a_named_fault_asks_for_the_shell():
+    with pytest.raises(NotPossible, match="kill needs members that Gauntlet starts, or --shell"):
+        schedule(faults="kill", shell="")
+
+
+def write(tmp_path, fault):
+    (tmp_path / "plan.toml").write_text(f"[[phase]]\n[[phase.fault]]\n{fault}")
+    return str(tmp_path / "plan.toml")
+
+
+def test_a_plan_may_ask_for_a_majority(tmp_path):
+    (fault,) = schedule(phases=write(tmp_path, "name = 'pause'\nmembers = ['m1', 'm2']")).faults
+    assert (issubclass(fault.fault, ShellFault), fault.params) == (True, {"members": ["m1", "m2"]})
+
+
+@pytest.mark.parametrize(
+    ("effects", "declared", "takes_down"),
+    [
+        ("", None, True),
+        ("effects = ['restart', 'damage']", (Effect.RESTART, Effect.DAMAGE), True),
+        ("effects = ['lag']", (Effect.LAG,), False),
+    ],
+)
+def test_a_plan_declares_the_effects_of_its_commands(tmp_path, effects, declared, takes_down):
+    plan = Plan(THREE, phases=write(tmp_path, f"name = 'mine'\ndo = 'a'\nundo = 'b'\n{effects}"))
+    prepared = prepare(plan, tmp_path)
+    (planned,) = prepared.faults.faults
+    fault = planned.fault("f1", planned.params, FaultContext(prepared.target))
+    assert (as_meant(fault).declared(), fault.takes_down) == (declared, takes_down)
+
+
+@pytest.mark.parametrize(
+    ("fault", "said"),
+    [
+        ("name = 'mine'\ndo = 'a'\nundo = 'b'\neffects = ['paws']", "pause"),
+        ("name = 'mine'\ndo = 'a'\nundo = 'b'\neffects = 'pause'", "not a list"),
+        ("name = 'mine'\ndo = 'a'\nundo = 'b'\neffects = []", "not a list"),
+        ("name = 'kill'\neffects = ['pause']", "value of kill"),
+    ],
+)
+def test_wrong_effects_are_refused(tmp_path, fault, said):
+    with pytest.raises(FaultSpecError, match=said):
+        schedule(phases=write(tmp_path, fault))
+
+
+HOSTILE = ("-oProxyCommand=x", "a b", "a;b", "$(a)", "`a`", "a'b", "a\nb", "", "a@b", "*", "a\n", "../a")
+
+
+@pytest.mark.parametrize("name", HOSTILE)
+def test_a_name_from_the_cluster_is_never_shell_text(name):
+    with pytest.raises(Refused, match="not safe"):
+        filled("ssh {name} sh", {"name": name})
+    assert filled("ssh {host} {{.Id}}", {"name": name, "host": "fd00::1"}) == "ssh fd00::1 {{.Id}}"
+
+
+@pytest.mark.parametrize(
+    "url", ["http://$(a):1", "http://-a:1", "http://a;b:1", "unix://a:1", "http://a", "http://[:1"]
+)
+def test_nor_is_a_peer_url(url):
+    with pytest.raises(Refused):
+        peer_urls(ListedMember(1, "cp1", peer_urls=[url]))
+
+
+CP1 = ListedMember(1, "cp1", peer_urls=["https://cp1.example:2380"])
+HERE = ["user 0", "address 2: eth0 inet 10.0.0.1/24 scope global", "host cp1.example 10.0.0.1 STREAM cp1"]
+
+
+def listener(address, pid):
+    return f'socket LISTEN 0 4096 {address}:2380 *:* users:(("etcd",pid={pid},fd=3))'
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        [listener("10.0.0.1", 7), "data 7"],
+        [listener("[::ffff:10.0.0.1]", 7), "data 7"],
+        [listener("*", 7), "data 7"],
+        [listener("172.17.0.2", 7), "name 7 cp1"],
+        [listener("10.0.0.2", 8), "data 8", listener("10.0.0.1", 7), "data 7"],
+    ],
+)
+def test_the_members_process_is_found(lines):
+    machine = read_survey(["Welcome!", "", *HERE, *lines], "m1", CP1, peer_urls(CP1))
+    assert (machine.pid, machine.routes_to(CP1)) == (7, {(ip_address("10.0.0.1"), 2380)})
+
+
+@pytest.mark.parametrize(
+    ("lines", "said"),
+    [
+        (HERE, "nothing listens"),
+        ([*HERE, "lacks nft"], "lacks nft"),
+        ([*HERE, listener("0.0.0.0", 7)], "another program"),
+        ([*HERE, listener("10.0.0.1", 7), "data 7", "name 7 other"], "another member"),
+        ([*HERE[::2], listener("*", 7), "data 7"], "another member"),
+        ([*HERE, listener("*", 1), "name 1 cp1"], "process 1"),
+        (["user 1000", "socket LISTEN 0 4096 *:2380 *:*"], "sudo"),
+    ],
+)
+def test_no_other_process_is_taken_for_it(lines, said):
+    with pytest.raises(TargetError, match=said):
+        read_survey(lines, "m1", CP1, peer_urls(CP1))
+
+
+def subsets(items):
+    return [set(chosen) for size in range(len(items) + 1) for chosen in itertools.combinations(items, size)]
+
+
+@pytest.mark.parametrize("size", [1, 2, 3, 4, 5])
+def test_a_fault_is_refused_exactly_if_only_a_missing_member_costs_the_quorum(size, monkeypatch):
+    ids = {f"m{id}": id for id in range(1, size + 1)}
+    members = [ListedMember(id, name) for name, id in ids.items()] + [ListedMember(9, "new", learner=True)]
+    monkeypatch.setattr(quorum, "PATIENCE_SECONDS", 0)
+
+    def has_quorum(without):
+        return any(2 * len(group) > size and not group & without for group in subsets(ids))
+
+    async def is_refused(taken, down):
+        async def call_roll(_target):
+            return Roll(members, ids, set(), {ids[name] for name in ids.keys() - down}, set())
+
+        monkeypatch.setattr(quorum, "call_roll", call_roll)
+        fault = type("Fault", (), {"id": "f1", "target": None, "context": FaultContext(None)})
+        try:
+            await quorum.protect_quorum(fault, list(taken), trust_unseen=False)
+        except Refused:
+            return True
+        return False
+
+    async def main():
+        for taken, down in itertools.product(subsets(ids)[1:], subsets(ids)):
+            assert await is_refused(taken, down) == (has_quorum(taken) and not has_quorum(taken | down))
+
+    asyncio.run(main())
