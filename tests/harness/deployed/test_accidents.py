@@ -89,7 +89,7 @@ def test_a_member_that_is_down_is_named_at_once_and_waited_for(hosts, state, sai
     else:
         os.kill(hosts.pid(3), signal.SIGSTOP)
     gauntlet = hosts.start_gauntlet(
-        "run", "--target", hosts.target, "--duration=1", "--faults=none", "--rate=100"
+        "run", "--target", hosts.target, "--duration=1", "--faults=none", "--rate=100", "--workload=register"
     )
     waiting = next(line for line in gauntlet.stdout if line.startswith("waiting up to"))
     assert "m3 at 10.77.0.3:2379" in waiting

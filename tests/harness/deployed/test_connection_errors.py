@@ -76,7 +76,6 @@ def test_tls_on_one_side_only(authority):
 @pytest.mark.parametrize(
     ("reply", "said"),
     [
-        (b"SSH-2.0-OpenSSH\r\n", "does not speak gRPC"),
         (b"", "closes connections"),
         (None, "does not respond"),
     ],
@@ -91,3 +90,11 @@ def test_what_may_be_a_member_that_is_starting(reply, said, monkeypatch):
 def test_a_closed_port():
     problem = asyncio.run(connection.why_unreachable(f"{HOST}:{free_port()}", None))
     assert problem.cause == "refuses connections"
+
+
+def test_the_port_of_another_service():
+    problem = diagnose(None, reply=b"SSH-2.0-OpenSSH\r\n")
+    assert (problem.severity, problem.cause) == (
+        Severity.FATAL,
+        "does not speak gRPC, and says 'SSH-2.0-OpenSSH'",
+    )

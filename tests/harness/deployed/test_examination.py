@@ -11,12 +11,19 @@ from gauntlet.harness.analysis.unexamined import reservations
 from gauntlet.harness.bench.results import Results
 from gauntlet.harness.confinement import cleanup
 from gauntlet.harness.confinement.marker import unmarked_runs
+from gauntlet.harness.provision.cluster import attach
 from gauntlet.harness.records.examination import Endpoint, Examination, ListedMember, Responder
 from gauntlet.harness.records.schema import Hashes, Members
+from gauntlet.harness.settings.terms import Terms
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.examination import table
+from gauntlet.harness.targets.examination.start import examine_until_serving
 from gauntlet.harness.targets.examination.survey import examine
 from gauntlet.harness.targets.session import Session
+from gauntlet.harness.tools.spawn import spawn
+from support import free_port
+from support.bystander import real_etcd
+from support.needs import need
 
 RUN = "/gauntlet/run-0123456789ab"
 
@@ -129,3 +136,20 @@ def test_a_benchmark_gives_a_running_cluster_its_own_size():
     assert Results(about, ["running"], []).size(1) == "3 members"
     assert Results(about, ["running", "reference"], []).size(1) == "3 members and 1 member"
     assert Results({}, ["reference"], []).size(5) == "5 members"
+
+
+@pytest.mark.integration
+def test_a_grpc_proxy_is_no_cluster_of_its_own(tmp_path):
+    address = f"127.0.0.1:{free_port()}"
+
+    async def main():
+        async with create_target(real_etcd(), TargetOptions(tmp_path, 1, proxied=False)) as cluster:
+            flags = (f"--listen-addr={address}", f"--endpoints={cluster.members['m1'].direct}")
+            proxy = spawn([str(need("etcd")), "grpc-proxy", "start", *flags], tmp_path / "log", cwd=tmp_path)
+            try:
+                return await examine_until_serving(attach(f"endpoints:{address}", Terms()))
+            finally:
+                await proxy.stop(0.0)
+
+    found = asyncio.run(main())
+    assert (found.problems, found.members, found.has_distinct_members) == ([], [], False)

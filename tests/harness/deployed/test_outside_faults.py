@@ -104,3 +104,15 @@ def test_only_a_fault_that_can_silence_the_member_explains_it(
     own = {"kind": kind, "effects": [effect], "targets": [target]}
     own |= {"start_ns": start * SECOND, "end_ns": (start + 4) * SECOND}
     assert bool(observed(*PAUSED_LEADER, own=[own])) == is_recorded
+
+
+@pytest.mark.parametrize(("effect", "is_recorded"), [("pause", True), ("restart", False)])
+def test_only_a_restart_explains_another_start_time(observed, effect, is_recorded):
+    own = {
+        "kind": "process",
+        "effects": [effect],
+        "targets": ["m1"],
+        "start_ns": SECOND,
+        "end_ns": 5 * SECOND,
+    }
+    assert bool(observed(*PAUSED_LEADER, start_times=(5, 9), own=[own])) == is_recorded

@@ -4,6 +4,7 @@ import json
 import os
 import signal
 import sys
+import time
 from contextlib import suppress
 
 import psutil
@@ -58,7 +59,7 @@ def test_five_lines_of_settings_give_all_four_faults(hosts):
     assert proofs["kill"].endswith("is gone")
     assert proofs["pause"].endswith("is stopped")
     assert "packets dropped" in proofs["isolate"]
-    assert proofs["cut"].count("packets dropped") == 2
+    assert "packets dropped" in proofs["cut"]
     assert [hosts.rules(n) for n in MEMBERS] == ["", "", ""]
 
 
@@ -167,7 +168,7 @@ def test_no_default_uses_the_shell(hosts, validate):
 @pytest.mark.parametrize(
     ("shell", "said"),
     [
-        ("ssh 10.77.0.1 sh", "another program or another member"),
+        ("ssh 10.77.0.1 sh", "another program or member"),
         ("sh", "nothing listens there"),
         ("ssh -l nobody-at-all {host} sh", "Permission denied"),
         ("true", "ended with 0"),
@@ -248,3 +249,40 @@ def test_they_are_blocks_of_a_scenario(hosts):
     done = hosts.run(sys.executable, "-m", "pytest", "-q", f"--basetemp={hosts.folder / 'tests'}")
     assert done.returncode == 0, done.stdout
     assert_healed(hosts)
+
+
+@pytest.mark.nightly
+def test_a_member_of_a_twin_cluster_is_not_touched(hosts, validate, tmp_path_factory):
+    """The twin has the same names, addresses and IDs, and differs only in when its members started."""
+    started = psutil.Process(hosts.pid(2)).create_time()
+    wait_until(lambda: time.time() > started + 4, "another start time")
+    with Hosts(tmp_path_factory.mktemp("twin")) as twin:
+        before, shell = twin.pid(2), f"ip netns exec {twin.namespaces[2]} sh"
+        run = validate(hosts, "--shell", shell, *write_plan(hosts, "kill", ["m2"], 1), "--duration", "1")
+        assert twin.pid(2) == before
+    assert "another program or member" in run.last
+
+
+@pytest.mark.nightly
+def test_a_member_that_is_restarted_during_its_pause_is_reported(hosts):
+    plan = write_plan(hosts, "pause", ["m2"], 6)
+    gauntlet = hosts.start_gauntlet(
+        "run", "--target", hosts.target, "--rate=20", "--duration=1", *SHELL, *plan
+    )
+    wait_until(lambda: hosts.is_stopped(2), "the fault")
+    wait_until(lambda: len(shells(hosts, 2)) > 4, "its proof")
+    hosts.start(2)
+    output, _ = gauntlet.communicate(timeout=120)
+    assert gauntlet.returncode == 2
+    assert "m2 (cp2) restarted" in output.splitlines()[-1]
+
+
+@pytest.mark.nightly
+def test_behind_a_balancer_a_command_is_allowed_and_the_shell_is_not(hosts, validate):
+    balancer, plan = f"endpoints:{hosts.balancer()}", write_plan(hosts, "pause", ["m1"], 1)
+    assert (
+        "m1 leads to several members" in validate(hosts, *SHELL, *plan, "--duration=1", target=balancer).last
+    )
+    with (hosts.folder / "plan.toml").open("a") as file:
+        file.write("do = 'touch done'\nundo = 'rm done'\nproves = 'test -e done'\n")
+    assert validate(hosts, *plan, "--duration=1", target=balancer).code == 0

@@ -6,6 +6,7 @@ from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.faults import FaultContext, FaultSpecError, Refused, quorum
@@ -14,7 +15,7 @@ from gauntlet.harness.faults.quorum import Roll
 from gauntlet.harness.faults.registry import GROUPS
 from gauntlet.harness.faults.shell.connection import filled
 from gauntlet.harness.faults.shell.faults import ShellFault
-from gauntlet.harness.faults.shell.machine import peer_urls, read_survey
+from gauntlet.harness.faults.shell.machine import Wanted, peer_urls, read_survey
 from gauntlet.harness.hunt.draw import commanded, drawn
 from gauntlet.harness.plan import NotPossible, Plan
 from gauntlet.harness.records.examination import ListedMember
@@ -29,7 +30,7 @@ def schedule(**values):
     return prepare(Plan(**{"target": THREE, "shell": "ssh {host} sh", **values}), Path()).faults
 
 
-@pytest.mark.parametrize("group", [*GROUPS.keys() - {"none", "traffic"}])
+@pytest.mark.parametrize("group", sorted(GROUPS.keys() - {"none", "traffic"}))
 def test_no_group_has_a_fault_through_the_shell(group):
     faults = schedule(faults=f"{group},client-cut", duration=100.0).faults
     assert faults
@@ -121,27 +122,35 @@ def test_nor_is_a_peer_url(url):
         peer_urls(ListedMember(1, "cp1", peer_urls=[url]))
 
 
-CP1 = ListedMember(1, "cp1", peer_urls=["https://cp1.example:2380"])
+CP1 = ListedMember(0x8E9E05C52164694D, "cp1", peer_urls=["https://cp1.example:2380"])
 HERE = ["user 0", "address 2: eth0 inet 10.0.0.1/24 scope global", "host cp1.example 10.0.0.1 STREAM cp1"]
+UNRESOLVED = HERE[:2]
+ITS_LOG = f"wal 7 2000{pb.Metadata(NodeID=CP1.id, ClusterID=1).SerializeToString().hex()}00"
+ANOTHER_LOG = f"wal 7 2000{pb.Metadata(NodeID=CP1.id + 1, ClusterID=1).SerializeToString().hex()}00"
+ITS_START, ANOTHER_START = "started 7 900 10030", "started 7 900 10400"
 
 
 def listener(address, pid):
     return f'socket LISTEN 0 4096 {address}:2380 *:* users:(("etcd",pid={pid},fd=3))'
 
 
+def surveyed(lines, started=1000, others=()):
+    urls = [url for member in (CP1, *others) for url in peer_urls(member)]
+    return read_survey(["Welcome!", "", *lines], Wanted("m1", CP1, started), urls)
+
+
 @pytest.mark.parametrize(
-    "lines",
+    ("lines", "started"),
     [
-        [listener("10.0.0.1", 7), "data 7"],
-        [listener("[::ffff:10.0.0.1]", 7), "data 7"],
-        [listener("*", 7), "data 7"],
-        [listener("172.17.0.2", 7), "name 7 cp1"],
-        [listener("10.0.0.2", 8), "data 8", listener("10.0.0.1", 7), "data 7"],
+        ([*HERE, listener("10.0.0.1", 7), ITS_LOG, ITS_START], 1000),
+        ([*HERE, listener("[::ffff:10.0.0.1]", 7), ITS_LOG, ANOTHER_START], 0),
+        ([*HERE, listener("*", 7), ITS_START], 1000),
+        ([*UNRESOLVED, listener("*", 7), ITS_LOG, ITS_START], 1000),
+        ([*HERE, listener("10.0.0.2", 8), "started 8 900 10030", listener("10.0.0.1", 7), ITS_START], 1000),
     ],
 )
-def test_the_members_process_is_found(lines):
-    machine = read_survey(["Welcome!", "", *HERE, *lines], "m1", CP1, peer_urls(CP1))
-    assert (machine.pid, machine.routes_to(CP1)) == (7, {(ip_address("10.0.0.1"), 2380)})
+def test_the_members_process_is_found(lines, started):
+    assert surveyed(lines, started).pid == 7
 
 
 @pytest.mark.parametrize(
@@ -149,16 +158,33 @@ def test_the_members_process_is_found(lines):
     [
         (HERE, "nothing listens"),
         ([*HERE, "lacks nft"], "lacks nft"),
-        ([*HERE, listener("0.0.0.0", 7)], "another program"),
-        ([*HERE, listener("10.0.0.1", 7), "data 7", "name 7 other"], "another member"),
-        ([*HERE[::2], listener("*", 7), "data 7"], "another member"),
-        ([*HERE, listener("*", 1), "name 1 cp1"], "process 1"),
+        ([*HERE, listener("*", 7)], "another program"),
+        ([*HERE, listener("*", 7), ITS_LOG, ANOTHER_START], "another program"),
+        ([*HERE, listener("*", 7), ANOTHER_LOG, ITS_START], "another program"),
+        ([*UNRESOLVED, listener("*", 7), ITS_LOG], "another program"),
+        ([*UNRESOLVED, listener("*", 7), ITS_START], "another program"),
+        ([*HERE, listener("*", 1), "started 1 900 10030"], "process 1"),
         (["user 1000", "socket LISTEN 0 4096 *:2380 *:*"], "sudo"),
     ],
 )
 def test_no_other_process_is_taken_for_it(lines, said):
     with pytest.raises(TargetError, match=said):
-        read_survey(lines, "m1", CP1, peer_urls(CP1))
+        surveyed(lines)
+
+
+@pytest.mark.parametrize(
+    ("address", "listeners", "is_here", "routes"),
+    [
+        ("10.0.0.2", [], False, {(ip_address("10.0.0.2"), 2380)}),
+        ("127.0.0.2", [], False, set()),
+        ("127.0.0.2", [listener("127.0.0.2", 8)], True, set()),
+    ],
+)
+def test_a_peer_shares_the_machine_only_if_it_listens_there(address, listeners, is_here, routes):
+    peer = ListedMember(2, "cp2", peer_urls=["http://cp2:2380"])
+    lines = [*HERE, f"host cp2 {address} STREAM", listener("10.0.0.1", 7), ITS_LOG, *listeners]
+    machine = surveyed(lines, others=[peer])
+    assert (machine.also_runs(peer), machine.routes_to(peer)) == (is_here, routes)
 
 
 def subsets(items):

@@ -59,8 +59,7 @@ def checked(run: RunDirectory, number: int, check: Callable[[], None]) -> Checke
         results = results_of(epoch) or Results()
         complete = results.state == COMPLETE
         whole = complete and (results.verdict is Verdict.VALID or not epoch.missing_lines())
-        from_outside = faults_of(epoch) if results.faults.get("unplanned") else ()
-        return Checked(stored, results, whole, from_outside)
+        return Checked(stored, results, whole, faults_of(epoch))
     except RunFormatError:
         raise
     except RunDirectoryError as error:

@@ -64,6 +64,9 @@ def why_undecided(
         advice = ["other faults; the report says what was seen of each"]
         if any(fault.kind == Command.kind and not fault.evidence.refused for fault in cluster.faults):
             advice.insert(0, "a command in `proves`, for a fault that members tolerate")
+        proofs = [fault.evidence.proof for fault in cluster.faults if fault.evidence.proof]
+        if plan.shell and proofs:
+            reason += f" ({proofs[0]})"
         return Undecided(reason, advice)
     if plan.shell and (member := cluster.members.unserved_member):
         killed = any(fault.name == "kill" and member in fault.targets for fault in cluster.faults)
@@ -71,7 +74,9 @@ def why_undecided(
             reason = f"{reason}: start it by hand, because `kill` leaves that to a supervisor"
             return Undecided(reason, ["a supervisor that restarts the member, such as Restart=always"])
     if plan.shell and first == "faults" and not cluster.members.broke_off_unserved:
-        return Undecided(reason, ["the command of --shell by hand: it must open `sh` without a question"])
+        return Undecided(
+            reason, ["the command of --shell by hand: it must open a root shell there, without a question"]
+        )
     if first == "members" and cluster.members.died:
         return Undecided(reason, ["read its log before you run again"])
     advice = [

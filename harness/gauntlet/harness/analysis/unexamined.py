@@ -18,6 +18,10 @@ def reservations(members: Members, faults: Sequence[FaultRecord]) -> list[str]:
     said = [problem.cause for problem in examination.problems_of(Severity.WARNING)]
     if members.hashes:
         said += _not_compared(examination, members.hashes)
+    injected = {fault.name for fault in faults if not (fault.evidence.refused or fault.unplanned)}
+    refused = {fault.name: fault.evidence.refused for fault in faults if fault.evidence.refused}
+    if injected:  # else the verdict itself is about them
+        said += (f"{name} was refused: {why}" for name, why in refused.items() if name not in injected)
     outside = Counter(fault.words for fault in faults if fault.kind == OUTSIDE and not fault.carried)
     if outside:
         counted = (words if times == 1 else f"{words} {times} times" for words, times in outside.items())

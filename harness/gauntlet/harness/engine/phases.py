@@ -351,6 +351,7 @@ class Play:
             self._outside = OutsideFaults(self.target, self.clock, self._faults, self._own_faults)
             await self._outside.begin()
             self._stack.callback(self._outside.close)
+            self._stack.push_async_callback(ended, asyncio.create_task(self._outside.hold_streams()))
             leader.listener = self._outside.note
         watch = asyncio.create_task(leader.run(), name="leader")
         self._stack.push_async_callback(ended, watch)

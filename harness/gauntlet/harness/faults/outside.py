@@ -9,11 +9,13 @@ they are causes for the checks, and never count as faults that took effect.
 | `outside-silence` | no response twice in a row, or once while it was deposed  | a pause, or the network |
 | `outside-deposal` | it lost the lead, or twice had no leader while others had | a partition, or a stall |
 
-Nothing is recorded that a fault of the run explains.
+A restart can be over between two statuses, so an idle stream to each member shows when to look at its start
+time. Nothing is recorded that a fault of the run explains.
 """
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
@@ -21,14 +23,22 @@ from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.checkers.environment.effects import OUTSIDE, Effect, causes_of
+from gauntlet.checkers.environment.effects import OUTSIDE, Cause, Effect, causes_of
 from gauntlet.harness.faults.schedule import Clock, Writer
 from gauntlet.harness.targets.base import Target, examination_of
-from gauntlet.harness.targets.examination.sighting import is_disconnection, is_silence, start_time
+from gauntlet.harness.targets.examination.sighting import (
+    ASK_SECONDS,
+    is_disconnection,
+    is_silence,
+    start_time,
+)
+from gauntlet.harness.targets.foreign import not_offered
+from gauntlet.workloads.workload import together
 
 Record = dict[str, Any]
 Outcome = pb.StatusResponse | RpcError
 
+_REOPEN_SECONDS: Final = 0.5
 NOTICE_NS: Final = 3_000_000_000  # for which a partition may have lasted before it cost a leader
 _ABOUT: Final = {
     "restart": "The member's process ended or was restarted, and not by a fault of this run.",
@@ -46,6 +56,7 @@ class _Absence:
     silences: int = 0
     disconnections: int = 0
     without_leader: int = 0
+    broke_its_stream: bool = False
     restarted: bool | None = None  # None while its start time does not tell
 
 
@@ -59,6 +70,7 @@ class OutsideFaults:
         self._numbers = itertools.count(1)
         self._absences: dict[str, _Absence] = {}
         self._start_times: dict[str, int] = {}
+        self._broken_streams: dict[str, int] = {}  # since when, in ns
         self._last_well = dict.fromkeys(target.members, clock.ns())
         self._leader, self._led_in = "", 0  # who was last seen to lead while it was well
         self._term = 0
@@ -67,6 +79,24 @@ class OutsideFaults:
         for name in self._target.members:
             self._start_times[name] = await start_time(self._target, name)
 
+    async def hold_streams(self) -> None:
+        """Runs until it is cancelled. The streams watch no key."""
+
+        async def hold(name: str) -> None:
+            async with self._target.connect(self._target.members[name].direct, ASK_SECONDS) as client:
+                while True:
+                    try:
+                        async with await client.watch() as stream:
+                            await stream.receive()
+                    except RpcError as error:
+                        if not_offered(error):
+                            return
+                    broke_ns = self._clock.ns()
+                    await asyncio.sleep(_REOPEN_SECONDS)  # so that the next status is not from before
+                    self._broken_streams.setdefault(name, broke_ns)
+
+        await together(map(hold, self._target.members))
+
     async def note(self, asked_ns: int, outcomes: Mapping[str, Outcome]) -> None:
         """Takes what each member returned when all were asked for their status at that time."""
         statuses = {name: status for name, status in outcomes.items() if not isinstance(status, RpcError)}
@@ -74,6 +104,8 @@ class OutsideFaults:
         led = {name for name, status in statuses.items() if status.leader and status.raftTerm == self._term}
         leader = next((name for name in led if statuses[name].leader == statuses[name].header.member_id), "")
         for name, outcome in outcomes.items():
+            if name in self._broken_streams:
+                self._note_broken_stream(name, self._broken_streams.pop(name))
             is_deposed = name == self._leader and self._led_in < self._term and name not in self._absences
             if is_silence(outcome):
                 self._absence_of(name).silences += 1
@@ -104,9 +136,13 @@ class OutsideFaults:
         led_in = self._led_in if name == self._leader else 0
         return self._absences.setdefault(name, _Absence(self._last_well[name], led_in))
 
+    def _note_broken_stream(self, name: str, broke_ns: int) -> None:
+        absence = self._absence_of(name)
+        absence.start_ns, absence.broke_its_stream = min(absence.start_ns, broke_ns), True
+
     async def _end_absence(self, name: str) -> None:
         absence, end_ns = self._absences.pop(name), self._clock.ns()
-        if absence.disconnections or absence.silences:
+        if absence.disconnections or absence.silences or absence.broke_its_stream:
             before, now = self._start_times[name], await start_time(self._target, name)
             self._start_times[name] = now
             if before and now:
@@ -134,7 +170,7 @@ class OutsideFaults:
             start_ns, may_have_paused = max(0, start_ns - NOTICE_NS), False
         else:
             return None
-        if self._is_explained(name, absence.start_ns, end_ns, by_any_member=what == "deposal"):
+        if self._is_explained(name, absence.start_ns, end_ns, what):
             return None
         return {
             "name": f"outside-{what}",
@@ -151,13 +187,21 @@ class OutsideFaults:
             "evidence": {"applied": True, "took_effect": False, "proof": proof},
         }
 
-    def _is_explained(self, name: str, start_ns: int, end_ns: int, by_any_member: bool) -> bool:
-        """The statuses bypass the links of clients, and a partition of members keeps none from responding."""
-        for record in self._own():
-            for cause in causes_of(record) if record["kind"] != "client" else ():
-                overlaps = cause.start <= end_ns and start_ns <= max(cause.served, cause.end + NOTICE_NS)
-                if overlaps and (
-                    by_any_member or (cause.hits(name) and cause.effect is not Effect.PARTITION)
-                ):
-                    return True
-        return False
+    def _is_explained(self, name: str, start_ns: int, end_ns: int, what: str) -> bool:
+        """The statuses bypass the links of clients, so faults of those explain nothing."""
+        return any(
+            _can_explain(cause, name, what)
+            for record in self._own()
+            if record["kind"] != "client"
+            for cause in causes_of(record)
+            if cause.start <= end_ns and start_ns <= max(cause.served, cause.end + NOTICE_NS)
+        )
+
+
+def _can_explain(cause: Cause, member: str, what: str) -> bool:
+    """A fault of any member can cost another its leader. A partition keeps none from responding."""
+    if what == "deposal":
+        return True
+    if what == "restart":
+        return cause.hits(member) and cause.effect in (Effect.RESTART, Effect.UNDECLARED)
+    return cause.hits(member) and cause.effect is not Effect.PARTITION

@@ -111,8 +111,8 @@ class Examination(Struct):
 
     @property
     def has_distinct_members(self) -> bool:
-        """Whether each endpoint is one member, and no two are the same."""
-        return 0 < len(self.given) == len(self.endpoints)
+        """Whether each endpoint is one of the listed members, and no two are the same."""
+        return 0 < len(self.given & {member.id for member in self.members}) == len(self.endpoints)
 
     def problems_of(self, severity: Severity) -> list[Problem]:
         return [problem for problem in self.problems if problem.severity is severity]

@@ -20,12 +20,14 @@ from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.shell import firewall
 from gauntlet.harness.faults.shell.connection import Shell, filled
 from gauntlet.harness.faults.shell.hold import Hold, Steps
-from gauntlet.harness.faults.shell.machine import Machine, survey
+from gauntlet.harness.faults.shell.machine import Machine, Wanted, survey
 from gauntlet.harness.records.examination import ListedMember
-from gauntlet.harness.targets.base import COMMANDS, SHELL, TargetError
+from gauntlet.harness.targets.base import COMMANDS, SHELL, TargetError, examination_of
 
 if TYPE_CHECKING:
     from gauntlet.harness.faults.quorum import Roll
+
+LOOKS: Final = 5  # further heartbeats for a proof: followers send each other nothing for almost two seconds
 
 
 class ShellFault(Fault):
@@ -59,6 +61,9 @@ class ShellFault(Fault):
         from gauntlet.workloads.workload import together
 
         await super().start()
+        for name in self.members:
+            if len(examination_of(self.target).endpoint(name).responders) > 1:
+                raise Refused(f"{name} leads to several members: give each member's own address")
         roll = await protect_quorum(self, self._taken(), trust_unseen=False)
         self._listed = roll.members
         members = {name: _member_at(name, roll, self.context) for name in self.members}
@@ -71,12 +76,18 @@ class ShellFault(Fault):
 
     async def took_effect(self) -> bool:
         """One that has ended early is not the fault that was asked for."""
-        proofs = await asyncio.gather(*(hold.look() for hold in self._holds.values()))
-        for (name, hold), proof in zip(self._holds.items(), proofs, strict=True):
-            self.proof.append(printable(f"{name}: {proof or 'nothing was seen'}"))
+        holds = self._holds.values()
+        for _ in range(LOOKS):
+            if not self._is_proven([hold.proof for hold in holds]):
+                await asyncio.gather(*(hold.next_heartbeat() for hold in holds))
+        for name, hold in self._holds.items():
+            self.proof.append(printable(f"{name}: {hold.proof or 'nothing was seen'}"))
             if hold.lost_at is not None:
                 self.proof.append(f"it ended after {hold.lost_at - self._began:.1f} s, because {hold.lost}")
-        return all(proofs) and not any(hold.lost for hold in self._holds.values())
+        return self._is_proven([hold.proof for hold in holds]) and not any(hold.lost for hold in holds)
+
+    def _is_proven(self, proofs: Sequence[str]) -> bool:
+        return all(proofs)
 
     async def heal(self) -> None:
         ends = await asyncio.gather(*(hold.end() for hold in self._holds.values()), return_exceptions=True)
@@ -93,16 +104,17 @@ class ShellFault(Fault):
         return await Shell.open(name, command, self.target.options.directory / f"shell-{name}.log")
 
     async def _survey(self, name: str, member: ListedMember) -> None:
+        from gauntlet.harness.targets.examination.sighting import start_time  # late, as in `start`
+
+        wanted = Wanted(name, member, await start_time(self.target, name))
         shell = await self._holds[name].connect()
-        self._machines[name] = await survey(shell, name, member, self._listed, self.tools)
+        self._machines[name] = await survey(shell, wanted, self._listed, self.tools)
 
 
 def _member_at(name: str, roll: Roll, context: FaultContext) -> ListedMember:
     member = next((member for member in roll.members if member.id == roll.ids[name]), None)
-    if not roll.members:
-        raise Refused("the cluster does not list its members")
     if member is None:
-        raise Refused(f"{name} is not one member: give each member's own address")
+        raise Refused(f"the cluster lists no member for {name}, which may be a proxy")
     is_ours = sum(name in held for held in context.holding.values()) > 1
     if name not in roll.responding and not is_ours:
         raise Refused(f"{name} does not respond")
@@ -170,7 +182,7 @@ class _Partition(ShellFault):
         machine = self._machines[name]
         peers = [peer for peer in self._listed if peer.id != machine.member.id]
         for peer in peers:
-            if any(machine.is_local(address) for address, _ in machine.routes_to(peer)):
+            if machine.also_runs(peer):
                 raise Refused(
                     f"{name} shares its network with {printable(peer.name)}, so a firewall cannot tell their"
                     " connections apart"
@@ -214,6 +226,10 @@ class Cut(_Partition):
     def _taken(self) -> list[str]:
         """A quorum can have one of the two."""
         return self.members[:1]
+
+    def _is_proven(self, proofs: Sequence[str]) -> bool:
+        """One side may have had nothing to say."""
+        return any(proofs)
 
     def _steps(self, name: str) -> Steps:
         self._peers_of(name)

@@ -101,12 +101,11 @@ class Hold:
         self.proof = reply.text
         self._beating = asyncio.create_task(self._keep(self._shell), name=f"heartbeat to {self._member}")
 
-    async def look(self) -> str:
-        """Returns the proof, and waits for one more heartbeat if there is none yet."""
-        if not (self.proof or self.lost):
+    async def next_heartbeat(self) -> None:
+        """Waits until `proof` has been looked for again, unless the fault has ended."""
+        if not self.lost:
             self._beat.clear()
             await self._beat.wait()
-        return self.proof
 
     async def end(self) -> None:
         """Returns once the machine has confirmed that nothing is left. Raises TargetError."""
@@ -130,10 +129,12 @@ class Hold:
             shell.send("hold")
             try:
                 reply = await shell.reply(SILENCE_SECONDS)
-                if reply.word == "held":
-                    self.proof = reply.text or self.proof
-                else:
+                if reply.word != "held":
                     self.lost = f"the shell at {self._member} let go: {_said(reply)}"
+                elif self.proof and not reply.text:
+                    self.lost = f"something else has undone it at {self._member}"
+                else:
+                    self.proof = reply.text
             except ShellLost as error:
                 self.lost = str(error)
             self._beat.set()

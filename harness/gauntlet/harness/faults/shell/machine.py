@@ -2,9 +2,12 @@
 
 The shell only reports what it sees. Everything is decided here, and only numbers and IP addresses go back.
 
-A process counts as the member's if it listens on the member's peer port, is not started with another name,
-and either has the member's name, or has a data directory open on a machine with the member's peer address.
-So a shell that leads to the wrong machine, or to a forwarder of ports, touches nothing.
+The member's process listens on its peer port. But a shell may lead to another member, to a forwarder of
+ports, or to a cluster with the same names. So two of these must hold, and neither of the first two may fail:
+
+1. Its write-ahead log begins with the member's ID.
+2. It started when the member's metrics say that it did.
+3. It listens at the address of the member's peer URL.
 """
 
 from __future__ import annotations
@@ -24,7 +27,9 @@ from gauntlet.harness.records.examination import ListedMember
 from gauntlet.harness.targets.base import TargetError
 
 Address = IPv4Address | IPv6Address
-TOOLS: Final = ("ss", "ip", "setsid", "timeout")
+TOOLS: Final = ("ss", "ip", "od", "setsid", "timeout")
+TICKS: Final = 100  # in a second, in /proc
+SAME_START_SECONDS: Final = 2  # the time of the boot is rounded, and so is the metric
 SETUP: Final = "PATH=$PATH:/usr/sbin:/sbin; LC_ALL=C; export PATH LC_ALL"
 
 _SURVEY: Final = r"""{{
@@ -35,10 +40,9 @@ ip -o address | sed 's/^/address /'
 ss -Htanp '( {sockets} )' | sed 's/^/socket /'
 for host in {hosts}; do timeout 2 getent ahosts $host | sed "s/^/host $host /" & done; wait
 for pid in $(ss -Htlnp '( {own} )' | grep -o 'pid=[0-9]*' | cut -d= -f2 | sort -u); do
-  tr '\0' '\n' </proc/$pid/cmdline |
-    sed -n -e '/^--*name$/{{n;p;}}' -e 's/^--*name=//p' | sed "s/^/name $pid /"
-  tr '\0' '\n' </proc/$pid/environ | sed -n "s/^ETCD_NAME=/name $pid /p"
-  ls -l /proc/$pid/fd | grep -q /member/ && echo "data $pid"
+  wal=$(ls -l /proc/$pid/fd | sed -n 's/.* \([0-9]*\) -> .*\.wal$/\1/p' | head -n 1)
+  [ -n "$wal" ] && echo "wal $pid $(od -An -v -tx1 -N64 /proc/$pid/fd/$wal | tr -d ' \n')"
+  echo "started $pid $(sed -n 's/^btime //p' /proc/stat) $(sed 's/.*) //' /proc/$pid/stat | cut -d' ' -f20)"
 done
 echo "{mark} surveyed"
 }} </dev/null 2>/dev/null"""
@@ -85,18 +89,32 @@ class Machine:
     addresses: set[Address]
     resolved: dict[str, set[Address]]
     sockets: list[Socket]  # of the member's process
+    other_listeners: list[Socket]  # on the peer port of any member
 
     @property
     def listeners(self) -> list[Socket]:
         ports = {url.port for url in peer_urls(self.member)}
         return [own for own in self.sockets if own.remote is None and own.local_port in ports]
 
-    def is_local(self, address: Address) -> bool:
-        return address.is_loopback or address in self.addresses
+    def also_runs(self, peer: ListedMember) -> bool:
+        """Returns whether another process listens here at a peer URL of that member."""
+        return any(
+            self._is_local(address) and listener.local_port == url.port and listener.local in (None, address)
+            for url in peer_urls(peer)
+            for address in self.resolved[url.host]
+            for listener in self.other_listeners
+        )
 
     def routes_to(self, peer: ListedMember) -> set[tuple[Address, int]]:
-        """Returns the addresses and ports of the peer's URLs, as far as they resolve here."""
-        return {(address, url.port) for url in peer_urls(peer) for address in self.resolved[url.host]}
+        """Returns the addresses and ports of the peer's URLs, as far as they resolve to another machine.
+
+        A shell that shares only the member's network may resolve names differently.
+        """
+        routes = ((address, url.port) for url in peer_urls(peer) for address in self.resolved[url.host])
+        return {(address, port) for address, port in routes if not self._is_local(address)}
+
+    def _is_local(self, address: Address) -> bool:
+        return address.is_loopback or address in self.addresses
 
     def dialled(self, peers: Iterable[ListedMember]) -> set[tuple[Address, int]]:
         """Returns the addresses at which the member has connections to a peer port of these."""
@@ -106,29 +124,37 @@ class Machine:
         }
 
 
+class Wanted(NamedTuple):
+    """The member to find. `label` is its name in messages. `started`: in seconds since 1970, or 0."""
+
+    label: str
+    member: ListedMember
+    started: int
+
+
 async def survey(
-    shell: Shell, label: str, member: ListedMember, members: Sequence[ListedMember], tools: Sequence[str] = ()
+    shell: Shell, wanted: Wanted, members: Sequence[ListedMember], tools: Sequence[str]
 ) -> Machine:
-    """Returns the machine of `member`, which is one of `members` and is called `label` in messages.
+    """Returns the machine of the wanted one among the members.
 
     Raises TargetError if the shell lacks one of the `tools`, or the member's process is not there.
     """
     urls = [url for listed in members for url in peer_urls(listed)]
-    own = " or ".join(f"sport = :{url.port}" for url in peer_urls(member))
     script = _SURVEY.format(
         setup=SETUP,
         tools=" ".join((*TOOLS, *tools)),
-        own=own,
-        sockets=" or ".join([own, *{f"dport = :{url.port}" for url in urls}]),
+        own=" or ".join(f"sport = :{url.port}" for url in peer_urls(wanted.member)),
+        sockets=" or ".join({f"{side}port = :{url.port}" for url in urls for side in "sd"}),
         hosts=" ".join({url.host for url in urls if _address(url.host) is None}),
         mark=MARK,
     )
     shell.send(script)
-    return read_survey((await shell.reply(OPEN_SECONDS)).output, label, member, urls)
+    return read_survey((await shell.reply(OPEN_SECONDS)).output, wanted, urls)
 
 
-def read_survey(output: Iterable[str], label: str, member: ListedMember, urls: Iterable[PeerUrl]) -> Machine:
+def read_survey(output: Iterable[str], wanted: Wanted, urls: Iterable[PeerUrl]) -> Machine:
     """Returns what the lines of a survey show. `urls` are those of all members."""
+    label, member = wanted.label, wanted.member
     said: dict[str, list[list[str]]] = defaultdict(list)
     for kind, *words in filter(None, map(str.split, output)):
         said[kind].append(words)
@@ -148,10 +174,13 @@ def read_survey(output: Iterable[str], label: str, member: ListedMember, urls: I
     local = {address for address in own_addresses if address.is_loopback or address in addresses}
 
     def is_the_member(pid: int, listener: Socket) -> bool:
-        if names := [" ".join(words[1:]) for words in said["name"] if words[:1] == [str(pid)]]:
-            return member.name in names
+        wal, start = (
+            next((words[1:] for words in said[kind] if words[:1] == [str(pid)]), [])
+            for kind in ("wal", "started")
+        )
+        signs = (_has_the_id(wal, member.id), _started_then(start, wanted.started))
         has_the_address = listener.local in local or (listener.local is None and bool(local))
-        return has_the_address and [str(pid)] in said["data"]
+        return False not in signs and [*signs, has_the_address].count(True) >= 2
 
     ports = {url.port for url in own_urls}
     listeners = [socket for socket in sockets if socket.remote is None and socket.local_port in ports]
@@ -160,7 +189,27 @@ def read_survey(output: Iterable[str], label: str, member: ListedMember, urls: I
         why = _why_no_process(pids, listeners, is_root=["0"] in said["user"])
         raise TargetError(f"the shell at {label} finds no process of it on port {min(ports)}: {why}")
     (pid,) = pids
-    return Machine(member, pid, addresses, resolved, [socket for socket in sockets if pid in socket.pids])
+    own = [socket for socket in sockets if pid in socket.pids]
+    others = [socket for socket in sockets if socket.remote is None and pid not in socket.pids]
+    return Machine(member, pid, addresses, resolved, own, others)
+
+
+def _has_the_id(wal: Sequence[str], member_id: int) -> bool | None:
+    """`wal` has the first bytes of a log in hex, if there is one. Its metadata begins with the ID."""
+    if not wal:
+        return None
+    field = bytearray(b"\x08")  # The number 1, and then a varint.
+    while member_id > 0x7F:
+        field.append(member_id & 0x7F | 0x80)
+        member_id >>= 7
+    return f"{field.hex()}{member_id:02x}" in wal[0]
+
+
+def _started_then(start: Sequence[str], expected: int) -> bool | None:
+    """`start` has the time of the boot, and the ticks from then to the start of the process."""
+    if not (expected and len(start) == 2 and all(map(str.isdecimal, start))):
+        return None
+    return abs(int(start[0]) + int(start[1]) / TICKS - expected) <= SAME_START_SECONDS
 
 
 def _why_no_process(pids: set[int], listeners: Sequence[Socket], is_root: bool) -> str:
@@ -172,7 +221,9 @@ def _why_no_process(pids: set[int], listeners: Sequence[Socket], is_root: bool) 
         return "nothing listens there; the shell has to share the member's machine and network"
     if not is_root and not any(listener.pids for listener in listeners):
         return "the shell is not root; add sudo to --shell"
-    return "what listens there is another program or another member; check where --shell leads"
+    return (
+        "what listens there is another program or member, by its log, start time and address; check --shell"
+    )
 
 
 def _socket(words: Sequence[str]) -> Socket | None:

@@ -121,8 +121,8 @@ def _of_the_response(response: bytes) -> Problem | None:
     if response[3:4] == b"\x04":  # An HTTP/2 server begins with its settings.
         return None
     return Problem(
-        Severity.TEMPORARY,
-        f"does not speak gRPC, and says {response.splitlines()[0][:40]!r}",
+        Severity.FATAL,
+        f"does not speak gRPC, and says {response.splitlines()[0][:40].decode(errors='replace')!r}",
         "give the client port, which is usually 2379",
     )
 

@@ -23,7 +23,9 @@ if TYPE_CHECKING:
     from gauntlet.harness.client import EtcdClient
 
 ASK_SECONDS: Final = 3.0  # for a call, with its connection and its login
-_ACTIVE_PEER: Final = re.compile(rb'^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} 1(?:\.0)?$', re.M)
+_ACTIVE_PEER: Final = re.compile(
+    rb'^etcd_network_active_peers\{Local="([0-9a-f]+)",Remote="([0-9a-f]+)"\} 1(?:\.0)?$', re.M
+)
 _OF_A_MEMBER: Final = "etcdserver: "
 
 
@@ -49,14 +51,14 @@ async def start_time(target: Target, endpoint: str) -> int:
 
 
 async def connected_peers(target: Target, endpoints: Sequence[str]) -> set[int] | None:
-    """Returns the IDs of the peers that these have connections to, or None if none has that metric."""
+    """Returns the IDs at both ends of their connections to peers, or None if none has that metric."""
     pages = []
     for name in endpoints:
         with suppress(OSError):
             pages.append((await get_page(target.members[name], "/metrics")).body)
     if not any(b"etcd_network_active_peers" in page for page in pages):
         return None
-    return {int(peer, 16) for page in pages for peer in _ACTIVE_PEER.findall(page)}
+    return {int(end, 16) for page in pages for ends in _ACTIVE_PEER.findall(page) for end in ends}
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,8 +91,11 @@ class Sighting:
     @property
     def header(self) -> pb.ResponseHeader:
         """The header of a response, or an empty one if every call failed."""
-        headers = (outcome.header for outcome in self._outcomes if not isinstance(outcome, RpcError))
-        return next(headers, pb.ResponseHeader())
+        return next(iter(self.headers), pb.ResponseHeader())
+
+    @property
+    def headers(self) -> list[pb.ResponseHeader]:
+        return [outcome.header for outcome in self._outcomes if not isinstance(outcome, RpcError)]
 
     @property
     def known_status(self) -> pb.StatusResponse:
@@ -132,8 +137,8 @@ class Lookout(Session):
         listed, _ = await self._timed(client, "Cluster/MemberList", pb.MemberListRequest(), ASK_SECONDS)
         if isinstance(listed, RpcError):
             return []
-        if listed.header.member_id not in {member.ID for member in listed.members}:
-            return []  # A gRPC proxy lists itself.
+        if not any(member.ID for member in listed.members):
+            return []  # A gRPC proxy lists itself, without an ID.
         return [
             ListedMember(member.ID, member.name, member.isLearner, [*member.peerURLs], [*member.clientURLs])
             for member in listed.members

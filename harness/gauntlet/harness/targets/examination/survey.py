@@ -124,18 +124,14 @@ def _endpoint(member: Member, contacts: Sequence[_Contact]) -> Endpoint:
     """A balancer of single calls shows its members within one connection."""
     own = [contact for contact in contacts if contact.endpoint == member.name]
     responders: dict[tuple[int, int], Responder] = {}
-    for sighting in (sighting for contact in own for sighting in contact.sightings):
-        header, status = sighting.header, sighting.known_status
-        if header.member_id or sighting.serves:
-            responder = Responder(
-                header.member_id,
-                header.cluster_id,
-                header.revision,
-                status.version,
-                sighting.leads,
-                status.isLearner,
-            )
-            responders.setdefault((header.cluster_id, header.member_id), responder)
+    sightings = [sighting for contact in own for sighting in contact.sightings]
+    for header in (header for sighting in sightings for header in sighting.headers):
+        responder = Responder(header.member_id, header.cluster_id, header.revision)
+        responders.setdefault((header.cluster_id, header.member_id), responder)
+    for sighting in sightings:
+        status = sighting.known_status
+        if known := responders.get((status.header.cluster_id, status.header.member_id)):
+            known.version, known.leads, known.learner = status.version, sighting.leads, status.isLearner
     endpoint = Endpoint(member.name, member.direct, list(responders.values()))
     for contact in (contact for contact in own if contact.first.serves):
         round_trip = min(sighting.local_read_seconds for sighting in contact.sightings)
@@ -205,7 +201,7 @@ def _several_clusters(found: Examination, contacts: Sequence[_Contact]) -> Itera
         return
     knows = {contact.member_id: {member.id for member in contact.members} for contact in contacts}
     for one, known in knows.items():
-        for other in knows.keys() - known:
+        for other in knows.keys() - known - {one}:
             if known and knows[other] and one not in knows[other]:
                 both = f"{found.name_of(one)} and {found.name_of(other)}"
                 cause = f"{both} are separate clusters with one cluster ID: neither lists the other"
@@ -218,11 +214,8 @@ def _of_alarms(found: Examination) -> Iterator[Problem]:
         return ", ".join(found.name_of(id) for id, alarms in found.alarms.items() if alarm in alarms)
 
     if names := having("CORRUPT"):
-        severity = (
-            Severity.WARNING if all(endpoint.serves for endpoint in found.endpoints) else Severity.FATAL
-        )
         remedy = "replace the member whose data differs, then run `etcdctl alarm disarm`"
-        yield Problem(severity, f"the alarm CORRUPT is raised for {names}", remedy)
+        yield Problem(Severity.FATAL, f"the alarm CORRUPT is raised for {names}", remedy)
     if names := having("NOSPACE"):
         yield Problem(Severity.WARNING, f"the alarm NOSPACE is raised for {names}", NO_SPACE_REMEDY)
 

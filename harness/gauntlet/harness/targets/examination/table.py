@@ -35,6 +35,8 @@ def _rows_of(endpoint: Endpoint, found: Examination) -> Iterator[list[str]]:
 
 
 def _role(responder: Responder) -> str:
+    if not responder.version:  # It has not told its status.
+        return "?"
     if responder.learner:
         return "learner"
     return "leader" if responder.leads else "voter"
