@@ -131,3 +131,12 @@ def test_a_contradiction_is_between_operations_that_were_answered() -> None:
     story += [told("dequeue() -> unknown", "unknown")] * 2
     said = headline({"label": "no order", "story": story}, [], [])
     assert said == "no order: dequeue() -> 2 on m1 contradicts enqueue(2) on m1 and 3 more"
+
+
+def test_a_write_that_was_overwritten_is_not_called_lost() -> None:
+    later = kv("k", "c", 3, 2, 3)  # m2 numbers its revisions differently
+    run = run_of(put("m3", 2, "b", 3), put("m1", 3, "c", 4), get("m2", 4.7, later, 3))
+    first, _, read = run.history
+    explanation: Any = {"code": "range-wrong-field", "brief": "members disagree on revision 3"}
+    assert headline(explanation, [first, read], run.history) == "members disagree on revision 3"
+    assert "is lost" in headline(explanation, [first, read], [first, read])

@@ -157,6 +157,7 @@ class Code(StrEnum):
     WATCH_WITHOUT_PERMISSION = "watched without the right"
 
     # cluster
+    ALARM_LISTED_WITHOUT_CAUSE = "alarm is listed although it is not raised"
     ALARM_NOT_LISTED = "alarm is not told"
     BACKUP_STALE = "backup lacks acknowledged writes"
     BACKUP_WRONG_KEYS = "backup differs from the store"
@@ -176,6 +177,8 @@ class Code(StrEnum):
     NOT_OFFERED_BY_GATEWAY = "not offered by the gateway"
     MEMBER_NOT_LISTED = "not told of a member"
     MEMBER_NOT_LISTED_AFTER_RESTART = "not told of a member after a refusal and a restart"
+    MEMBER_UPDATE_UNDONE = "member has the peer URLs from before its update"
+    MEMBER_UPDATE_UNDONE_AFTER_RESTART = "member has its earlier peer URLs after a refusal and a restart"
     PROMOTED_LEARNER_THAT_NEVER_STARTED = "promoted a learner that never started"
     REFUSED_UPDATE_APPLIED = "refused update was carried out"
     REFUSED_UPDATE_APPLIED_AFTER_RESTART = "refused update was carried out after a refusal and a restart"

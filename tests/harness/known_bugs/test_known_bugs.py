@@ -271,3 +271,15 @@ def test_only_its_own_disk_excuses_a_leader_that_stays(
     )
     found = check_cluster(run).details
     assert ([*found["known_bugs"]], len(found["findings"])) == ((["etcd#13527"], 0) if excused else ([], 1))
+
+
+@pytest.mark.parametrize(
+    ("leader", "faults", "bug"),
+    [("m1", [], None), ("m2", [], "etcd#14758"), ("m1", [fault("restart", "m1", 0, 1)], "etcd#14758")],
+)
+def test_a_leader_does_not_lag_behind_what_it_has_acknowledged(leader, faults, bug):
+    revoked = Operation(1, c.Revoke(7), 0, 1, response=c.RevokeAnswer(1), tags={"member": "m1"})
+    run = Run(faults=faults, leaders=[(-SECOND, leader)], leader_changes=[-SECOND], direct=True)
+    known = recognise(affecting(["3.7.4"]), run)
+    renewed = Operation(1, c.KeepAlive(7), SECOND, SECOND + 1)
+    assert known(Finding("final", Code.LEASE_CAME_BACK, ""), [revoked, renewed]) == bug

@@ -19,13 +19,13 @@ answer. So at any time a right is certain, possible or impossible:
    it calls invalid is taken by it later.
 
 Serializable reads, watches and questions about a lease are allowed by one member alone, which may not know
-yet what was changed: they break rule 1 only when the right was never given, and their refusal says little. So
-does that of a put with a lease, which also needs the right to write all keys of that lease.
+yet what was changed: they break rule 1 when the right was gone by what that member had shown (applied.py),
+and their refusal says little. So does that of a put with a lease, which also needs the right to write all
+keys of that lease.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, Final, NamedTuple, cast
@@ -40,6 +40,7 @@ from gauntlet.checkers.etcd.watches import Watcher, order
 from gauntlet.checkers.explain.story import describe
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.run import Run, error_of
+from gauntlet.checkers.timeline.applied import applied
 from gauntlet.checkers.timeline.errors import STATE_ERRORS
 from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.timeline.presence import NEVER, Moment, Presence, moment
@@ -88,12 +89,8 @@ class Rights:
         self.enabled = Presence([Moment(-1, -1, False)])  # it may have been on before
         self._gone: list[tuple[Mapping[Any, Presence], int, str, Moment]] = []
         self._replacing: list[tuple[str, str, Moment]] = []  # (user, new password, when)
-        self._up_to_date: dict[object, list[tuple[int, int]]] = {}  # member -> (return, call)
         for operation in operations:
             call: Any = operation.call
-            if operation.is_ok and isinstance(call, (c.Range, c.Put)) and not _by_one_member(call):
-                times = operation.return_time_ns or NEVER, operation.call_time_ns
-                insort(self._up_to_date.setdefault(operation.tags.get("member"), []), times)
             if isinstance(call, c.Other) and call.rpc.startswith("Auth/") and _may_have_happened(operation):
                 self._take(call.rpc, call.request, moment(operation))
         for user, new, at in self._replacing:
@@ -152,20 +149,10 @@ class Rights:
         self.passwords.setdefault((user, password), Presence()).given.append(at)
         self._replacing.append((user, password, at))
 
-    def possible(
-        self,
-        user: str,
-        needed: Needed | None,
-        call: int,
-        back: int,
-        lagging: bool = False,
-        kept: bool = False,
-    ) -> bool:
+    def possible(self, user: str, needed: Needed | None, call: int, back: int, kept: bool = False) -> bool:
         """needed None: what only root may do."""
         roles = {
-            role
-            for (who, role), item in self.roles.items()
-            if who == user and item.possible(call, back, lagging=lagging)
+            role for (who, role), item in self.roles.items() if who == user and item.possible(call, back)
         }
         if ROOT in roles:
             return True
@@ -174,22 +161,13 @@ class Rights:
             (
                 _plain(*keys)
                 for (role, kind, keys), item in self.permissions.items()
-                if role in roles
-                and kind == needed.kind
-                and item.possible(call, back, lagging=lagging, kept=kept)
+                if role in roles and kind == needed.kind and item.possible(call, back, kept=kept)
             ),
         )
 
     def enforced(self, call: int, back: int) -> bool:
         """Was authentication on all the time? A client that has a user has seen it on."""
         return all(at.call > back for at in self.enabled.taken) or self.enabled.certain(call, back)
-
-    def enforced_by(self, member: object, call: int, back: int) -> bool:
-        """The same for what a member decides alone. It may not know that authentication is on again, until it
-        has answered a call that had to be up to date."""
-        answered = self._up_to_date.get(member, ())
-        place = bisect_left(answered, (call,))
-        return self.enforced(answered[place - 1][1] if place else 0, back)
 
     def certain(self, user: str, needed: Needed | None, call: int, back: int) -> bool:
         roles = {role for (who, role), item in self.roles.items() if who == user and item.certain(call, back)}
@@ -206,21 +184,22 @@ class Rights:
 
 
 class Unpermitted(NamedTuple):
-    """Evidence: an operation was served without these permissions. `lagging`: by one member alone."""
+    """Evidence: an operation was served without these permissions. `since`: from when on they counted."""
 
     run: Run
     rights: Rights
     operation: Operation
     missing: Sequence[Needed | None]
-    lagging: bool
+    since: int
 
 
 class UnpermittedWatch(NamedTuple):
-    """Evidence: a watcher got an event at that time without this permission."""
+    """Evidence: a watcher got an event at that time without this permission, from `since` on."""
 
     rights: Rights
     watcher: Watcher
     needed: Needed
+    since: int
     at_ns: int
 
 
@@ -250,13 +229,13 @@ def check_auth(run: Run, tally: Tally) -> CheckResult:
     judged = [each for each in run.history if each.tags.get("user") not in (None, ROOT)]
     leases = _Leases(run)
     for operation in judged:
-        times = operation.call_time_ns, operation.return_time_ns or NEVER
         alone = _by_one_member(operation.call) or isinstance(operation.call, c.Other)
-        if rights.enforced_by(operation.tags.get("member"), *times) if alone else rights.enforced(*times):
+        since = _applied_since(run, operation) if alone else operation.call_time_ns
+        if rights.enforced(since, operation.return_time_ns or NEVER):
             _judge(operation, leases, rights, tally)
     for watcher in run.watches:
         if watcher.user not in (None, ROOT):
-            _judge_watch(watcher, rights, tally)
+            _judge_watch(run, watcher, rights, tally)
     _strangers(run, rights, tally)
     _tokens(run, rights, tally)
     for operation in run.history:
@@ -297,26 +276,34 @@ def _judge(operation: Operation, leases: _Leases, rights: Rights, tally: Tally) 
             _fail(tally, "granted", Code.FALSE_PERMISSION_DENIED, text, operation)
     elif operation.is_ok:
         tally.saw(guarantee)
-        lagging = _by_one_member(call)
-        missing = [each for each in required if not rights.possible(user, each, begun, back, lagging)]
+        since = _applied_since(leases.run, operation) if _by_one_member(call) else begun
+        missing = [each for each in required if not rights.possible(user, each, since, back)]
         if missing:
             text = f"{describe(operation)} of user {user} was served without {_words(missing)}"
-            evidence = Unpermitted(leases.run, rights, operation, missing, lagging)
+            evidence = Unpermitted(leases.run, rights, operation, missing, since)
             keys_listed = isinstance(call, c.TimeToLive)
             label = Code.LEASE_KEYS_DISCLOSED if keys_listed else Code.SERVED_WITHOUT_PERMISSION
             tally.accuse(guarantee, label, f"{text}.", operation, evidence=evidence)
 
 
-def _judge_watch(watcher: Watcher, rights: Rights, tally: Tally) -> None:
+def _applied_since(run: Run, operation: Operation) -> int:
+    times = operation.call_time_ns, operation.return_time_ns or NEVER
+    return applied(run).since(operation.tags.get("member"), *times)
+
+
+def _judge_watch(run: Run, watcher: Watcher, rights: Rights, tally: Tally) -> None:
     """One that was told events was allowed."""
     told = next((each for each in watcher.deliveries if each.events), None)
-    if told is None or not rights.enforced_by(watcher.member, watcher.call_ns, told.at_ns):
+    if told is None:
+        return
+    since = applied(run).since(watcher.member, watcher.call_ns, told.at_ns)
+    if not rights.enforced(since, told.at_ns):
         return
     tally.saw("denied")
     needed = Needed(READ, _plain(order(watcher.request.key), order(watcher.request.range_end)))
-    if not rights.possible(str(watcher.user), needed, watcher.call_ns, told.at_ns, lagging=True):
+    if not rights.possible(str(watcher.user), needed, since, told.at_ns):
         text = f"{watcher} of user {watcher.user} received {told.events[0]} without {_words([needed])}."
-        evidence = UnpermittedWatch(rights, watcher, needed, told.at_ns)
+        evidence = UnpermittedWatch(rights, watcher, needed, since, told.at_ns)
         tally.fail(
             Finding("denied", Code.WATCH_WITHOUT_PERMISSION, text, at_ns=told.at_ns, evidence=evidence)
         )
@@ -348,7 +335,7 @@ def _tokens(run: Run, rights: Rights, tally: Tally) -> None:
     for operation in run.history:
         shown = operation.tags.get("member"), operation.tags.get("token")
         back = operation.return_time_ns or NEVER
-        if not (shown[1] and run.direct and rights.enforced_by(shown[0], operation.call_time_ns, back)):
+        if not (shown[1] and run.direct and rights.enforced(_applied_since(run, operation), back)):
             continue
         if _was_refused(operation, INVALID_TOKEN):
             times = operation.call_time_ns, operation.return_time_ns or 0
@@ -361,7 +348,9 @@ def _tokens(run: Run, rights: Rights, tally: Tally) -> None:
                 continue  # etcd rejects a malformed request before it looks at the token
             tally.saw("tokens")
             before = refused.get(shown)
-            if before is not None and (before.return_time_ns or 0) <= operation.call_time_ns:
+            if before is not None and applied(run).may_be_replaced(before.call_time_ns, back):
+                del refused[shown]  # what a member has refused says nothing of its successor
+            elif before is not None and (before.return_time_ns or 0) <= operation.call_time_ns:
                 text = (
                     f"{shown[0]} called the token of user {operation.tags['user']} invalid for"
                     f" {describe(before)}, and took the same for {describe(operation)}."

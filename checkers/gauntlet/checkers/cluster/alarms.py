@@ -1,16 +1,16 @@
 """Alarms.
 
-- alarms: one that was raised is told until it is lowered. While a member has NOSPACE, no key is put and no
-  lease granted ("only accepts key reads and deletes", etcd's guide to maintenance).
+- alarms: one that was raised is listed until it is disarmed, and not after that. While a member has NOSPACE,
+  no key is put and no lease granted ("only accepts key reads and deletes", etcd's guide to maintenance).
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
+from copy import deepcopy
 from itertools import accumulate
-from typing import Any, Final
 
 from gauntlet.checkers.cluster.evidence import CalledCorrupt, TookSpace
 from gauntlet.checkers.cluster.report import fail, returned_at, who
@@ -20,7 +20,6 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd.calls import (
     Grant,
     GrantAnswer,
-    Other,
     Put,
     PutAnswer,
     Txn,
@@ -29,29 +28,19 @@ from gauntlet.checkers.etcd.calls import (
 from gauntlet.checkers.etcd.words import operation_words
 from gauntlet.checkers.guarantees import Tally, seconds
 from gauntlet.checkers.run import Run
+from gauntlet.checkers.timeline.alarms import ALL_ALARMS, alarm_of, alarms_of
 from gauntlet.checkers.timeline.presence import Moment, Presence, moment
 from porcupine.history import Operation
 
-ALL_ALARMS: Final = "NONE"
-
 
 def judge_alarms(run: Run, tally: Tally) -> None:
-    """Members raise alarms themselves, so that of most nobody knows that they must not be there."""
-    raised: dict[tuple[int, str], Presence] = defaultdict(Presence)
-    told: list[tuple[Operation, Mapping[str, Any], set[tuple[int, str]]]] = []
-    for operation in run.history:
-        call: Any = operation.call
-        if not isinstance(call, Other) or call.rpc != "Maintenance/Alarm":
-            continue
-        if not (operation.is_ok or operation.is_unknown):
-            continue
-        action, alarm = call.request.get("action", "GET"), _alarm(call.request)
-        if alarm[1] != ALL_ALARMS and action in ("ACTIVATE", "DEACTIVATE"):
-            presence = raised[alarm]
-            (presence.given if action == "ACTIVATE" else presence.taken).append(moment(operation))
-        if operation.is_ok:
-            response: Any = operation.response
-            told.append((operation, call.request, set(map(_alarm, response.get("alarms", ())))))
+    """Every request about alarms goes through the log, so its response is up to date."""
+    known = alarms_of(run)
+    raised = defaultdict(Presence, deepcopy(known.requested))
+    told = [
+        (operation, request, set(map(alarm_of, response.get("alarms", ()))))
+        for operation, request, response in run.answered("Maintenance/Alarm")
+    ]
     asked_for = {alarm for alarm, presence in raised.items() if presence.given}
     broken = any(environment(run).of({Effect.DAMAGE}))
     for operation, request, alarms in told:
@@ -67,7 +56,13 @@ def judge_alarms(run: Run, tally: Tally) -> None:
                     evidence=CalledCorrupt(run, operation),
                 )
         begun, back = operation.call_time_ns, returned_at(operation)
-        wanted = _alarm(request)
+        wanted = alarm_of(request)
+        for member, kind in sorted(alarms):
+            is_reported = kind == "CORRUPT" and (broken or (member, kind) not in asked_for)  # see above
+            if not is_reported and not known.possible((member, kind), begun, back):
+                why = "had been disarmed" if (member, kind) in asked_for else "nothing had raised"
+                text = f"{who(operation)} listed the alarm {kind} of {member:x}, which {why}"
+                fail(tally, "alarms", Code.ALARM_LISTED_WITHOUT_CAUSE, text, operation)
         for alarm, presence in raised.items():
             asked = request.get("action", "GET") == "GET" and wanted[1] in (ALL_ALARMS, alarm[1])
             due = (asked and presence.certain(begun, back)) or (
@@ -112,7 +107,3 @@ def _takes_space(answer: object) -> int | None:
         inner = (depth for each in answer.answers or () if (depth := _takes_space(each)) is not None)
         return min((depth + 1 for depth in inner), default=None)
     return 0 if isinstance(answer, (PutAnswer, GrantAnswer)) else None
-
-
-def _alarm(message: Mapping[str, Any]) -> tuple[int, str]:
-    return message.get("memberID", 0), message.get("alarm", ALL_ALARMS)

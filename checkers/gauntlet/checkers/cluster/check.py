@@ -34,8 +34,9 @@ NAME: Final = "cluster"
     learners="a learner becomes a voter only by MemberPromote, and only if it has started",
     compaction="a hash names a compaction no older than the last that its member acknowledged",
     members="a linearizable list of members has all that were added, and none that was removed; the response "
-    "to a change has the change, and an update that was refused changes nothing",
-    alarms="an alarm is reported until it is disarmed; under NOSPACE no key is put and no lease granted",
+    "to a change has the change; an acknowledged update stays, and one that was refused changes nothing",
+    alarms="an alarm is reported until it is disarmed, and not after that; under NOSPACE no key is put and "
+    "no lease granted",
     snapshots="a snapshot has the length and the digest that it states",
     backups="a snapshot has every write that its member had acknowledged, and the store's keys of that time",
     service="a member that serves other requests responds to every kind of request, and "

@@ -3,8 +3,9 @@
 - learners: a learner becomes a voter by MemberPromote alone, and only one that serves: it can vote for
   nothing before it has started. A member that starts tells its addresses a moment after it can be promoted.
 - members: a list of members, linearizable or in the answer to a change, has all that had been added and none
-  that had been removed, and the change itself. An id is never used again. An update that was refused
-  changes nothing. A disaster recovery removes all members but the one that it keeps.
+  that had been removed, and the change itself. An id is never used again. An update holds until the
+  next, and one that was refused changes nothing. A disaster recovery removes all members but the one that
+  it keeps.
 """
 
 from __future__ import annotations
@@ -12,7 +13,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from gauntlet.checkers.cluster.evidence import WrongMembers
 from gauntlet.checkers.cluster.headers import rebuilds
@@ -26,7 +27,7 @@ from gauntlet.checkers.etcd.calls import (
 )
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.run import PROCESS, Fields, Run
-from gauntlet.checkers.timeline.presence import BEGINNING, NEVER, Presence, moment
+from gauntlet.checkers.timeline.presence import BEGINNING, NEVER, Moment, Presence, moment
 from porcupine.history import Operation
 
 NOT_READY: Final = "can only promote a learner member which is in sync"
@@ -136,9 +137,11 @@ def judge_members(run: Run, tally: Tally) -> None:
             elif not rebuild.response and presence.given[0].call < rebuild.call_time_ns:
                 presence.given[:] = [moment(rebuild)]  # a restored member, who was not there before
     restarts = environment(run).windows({Effect.RESTART})
+    refused = [operation for operation, call in asked if call.rpc == UPDATE and not operation.is_ok]
     if run.direct:  # else others may update them too
         _refused_updates(asked, [operation for operation, _ in lists], restarts, tally)
-    refused = [operation for operation, call in asked if call.rpc == UPDATE and not operation.is_ok]
+    if run.alone and not rebuilds(run):
+        _undone_updates(asked, [operation for operation, _ in lists], refused, restarts, tally)
     for operation, listed in lists:
         begun, back = operation.call_time_ns, returned_at(operation)
         evidence = WrongMembers(operation, refused, restarts)
@@ -201,6 +204,42 @@ def _refused_updates(
                 logged = [*chain(*refused.values())] if URLS_TAKEN in error_text(by) else []
                 evidence = WrongMembers(operation, logged, restarts)
                 fail(tally, "members", Code.REFUSED_UPDATE_APPLIED, text, by, operation, evidence=evidence)
+
+
+def _undone_updates(
+    asked: Sequence[tuple[Operation, Other]],
+    lists: Sequence[Operation],
+    refused: Sequence[Operation],
+    restarts: Windows,
+    tally: Tally,
+) -> None:
+    """A member may have begun with any peer URLs, and has them until an update replaces them."""
+    updates: dict[int, list[tuple[frozenset[str], Moment]]] = defaultdict(list)
+    for operation, call in asked:
+        if call.rpc == UPDATE and (operation.is_ok or operation.is_unknown):
+            number, urls = _with_urls(call.request)
+            updates[number].append((_normalized(urls), moment(operation)))
+    of_refusals = {_with_urls(cast(Other, operation.call).request) for operation in refused}
+    for operation in lists:
+        response: Any = operation.response
+        for number, urls in map(_with_urls, response.get("members", ())):
+            if number not in updates or (number, urls) in of_refusals:  # those have a rule of their own
+                continue
+            presence = Presence([BEGINNING])
+            for given, at in updates[number]:
+                (presence.given if given == _normalized(urls) else presence.taken).append(at)
+            tally.saw("members")
+            if not presence.possible(operation.call_time_ns, returned_at(operation)):
+                text = (
+                    f"{who(operation)} listed {number:x} with the peer URLs {', '.join(sorted(urls))}, after"
+                    " an update had replaced them"
+                )
+                evidence = WrongMembers(operation, refused, restarts)
+                fail(tally, "members", Code.MEMBER_UPDATE_UNDONE, text, operation, evidence=evidence)
+
+
+def _normalized(urls: Iterable[str]) -> frozenset[str]:
+    return frozenset(url.strip().lower() for url in urls)
 
 
 def _with_urls(member: Fields) -> tuple[int, frozenset[str]]:

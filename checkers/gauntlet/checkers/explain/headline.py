@@ -116,17 +116,30 @@ def _when(earlier: _Said, later: _Said, word: str = "after") -> str:
 # ---- One rule for each kind of contradiction; a rule that finds nothing to say leaves it to the next. ----
 
 
-def _overwritten(said: Sequence[_Said]) -> Iterator[tuple[_Said, bytes, _Said]]:
+def _overwritten(said: Sequence[_Said], history: Iterable[Operation]) -> Iterator[tuple[_Said, bytes, _Said]]:
     """(reader, key, who had written something else and returned before the reader asked)."""
     for reader in reversed(said):
         for key, value in reader.shown.items():
             others = [each for each in said if each.before(reader) and each.written.get(key, value) != value]
-            if others:
-                yield reader, key, max(others, key=lambda each: each.operation.return_time_ns or 0)
+            newer = max(others, key=lambda each: each.operation.return_time_ns or 0, default=None)
+            if newer and not _written_after(newer, reader, key, history):
+                yield reader, key, newer
 
 
-def _stale(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator[str]:
-    for reader, key, newer in _overwritten(said):
+def _written_after(write: _Said, reader: _Said, key: bytes, history: Iterable[Operation]) -> bool:
+    """Returns whether what the reader got is from a later write. Then these two contradict nothing."""
+    since, until = write.operation.call_time_ns, reader.operation.return_time_ns or 0
+    for operation in history:
+        is_between = operation.call_time_ns <= until and since <= (operation.return_time_ns or -1)
+        if is_between and (other := _said(operation)) and (key, reader.shown[key]) in other.written.items():
+            has_later_revision = (other.revision or 0) > (write.revision or other.revision or 0)
+            if write.before(other) or has_later_revision:
+                return True
+    return False
+
+
+def _stale(said: Sequence[_Said], history: Iterable[Operation]) -> Iterator[str]:
+    for reader, key, newer in _overwritten(said, history):
         written, when = newer.written[key], _when(newer, reader)
         if written is None:
             how = "it had been deleted"
@@ -139,8 +152,8 @@ def _stale(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator[str
         yield f"{_answered(reader, key)}, {when} {how}"
 
 
-def _lost(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator[str]:
-    for reader, key, newer in _overwritten(said):
+def _lost(said: Sequence[_Said], history: Iterable[Operation]) -> Iterator[str]:
+    for reader, key, newer in _overwritten(said, history):
         written = newer.written[key]
         what = "a delete" if written is None else f"the write of {_value(written)}"
         when = _when(newer, reader)

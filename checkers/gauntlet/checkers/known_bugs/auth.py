@@ -15,10 +15,10 @@ from porcupine.history import Operation
 
 
 def unpermitted(evidence: Unpermitted, _finding: Finding) -> Code | None:
-    run, rights, operation, missing, lagging = evidence
+    run, rights, operation, missing, since = evidence
     user, call = str(operation.tags["user"]), operation.call
-    times = operation.call_time_ns, operation.return_time_ns or operation.call_time_ns
-    if all(rights.possible(user, needed, *times, lagging, kept=True) for needed in missing):
+    back = operation.return_time_ns or operation.call_time_ns
+    if all(rights.possible(user, needed, since, back, kept=True) for needed in missing):
         return Code.SERVED_BY_REPLACED_PERMISSION
     if isinstance(call, c.TimeToLive):
         new = all(_is_new(run, needed.span[0], operation) for needed in missing if needed is not None)
@@ -27,9 +27,9 @@ def unpermitted(evidence: Unpermitted, _finding: Finding) -> Code | None:
 
 
 def unpermitted_watch(evidence: UnpermittedWatch, _finding: Finding) -> Code | None:
-    rights, watcher, (_, (start, end)), at_ns = evidence
+    rights, watcher, (_, (start, end)), since, at_ns = evidence
     first_key = Needed(READ, (start, start + b"\0"))
-    may_read = rights.possible(str(watcher.user), first_key, watcher.call_ns, at_ns, lagging=True)
+    may_read = rights.possible(str(watcher.user), first_key, since, at_ns)
     return Code.OPEN_WATCH_WITHOUT_PERMISSION if end == c.FROM_KEY and may_read else None
 
 

@@ -18,6 +18,8 @@ from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import puts
 from gauntlet.checkers.model.requests import txn_size
 from gauntlet.checkers.run import Failure, Fields, Run
+from gauntlet.checkers.timeline.alarms import alarms_of
+from gauntlet.checkers.timeline.applied import applied
 from gauntlet.checkers.timeline.errors import Errors, too_deep
 from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.timeline.presence import NEVER, Presence
@@ -27,7 +29,6 @@ from porcupine.history import Operation
 SETTLE: Final = 10_000_000_000  # ns for which an undeclared fault may still cause errors
 ENVELOPE: Final = 256  # bytes that a member adds to a request, at most, besides the user's name
 LONGEST_NAME: Final = 32768  # bytes: a user or role is a key of the database
-PAGES: Final = 32768  # bytes by which a put grows the database, at most, besides its own
 
 _OF_REVISIONS: Final = (c.COMPACTED, c.FUTURE_REVISION)
 
@@ -153,21 +154,16 @@ class Conditions:
             return True
         return at_most > max(self._settings.request_bytes, self._accepted[failure.member][1])
 
-    @cached_property
-    def _may_be_full(self) -> bool:
-        written = (len(put.key) + len(put.value) for each in self.run.history for put in puts(each.call))
-        at_most = (32 << 20) + sum(4 * size + PAGES for size in written) + 4 * sum(self.run.omitted.values())
-        return at_most > self._settings.quota_bytes
-
     def full(self, failure: Failure) -> bool:
-        return self._may_be_full or self._raised("NOSPACE", failure)
+        return self._raised("NOSPACE", failure)
 
     def corrupt(self, failure: Failure) -> bool:
         """Whether members that compare their hashes were right to raise it is for the check `cluster`."""
-        return self._settings.compares_hashes or self._raised("CORRUPT", failure)
+        return self._raised("CORRUPT", failure)
 
     def _raised(self, alarm: str, failure: Failure) -> bool:
-        return self.requested("Maintenance/Alarm", failure.back, action="ACTIVATE", alarm=alarm)
+        since = applied(self.run).since(failure.member, failure.called, failure.back)
+        return alarms_of(self.run).any_possible(alarm, since, failure.back)
 
     # ---- users ----
 

@@ -68,9 +68,9 @@ CAUSES: Final[Mapping[str, Cause]] = {
     "database space exceeded": (
         f"{_PUTS}|Lease/LeaseGrant|Lock/|Election/",
         Conditions.full,
-        "the store was far below its quota and no client had raised the alarm",
+        "the store was far below its quota, and no client had raised the alarm or it was disarmed",
     ),
-    "corrupt cluster": ("", Conditions.corrupt, "no client had raised the alarm"),
+    "corrupt cluster": ("", Conditions.corrupt, "no client had raised the alarm, or it was disarmed"),
     "server stopped": ("", lambda x, f: bool(x.stopped(f.member, f.called, f.back)), "it was not stopped"),
     "rpc not supported for learner": (
         "",

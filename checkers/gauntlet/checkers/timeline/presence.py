@@ -37,16 +37,13 @@ class Presence:
     taken: list[Moment] = field(default_factory=list)
     replaced: list[Moment] = field(default_factory=list)  # taken by another one that came in its place
 
-    def possible(self, call: int, back: int, *, lagging: bool = False, kept: bool = False) -> bool:
-        """Could it have been there at some moment from `call` to `back`? lagging: by a member that is behind.
-        kept: if nothing ever took its place."""
+    def possible(self, call: int, back: int, *, kept: bool = False) -> bool:
+        """Could it have been there at some moment from `call` to `back`? kept: if nothing ever took its
+        place. For a member that may be behind, `call` is what `Applied.since` gives."""
         gone = self.taken if kept else [*self.taken, *self.replaced]
         return any(
             given.call <= back
-            and (
-                lagging
-                or not any(taken.sure and taken.call >= given.back and taken.back < call for taken in gone)
-            )
+            and not any(taken.sure and taken.call >= given.back and taken.back < call for taken in gone)
             for given in self.given
         )
 

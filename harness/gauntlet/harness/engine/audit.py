@@ -7,8 +7,8 @@ run can end with the episode that did the damage.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
@@ -23,7 +23,6 @@ from gauntlet.workloads.watch_group import watching
 MOST_KEYS: Final = 200  # that are read
 MOST_REPLAYED: Final = 300  # revisions
 TRIED_KEYS: Final = 4  # of each workload, by each user
-_FAILED: Final = (RpcError, TimeoutError, Avoided)
 
 
 class Audit:
@@ -45,6 +44,7 @@ class Audit:
         self._guests: dict[str, Client] = {}  # who log in as one user after the other
         self._newest = self._oldest = 1
         self.found_damage = False
+        self.is_complete = True  # whether every call of the latest audit has succeeded
 
     def _connect(self, member: str) -> Client:
         self._load.hidden.append((client := self._pool.connect(member)).number)
@@ -55,10 +55,20 @@ class Audit:
         if header := line.get("response", {}).get("header") if "rpc" in line else None:
             self._newest = max(self._newest, int(header.get("revision", 0)))
 
+    @contextmanager
+    def _noting_failures(self) -> Iterator[None]:
+        try:
+            yield
+        except Avoided:
+            pass
+        except (RpcError, TimeoutError):
+            self.is_complete = False
+
     async def read(self, member: str) -> None:
         """Writes nothing."""
         etcd, acknowledged = self._clients[member], self._newest
-        with suppress(*_FAILED):
+        self.is_complete = True
+        with self._noting_failures():
             if not self._whole:
                 await self._load.writers[0].finish(etcd)
                 return
@@ -80,7 +90,7 @@ class Audit:
     async def finish(self, member: str) -> None:
         """Its history, up to one more write; what it keeps beside its keys; and the hashes of all members."""
         etcd = self._clients[member]
-        with suppress(*_FAILED):
+        with self._noting_failures():
             if self._whole:
                 await self._compare()
                 await self._replay(etcd)

@@ -116,6 +116,7 @@ class Play:
         self._features = self.plan.spec.features
         self._stack = AsyncExitStack()
         self._loading = True
+        self._is_audited = False  # the last episode's audit got all its responses
         self._hash_seconds = HASH_SECONDS
         self._patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * self.plan.nodes)
         if self._features.controls_goroutines:
@@ -552,6 +553,7 @@ class Play:
         finally:
             self._loading = False
             self._load.rest(False)
+        self._is_audited = audit.is_complete
         if audit.found_damage and self._facts.virtual_time:  # they have caught up for it already
             self._hash_seconds = LOST_SECONDS
 
@@ -623,7 +625,7 @@ class Play:
     @property
     def _ends_briefly(self) -> bool:
         """Most runs of episodes: each of those has had its audit, and these steps cost as much as several."""
-        return bool(self.plan.episodes) and Random(f"{self.plan.seed}:brief end").random() < BRIEF_ENDS
+        return self._is_audited and Random(f"{self.plan.seed}:brief end").random() < BRIEF_ENDS
 
     async def _recover(self) -> None:
         self.phase("waiting until every member serves")

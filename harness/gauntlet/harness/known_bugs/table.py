@@ -339,6 +339,7 @@ KNOWN_BUGS: Final = (
             Code.REMOVED_MEMBER_LISTED_AFTER_RESTART,
             Code.MEMBER_NOT_LISTED_AFTER_RESTART,
             Code.REFUSED_UPDATE_APPLIED_AFTER_RESTART,
+            Code.MEMBER_UPDATE_UNDONE_AFTER_RESTART,
         ),
     ),
     KnownBug(

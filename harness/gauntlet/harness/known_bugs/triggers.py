@@ -73,8 +73,21 @@ def of_a_hash(occasion: Occasion) -> bool:
 def leader_lagged(occasion: Occasion) -> bool:
     """The second call came before the leader had had the time to apply the first."""
     first, second = occasion.operations
+    if _leader_had_applied(occasion.run, first, second.return_time_ns or NEVER):
+        return False
     delays = environment(occasion.run).leader_delays
     return second.call_time_ns < delays.after(first.return_time_ns or 0, LAG)
+
+
+def _leader_had_applied(run: Run, change: Operation, until: int) -> bool:
+    """A leader cannot lag behind a grant or a revocation that it has acknowledged itself."""
+    if not (run.knows_members and change.is_ok and isinstance(change.call, c.Grant | c.Revoke)):
+        return False
+    around, since = environment(run), change.call_time_ns - AFTERMATH
+    if around.leadership.changes.touches(since, until) or around.windows(Effect).touches(since, until):
+        return False
+    leaders = [leader for at, leader in run.leaders if at <= until]
+    return leaders[-1:] == [change.tags.get("member")]
 
 
 def leader_stood_still(occasion: Occasion) -> bool:
