@@ -139,4 +139,5 @@ def test_a_write_that_was_overwritten_is_not_called_lost() -> None:
     first, _, read = run.history
     explanation: Any = {"code": "range-wrong-field", "brief": "members disagree on revision 3"}
     assert headline(explanation, [first, read], run.history) == "members disagree on revision 3"
-    assert "is lost" in headline(explanation, [first, read], [first, read])
+    earlier = run_of(put("m1", 1, "c", 2)).history
+    assert "is lost" in headline(explanation, [first, read], [*earlier, first, read])

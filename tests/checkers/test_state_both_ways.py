@@ -171,14 +171,7 @@ def test_a_disarmed_alarm_that_comes_back_after_a_restart_is_invalid(monkeypatch
     monkeypatch.setattr(Alarms, "deactivate", lambda self, member, alarm: self.up.pop((alarm, member), None))
     episodes = [f"--episode={name}" for name in ("sizes.compact", "no-space", "restart")]
     assert (
-        gauntlet(
-            [
-                *["simulate", "--nodes", "1", "--workload", "kv", "--seed", "1", "--out"],
-                str(tmp_path),
-                *episodes,
-            ]
-        )
-        == 1
+        gauntlet(["simulate", "--nodes=1", "--workload=kv", "--seed=1", f"--out={tmp_path}", *episodes]) == 1
     )
     assert "alarm is listed although it is not raised" in capsys.readouterr().out
     (members,) = tmp_path.glob("*/members.json")
