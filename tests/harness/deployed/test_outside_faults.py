@@ -116,3 +116,9 @@ def test_only_a_restart_explains_another_start_time(observed, effect, is_recorde
         "end_ns": 5 * SECOND,
     }
     assert bool(observed(*PAUSED_LEADER, start_times=(5, 9), own=[own])) == is_recorded
+
+
+def test_the_deposal_of_a_leader_that_is_no_endpoint_counts_for_a_while(observed):
+    (record,) = observed("91 91 91", "01 01 01", *[AFTER] * 20)
+    assert (record["words"], record["targets"]) == ("9 was deposed", [])
+    assert (record["start_ns"], record["end_ns"]) == (0, 3 * SECOND + outside.UNSEEN_NS)

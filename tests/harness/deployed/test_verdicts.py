@@ -62,6 +62,14 @@ def test_a_leader_that_another_program_pauses_is_valid(hosts, validate, seed):
     assert sum(bool(fault["paused"]) for fault in run.faults) >= 2
 
 
+def test_a_paused_leader_is_valid_behind_a_balancer_too(hosts, validate):
+    with leader_paused_now_and_then(hosts):
+        arguments = ("--faults=none", "--duration=25", "--rate=60", "--workload=lease")
+        run = validate(hosts, *arguments, target=f"endpoints:{hosts.balancer()}")
+    assert run.code == 0, run.output
+    assert "faults from outside the run" in run.last
+
+
 def test_stale_reads_are_invalid_at_a_distance(tmp_path, validate):
     with Hosts(tmp_path, reference("stale-reads"), ACROSS_REGIONS) as hosts:
         move_away(hosts, DISTANCES["two far"])

@@ -85,8 +85,9 @@ def causes_of(record: Mapping[str, Any]) -> Iterator[Cause]:
     end = record.get("end_ns") or NEVER
     whole = Cause(Effect.UNDECLARED, ANY, start, end, record.get("served_ns") or end, _name(record))
     targets, kind = record.get("targets") or [ANY], record.get("kind")
+    whole = whole._replace(exact=kind != OUTSIDE)
     for member in record.get("paused", ()):
-        exact = kind not in ("recovery", "network", OUTSIDE)
+        exact = whole.exact and kind not in ("recovery", "network")
         yield whole._replace(effect=Effect.PAUSE, member=member, exact=exact)
     if (declared := record.get("effects")) is not None:
         effects = [Effect(name) if name in tuple(Effect) else Effect.UNDECLARED for name in declared]

@@ -9,6 +9,9 @@ they are causes for the checks, and never count as faults that took effect.
 | `outside-silence` | no response twice in a row, or once while it was deposed  | a pause, or the network |
 | `outside-deposal` | it lost the lead, or twice had no leader while others had | a partition, or a stall |
 
+Of a leader that no status comes from, as behind a load balancer, only its deposal shows. It is taken to be
+away for UNSEEN_NS.
+
 A restart can be over between two statuses, so an idle stream to each member shows when to look at its start
 time. Nothing is recorded that a fault of the run explains.
 """
@@ -19,7 +22,7 @@ import asyncio
 import itertools
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
@@ -40,11 +43,19 @@ Outcome = pb.StatusResponse | RpcError
 
 _REOPEN_SECONDS: Final = 0.5
 NOTICE_NS: Final = 3_000_000_000  # for which a partition may have lasted before it cost a leader
+UNSEEN_NS: Final = 15_000_000_000
 _ABOUT: Final = {
     "restart": "The member's process ended or was restarted, and not by a fault of this run.",
     "silence": "The member did not respond, and not because of a fault of this run.",
     "deposal": "The member lost the lead or its leader, and not because of a fault of this run.",
 }
+
+
+class _Symptom(NamedTuple):
+    what: str  # a key of _ABOUT
+    words: str
+    effects: list[Effect]
+    proof: str
 
 
 @dataclass(slots=True)
@@ -57,7 +68,25 @@ class _Absence:
     disconnections: int = 0
     without_leader: int = 0
     broke_its_stream: bool = False
+    unseen_until: int = 0  # in ns, for a leader that no status comes from
     restarted: bool | None = None  # None while its start time does not tell
+
+    def symptom(self, term: int) -> _Symptom | None:
+        """Returns the row of the module's table that fits, now that the cluster is in this term."""
+        was_deposed = 0 < self.led_in < term
+        if self.restarted or (self.disconnections and self.restarted is None):
+            proof = "its process has another start time" if self.restarted else "its connection broke"
+            return _Symptom("restart", "restarted", [Effect.RESTART], proof)
+        if self.disconnections or self.silences >= 2 or (self.silences and was_deposed):
+            proof = f"{self.silences + self.disconnections} requests for its status got no response"
+            return _Symptom("silence", "went silent", [Effect.CLIENTS, Effect.PARTITION], proof)
+        effects = [Effect.PARTITION, Effect.STALL]
+        if was_deposed:
+            proof = f"it led in term {self.led_in}, then came term {term}"
+            return _Symptom("deposal", "was deposed", effects, proof)
+        if self.without_leader >= 2:
+            return _Symptom("deposal", "lost its leader", effects, "it knew of no leader")
+        return None
 
 
 class OutsideFaults:
@@ -74,6 +103,9 @@ class OutsideFaults:
         self._last_well = dict.fromkeys(target.members, clock.ns())
         self._leader, self._led_in = "", 0  # who was last seen to lead while it was well
         self._term = 0
+        self._ids: dict[str, int] = {}  # of the member that each endpoint's latest status came from
+        self._named_leader = (0, 0)  # the ID and the term of the leader that the statuses named last
+        self._unseen: dict[str, _Absence] = {}  # by the member's own name
 
     async def begin(self) -> None:
         for name in self._target.members:
@@ -121,16 +153,38 @@ class OutsideFaults:
                 self._leader = ""
         if leader and leader not in self._absences:
             self._leader, self._led_in = leader, self._term
+        self._note_unseen_leader(asked_ns, next((statuses[name].leader for name in led), 0))
+        self._ids |= {name: status.header.member_id for name, status in statuses.items()}
 
     def in_force(self) -> list[Record]:
         """Returns the records of the absences that go on, as if they ended now."""
-        records = (self._record(name, absence) for name, absence in self._absences.items())
-        return [record | {"id": f"outside-{record['targets'][0]}"} for record in records if record]
+        absences = (*self._absences.items(), *self._unseen.items())
+        records = ((name, self._record(name, absence)) for name, absence in absences)
+        return [record | {"id": f"outside-{name}"} for name, record in records if record]
 
     def close(self) -> None:
         for record in self.in_force():
             self._writer.write(record)
         self._absences.clear()
+        self._unseen.clear()
+
+    def _note_unseen_leader(self, now: int, leader_id: int) -> None:
+        old_id, old_term = self._named_leader
+        is_replaced = old_id and leader_id not in (0, old_id) and old_id not in self._ids.values()
+        if is_replaced:
+            absence = self._unseen.setdefault(
+                examination_of(self._target).name_of(old_id), _Absence(now, old_term)
+            )
+            absence.unseen_until = now + UNSEEN_NS
+        if leader_id:
+            self._named_leader = leader_id, self._term
+        for name in [name for name, absence in self._unseen.items() if absence.unseen_until <= now]:
+            self._write(self._record(name, self._unseen.pop(name)), now)
+
+    def _write(self, record: Record | None, end_ns: int) -> None:
+        if record:
+            self._writer.write(record | {"id": f"outside-{next(self._numbers)}", "end_ns": end_ns})
+            self._writer.flush()
 
     def _absence_of(self, name: str) -> _Absence:
         led_in = self._led_in if name == self._leader else 0
@@ -147,31 +201,16 @@ class OutsideFaults:
             self._start_times[name] = now
             if before and now:
                 absence.restarted = now != before
-        if record := self._record(name, absence):
-            self._writer.write(record | {"id": f"outside-{next(self._numbers)}", "end_ns": end_ns})
-            self._writer.flush()
+        self._write(self._record(name, absence), end_ns)
 
     def _record(self, name: str, absence: _Absence) -> Record | None:
-        was_deposed = 0 < absence.led_in < self._term
-        was_away = absence.disconnections or absence.silences >= 2 or (absence.silences and was_deposed)
-        start_ns, end_ns = absence.start_ns, self._clock.ns()
-        may_have_paused = bool(absence.silences) and not absence.restarted
-        if absence.restarted or (absence.disconnections and absence.restarted is None):
-            what, words, effects = "restart", "restarted", [Effect.RESTART]
-            proof = "its process has another start time" if absence.restarted else "its connection broke"
-        elif was_away:
-            what, words, effects = "silence", "went silent", [Effect.CLIENTS, Effect.PARTITION]
-            proof = f"{absence.silences + absence.disconnections} requests for its status got no response"
-        elif was_deposed or absence.without_leader >= 2:
-            what, words, effects = "deposal", "was deposed", [Effect.PARTITION, Effect.STALL]
-            proof = f"it led in term {absence.led_in}, then came term {self._term}"
-            if not was_deposed:
-                words, proof = "lost its leader", "it knew of no leader"
-            start_ns, may_have_paused = max(0, start_ns - NOTICE_NS), False
-        else:
+        symptom, end_ns = absence.symptom(self._term), self._clock.ns()
+        explained_until = absence.start_ns if absence.unseen_until else end_ns
+        if symptom is None or self._is_explained(name, absence.start_ns, explained_until, symptom.what):
             return None
-        if self._is_explained(name, absence.start_ns, end_ns, what):
-            return None
+        what, words, effects, proof = symptom
+        start_ns = max(0, absence.start_ns - NOTICE_NS) if what == "deposal" else absence.start_ns
+        may_have_paused = absence.silences and not absence.restarted and what != "deposal"
         return {
             "name": f"outside-{what}",
             "kind": OUTSIDE,
@@ -179,7 +218,7 @@ class OutsideFaults:
             "words": f"{examination_of(self._target).label(name)} {words}",
             "start_ns": start_ns,
             "end_ns": end_ns,
-            "targets": [name],
+            "targets": [] if absence.unseen_until else [name],
             "paused": [name] if may_have_paused else [],
             "effects": [str(effect) for effect in effects],
             "params": {},
