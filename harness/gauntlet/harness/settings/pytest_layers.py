@@ -10,7 +10,7 @@ import os
 import shlex
 from argparse import ArgumentParser
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -43,12 +43,18 @@ from gauntlet.harness.settings.pytest_options import (
     typed_value,
 )
 from gauntlet.harness.settings.resolve import Resolved, Setting, Source, from_code, resolve
+from gauntlet.harness.settings.terms import Terms
 
 Node = pytest.Item | pytest.Collector
 
 OF_THE_RUNS_MARK: Final = "of the mark gauntlet"  # as a campaign calls it, which has a mark of its own
 _OF_A_MARK: Final = "of a mark"
-_FOR_CONFORMANCE: Final = (*names_in(Scope.STORE, Scope.LIMIT, Scope.PERMISSION), "toxiproxy", "seed")
+_FOR_CONFORMANCE: Final = (
+    *names_in(Scope.STORE),
+    *(term.name for term in fields(Terms)),
+    "toxiproxy",
+    "seed",
+)
 
 
 def for_test(config: pytest.Config, item: Node | None = None) -> Resolved:
