@@ -52,6 +52,7 @@ SUITE = """
 import pytest
 pytestmark = pytest.mark.gauntlet(faults="none", duration=0.5, clients=3, rate=100, timeout=10, seed=1)
 
+@pytest.mark.gauntlet(duration=3)  # every kind of step has to succeed, also on a busy machine
 def test_run(gauntlet_run):
     gauntlet_run.check()
 
