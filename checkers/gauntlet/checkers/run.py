@@ -164,7 +164,8 @@ class Run:
     facts: Facts | None = field(default=None, kw_only=True)
     """What is known of the cluster and of each member's settings. A run that is made by hand has none."""
     distinct_members: bool = field(default=False, kw_only=True)
-    """Of a cluster that is not ours: whether each endpoint was one member throughout, and no two the same."""
+    """True if every endpoint of an external cluster led to one member for the whole run, and no two
+    endpoints led to the same member. It is false behind a load balancer."""
     derived: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
     """The results of the functions with `once`."""
 

@@ -55,7 +55,8 @@ class Alarms:
         return is_restored or presence.possible(call, back)
 
     def any_possible(self, kind: str, call: int, back: int) -> bool:
-        """The same for this kind of alarm at any member, which has the same effect on all."""
+        """Returns whether any member may have had an alarm of this kind between `call` and `back`. It does
+        not matter which member, because an alarm restricts the whole cluster."""
         alarms = [alarm for alarm in self.requested if alarm[1] == kind] or [(0, kind)]
         return any(self.possible(alarm, call, back) for alarm in alarms)
 

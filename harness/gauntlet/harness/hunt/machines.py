@@ -86,7 +86,7 @@ class Machines(Workers):
         errors: dict[str, object] = {}
         try:
             await self._client.run_on_scheduler(resolve_name, _RUN)
-        except Exception as error:  # whatever was raised there
+        except Exception as error:  # dask raises the scheduler's own exception here, of any class
             errors[f"the dask scheduler at {self._address}"] = error
         with suppress(OSError):  # `_until_lost` reports a lost scheduler
             found = await self._client.run(resolve_name, _RUN, on_error="return")
@@ -133,7 +133,8 @@ class Machines(Workers):
         except KilledWorker as error:
             died = f"every dask worker that tried this run died, the last one at {error.last_worker.address}"
             return Outcome(plan, failed=await self._who_lacks_gauntlet() or died)
-        except Exception as error:  # whatever was raised there, perhaps by a worker that joined later
+        except Exception as error:  # dask raises the worker's own exception here, of any class
+            # That worker may have joined after the check at the start, so all are asked again.
             raised = f"on a dask worker: {type(error).__name__}: {error}"
             return Outcome(plan, failed=await self._who_lacks_gauntlet() or raised)
         outcome = Outcome.from_json(said)

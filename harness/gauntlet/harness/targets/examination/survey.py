@@ -53,7 +53,7 @@ class _Contact:
 
     @property
     def revisions(self) -> list[int]:
-        """Those of its linearizable reads, or 0 for one that failed."""
+        """The revision that the linearizable read returned in each round, or 0 where that read failed."""
         reads = (sighting.read for sighting in self.sightings)
         return [0 if isinstance(read, RpcError) else read.header.revision for read in reads]
 
@@ -246,7 +246,8 @@ def _members_behind(found: Examination, contacts: Sequence[_Contact]) -> Iterato
 
 
 async def _missing_elsewhere(found: Examination, target: Target) -> list[Problem]:
-    """Of the voters that no endpoint leads to, only the others' metrics tell."""
+    """Returns a warning for each voter that has no endpoint and seems to be down. Gauntlet does not connect
+    to such a voter, so it asks the metrics of the endpoints whether any has a connection to it."""
     elsewhere = [voter.id for voter in found.voters if voter.id not in found.reached]
     if not (elsewhere and all(endpoint.serves for endpoint in found.endpoints)):
         return []
