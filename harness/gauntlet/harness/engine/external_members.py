@@ -26,11 +26,12 @@ async def one_for_each_member(
     found: dict[str, EtcdClient] = {}
     reached = {endpoint.member_id for endpoint in examination.endpoints}
     for name, client in clients.items():
-        responders = examination.endpoint(name).responders
-        if len(responders) < 2:
+        endpoint = examination.endpoint(name)
+        if not endpoint.leads_to_several:
             found[name] = client
             continue
-        wanted = {responder.id for responder in responders} | {voter.id for voter in examination.voters}
+        wanted = {responder.id for responder in endpoint.responders}
+        wanted |= {voter.id for voter in examination.voters}
         for _ in range(TRIES):
             if wanted <= reached:
                 break

@@ -94,7 +94,7 @@ async def call_roll(target: Target) -> Roll:
     ids = {}
     for name, sighting in sightings.items():
         known = earlier.endpoint(name)
-        ids[name] = 0 if len(known.responders) > 1 else sighting.header.member_id or known.member_id
+        ids[name] = 0 if known.leads_to_several else sighting.header.member_id or known.member_id
     responding = {name for name, sighting in sightings.items() if sighting.responds}
     up = {ids[name] or sightings[name].header.member_id for name in serving}
     members = members or earlier.members

@@ -69,6 +69,11 @@ class Endpoint(Struct):
         """The ID of the one member to which every connection led, or else 0."""
         return self.responders[0].id if len(self.responders) == 1 else 0
 
+    @property
+    def leads_to_several(self) -> bool:
+        """Whether more than one member has responded at this address, as behind a load balancer."""
+        return len(self.responders) > 1
+
 
 class Examination(Struct):
     """`members` is empty if the cluster does not list them. `alarms` has their names by the member's ID."""

@@ -62,7 +62,7 @@ class ShellFault(Fault):
 
         await super().start()
         for name in self.members:
-            if len(examination_of(self.target).endpoint(name).responders) > 1:
+            if examination_of(self.target).endpoint(name).leads_to_several:
                 raise Refused(f"{name} leads to several members: give each member's own address")
         roll = await protect_quorum(self, self._taken(), trust_unseen=False)
         self._listed = roll.members

@@ -45,7 +45,7 @@ def is_disconnection(outcome: object) -> bool:
 
 async def start_time(target: Target, endpoint: str) -> int:
     """Returns when the member's process started, in seconds since 1970, or 0 if that cannot be known."""
-    if len(examination_of(target).endpoint(endpoint).responders) > 1:
+    if examination_of(target).endpoint(endpoint).leads_to_several:
         return 0
     return await target.members[endpoint].metric(b"process_start_time_seconds")
 
