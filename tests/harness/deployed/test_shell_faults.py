@@ -66,8 +66,9 @@ def test_five_lines_of_settings_give_all_four_faults(hosts):
 @pytest.mark.integration
 def test_a_partition_shows_stale_reads(tmp_path, validate):
     with Hosts(tmp_path, reference("stale-reads")) as hosts:
-        plan = write_plan(hosts, "isolate", [f"m{hosts.leader() % 3 + 1}"], 1)
-        run = validate(hosts, *SHELL, *plan, "--duration", "1")
+        plan = write_plan(hosts, "isolate", [f"m{hosts.leader() % 3 + 1}"], 4)
+        # A write at the isolated member blocks its client until the timeout, and only then can it read.
+        run = validate(hosts, *SHELL, *plan, "--duration", "1", "--timeout", "0.5")
     assert run.checks["etcd"]["verdict"] == "invalid", run.output
     assert run.faults[0]["evidence"]["took_effect"]
 
