@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any, Final
 
 from gauntlet.api.messages import etcdserverpb as pb
-
-Asks = Callable[[str, Any], bool]
 
 
 def _inner(txn: Any) -> Iterator[Any]:

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Sequence
 
 from gauntlet.checkers.guarantees import Finding, Known
 from gauntlet.checkers.run import Run
-from gauntlet.harness.known_bugs.table import KNOWN_BUGS, KnownBug
-from gauntlet.harness.known_bugs.triggers import Occasion
+from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
+from gauntlet.harness.known_bugs.table import KNOWN_BUGS
 from gauntlet.harness.plan import Plan
 from google.protobuf.message import Message
 from porcupine.history import Operation
@@ -53,8 +53,7 @@ def recognise(
     history = run or Run()
 
     def name(finding: Finding, operations: Sequence[Operation]) -> str | None:
-        shown = (bug for bug in bugs if bug.shows and bug.shows(finding, operations))
         occasion = Occasion(finding, operations, history, cuts, renames)
-        return next((bug.reference for bug in shown if not bug.trigger or bug.trigger(occasion)), None)
+        return next((bug.reference for bug in bugs if bug.explains(occasion)), None)
 
     return name

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from gauntlet.checkers.codes import Code
@@ -15,9 +15,8 @@ from gauntlet.checkers.lock.records import Lock
 from gauntlet.checkers.model.requests import Collision, collisions
 from gauntlet.checkers.run import error_of
 from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG_REVISION, forbidden
+from gauntlet.harness.known_bugs.entry import Shows
 from porcupine.history import Operation
-
-Shows = Callable[[Finding, Sequence[Operation]], bool]
 
 
 def codes(*codes: Code) -> Shows:

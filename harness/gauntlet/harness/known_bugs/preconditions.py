@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Iterator, Sequence
+from typing import Final
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.description import SECOND, environment
@@ -11,6 +11,7 @@ from gauntlet.checkers.environment.effects import NEVER, Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.run import Failure, Run
+from gauntlet.harness.known_bugs.entry import Occasion
 from porcupine.history import Operation
 
 LAG: Final = 2 * SECOND  # by which a leader that serves may be behind in applying entries
@@ -30,18 +31,9 @@ _OF_TWO_VERSIONS: Final = (
 _WAITING: Final = ("Lock/Lock", "Election/Campaign")
 
 
-class Occasion(NamedTuple):
-    """`cuts`: (member, ns) of each bit flip at which the member cut its write-ahead log. `renames`: of each
-    loss of power after which it started on its database from before a snapshot."""
-
-    finding: Finding
-    operations: Sequence[Operation]
-    run: Run
-    cuts: Sequence[tuple[str, int]]
-    renames: Sequence[tuple[str, int]] = ()
-
-
-Trigger = Callable[[Occasion], bool]
+def in_code(_occasion: Occasion) -> bool:
+    """For a code that `gauntlet.checkers.known_bugs` gives only where it has found the bug's circumstances."""
+    return True
 
 
 def cut_log(occasion: Occasion) -> bool:
