@@ -21,10 +21,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.explain.damage import Harm
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.episode import Episode
 from gauntlet.harness.hunt.attempt import Outcome
-from gauntlet.harness.hunt.damage import CHANGED, LOST, REPEATED
 from gauntlet.harness.hunt.directory import HUNT, HuntDirectory, read_asked
 from gauntlet.harness.hunt.repeat import Has, Repeatable, TooRare, measured, tried_on
 from gauntlet.harness.hunt.simulate import warm_up
@@ -55,7 +55,8 @@ class Bug:
 
 
 OLD, AUTH, NEW = HUNTED
-WRONG = (LOST, REPEATED, CHANGED, Code.MEMBERS_DIFFER, Code.HASH_MISMATCH)
+LOST, REPEATED = Harm.LOST, Harm.REPEATED
+WRONG = (*Harm, Code.MEMBERS_DIFFER, Code.HASH_MISMATCH)
 RIGHTS = (Code.FALSE_PERMISSION_DENIED, Code.SERVED_WITHOUT_PERMISSION)
 BUGS = (
     Bug(13766, "members diverge after a crash",

@@ -38,7 +38,8 @@ class Explanation(TypedDict, total=False):
     disagreement: str  # between their values and their revisions
     headline: str  # these two are added by `story.tell`
     story: list[dict[str, Any]]
-    check: str  # added by hunts
+    check: str  # these two are added by a diagnosis
+    damage: str  # what stays wrong in which member; the headline begins with it
 
 
 @dataclass(slots=True)

@@ -19,8 +19,9 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.checkers.explain.story import in_words
-from gauntlet.harness.analysis.pipeline import Tell, judge, quietly
+from gauntlet.harness.analysis.pipeline import Tell, quietly
 from gauntlet.harness.application.output import last_lines, log_of
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.engine.prepare import prepare
@@ -33,6 +34,7 @@ from gauntlet.harness.records.rundir import INTERRUPTED, RUNS, TEST_COMMAND, Run
 from gauntlet.harness.records.schema import Results, members_of
 from gauntlet.harness.report import write_report
 from gauntlet.harness.report.data import Log
+from gauntlet.harness.report.diagnosis import diagnosis_in, judge
 from gauntlet.harness.runner.soak import Soak
 from gauntlet.harness.runner.unseen import Watched, note_seen
 from gauntlet.harness.settings.instrumentation import delayed_sites
@@ -57,6 +59,11 @@ class RunResult(Watched):
     def record(self) -> Results:
         """The same as `results`, with attributes."""
         return msgspec.convert(self.results, Results)
+
+    @cached_property
+    def diagnosis(self) -> Diagnosis | None:
+        """The first damage, the `member` that has it, and its last fault. None without a finding."""
+        return diagnosis_in(self.results)
 
     @property
     def verdict(self) -> Verdict:
@@ -143,6 +150,8 @@ class RunResult(Watched):
             told += [f"try {advice}" for advice in undecided.advice]
         else:
             told = [self.explanation] if self.explanation else self.reasons
+        if self.diagnosis:
+            told += [printable(f"{label}: {text}") for label, text in self.diagnosis.rows()]
         if parts := self.record.parts:
             told += [printable(f"{name} {word}: {part.summary}") for name, word, part in parts.listed()]
             told += self.last_output

@@ -215,8 +215,13 @@ def _plainly(explanation: Explanation) -> str:
     operations, the first sentence of the text."""
     label = explanation.get("label")
     told = sorted(explanation["story"], key=lambda each: each.get("outcome") != "unknown")
-    if not told:
-        return str(explanation.get("text")).partition(". ")[0].removesuffix(".")
+    sentence = str(explanation.get("text")).partition(". ")[0].removesuffix(".")
+    if not told or explanation.get("code") == Code.UNREQUESTED_WRITE.id:  # it names the writes before that
+        return sentence
+    if any("watcher" in record for record in explanation.get("records") or ()):
+        return sentence.partition(", though ")[0]  # its operation is the write, which is not wrong
+    if explanation.get("code") == Code.WRITE_APPLIED_TWICE.id:
+        return f"revision {explanation.get('revision')} repeats {_briefly({'text': told[0]['text']})}"
     last = f"{label}: {_briefly(told[-1])}"
     others = len(explanation.get("operations") or told) - 2
     more = "" if len(told) < 3 else f" and {_briefly(told[0]) if others == 1 else f'{others} more'}"

@@ -109,7 +109,8 @@ def what_was_due(explanation: Explanation) -> str:
 def in_words(explanation: Explanation) -> list[str]:
     """The explanation as lines of text: the headline, the operations, then expected against got. The long
     text only where neither the headline nor the operations tell the same."""
-    label, told = explanation.get("label", "no label"), explanation.get("story") or ()
+    label = explanation.get("damage") or explanation.get("label", "no label")
+    told = explanation.get("story") or ()
     headline = explanation.get("headline") or explanation.get("text", "")
     lines = [f"{label}: {headline.removeprefix(f'{label}: ')}"]
     adds = len(told) < 2 or explanation.get("code") in (*_WITH_FIX, *_OF_SUMS)

@@ -1,10 +1,12 @@
 """The store at every revision, as far as anybody tells.
 
 In this order: who watched the whole store, an answered write, and what all answers together say (`inferred`).
+But a write's own response outweighs watchers that disagree with each other, or that lack some of its deletes.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import pairwise
@@ -53,7 +55,14 @@ class Known:
         self.inherited = self.store.first if self.watched or _first_revision(operations) < NEVER else ANY
         new = start is not None or (run.alone and self.store.first == 1)
         self.compactions = Compactions(operations, -1 if new else self.inherited, run.others_compact)
+        answered: dict[int, Operation] = {}
+        for operation in operations:
+            answer = c.answer_of(operation)
+            if operation.is_ok and c.effective(answer):
+                answered.setdefault(answer.revision or 0, operation)
+        self.acknowledged = answered
         told: dict[int, Sequence[Change]] = {}
+        agreeing: Counter[int] = Counter()  # with the first watcher
         others: dict[int, list[Sequence[Change]]] = {}
         seen: list[Seen] = []
         for watcher in watchers if self.watched else ():
@@ -62,20 +71,24 @@ class Known:
             who = f"a watch on {watcher.member}"
             for at_ns, revision, changes in _revisions(watcher):
                 known = told.setdefault(revision, changes)
-                if known is not changes and known != changes:
-                    others.setdefault(revision, [known]).append(changes)
+                if known is changes or known == changes:
+                    agreeing[revision] += 1
+                else:
+                    others.setdefault(revision, []).append(changes)
                 seen.append((at_ns, revision, who))
-        for revision, versions in others.items():
-            told[revision] = max(versions, key=versions.count)
-        self.disputed = sorted(others)
-        self.outvoted = [(at, each) for at in self.disputed[:1] for each in others[at] if each != told[at]]
+        self.disputed = []
+        for revision, versions in sorted(others.items()):
+            versions[:0] = [told[revision]] * agreeing[revision]
+            told[revision], is_settled = _decide(versions, answered.get(revision))
+            if not is_settled:
+                self.disputed.append(revision)
+        for revision, write in answered.items() if scope == EVERYTHING else ():
+            if revision in told and _lacks_deletes(told[revision], write):
+                del told[revision]
+        self.outvoted = [
+            (at, each) for at in self.disputed[:1] for each in others[at] if each != told.get(at)
+        ]
         self.shown = Shown(operations, seen)
-        answered: dict[int, Operation] = {}
-        for operation in operations:
-            answer = c.answer_of(operation)
-            if operation.is_ok and c.effective(answer):
-                answered.setdefault(answer.revision or 0, operation)
-        self.acknowledged = answered
         last = max((self.store.last, *told, *answered))
         newest = self.shown.before(NEVER)
         if newest is not None and not self.watched:
@@ -140,6 +153,46 @@ class Known:
         is a guess."""
         known = self.watched and self.is_exact(revision)
         return known and (not key or self.store.covers(key + b"/", key + b"0"))
+
+
+def _decide(versions: Sequence[Sequence[Change]], write: Operation | None) -> tuple[Sequence[Change], bool]:
+    """Returns what a revision did, given what each watcher was sent of it, and whether that is certain. It is
+    if the write's response confirms it, and the other watchers have merely missed a part."""
+    confirmed = [changes for changes in versions if write and _is_confirmed(changes, write)]
+    chosen = max(confirmed or versions, key=versions.count)
+    return chosen, bool(confirmed) and all(set(changes) <= set(chosen) for changes in versions)
+
+
+def _is_confirmed(changes: Sequence[Change], write: Operation) -> bool:
+    """Returns whether these are the puts that the write's response reports, and as many deletes."""
+    values = {key: kv.value for key, kv in changes if kv is not None}
+    written = list(_executed_puts(c.call_of(write), c.answer_of(write)))
+    return (
+        values.keys() == {put.key for put in written}
+        and all(put.ignore_value or values[put.key] == put.value for put in written)
+        and len(changes) - len(values) == _deleted(c.answer_of(write))
+    )
+
+
+def _lacks_deletes(changes: Sequence[Change], write: Operation) -> bool:
+    deleted = _deleted(c.answer_of(write))
+    return deleted > 0 and sum(kv is None for _, kv in changes) < deleted
+
+
+def _executed_puts(call: c.Call, response: c.Answer) -> Iterator[c.Put]:
+    if isinstance(call, c.Put):
+        yield call
+    elif isinstance(call, c.Txn) and isinstance(response, c.TxnAnswer):
+        branch = call.success if response.succeeded else call.failure
+        for request, inner in zip(branch, response.answers or (), strict=False):
+            yield from _executed_puts(request, inner)
+
+
+def _deleted(response: c.Answer) -> int:
+    """Returns how many keys it reports as deleted."""
+    if isinstance(response, c.TxnAnswer):
+        return sum(map(_deleted, response.answers or ()))
+    return (response.deleted or 0) if isinstance(response, c.DeleteAnswer) else 0
 
 
 def _unacknowledged(operations: Iterable[Operation]) -> int:

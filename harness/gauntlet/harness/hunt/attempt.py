@@ -17,18 +17,18 @@ from pathlib import Path
 from typing import Any, Self
 
 import msgspec
-from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.engine.blame import in_a_line
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Command
-from gauntlet.harness.hunt.damage import first_damage
-from gauntlet.harness.hunt.symptoms import COMMAND, START, Symptom, alike, evidence, symptoms
+from gauntlet.harness.hunt.damage import symptom_of, window
+from gauntlet.harness.hunt.symptoms import COMMAND, DAMAGE, START, Symptom, alike, evidence, symptoms
 from gauntlet.harness.instrumented.coverage import PROFILE
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
 from gauntlet.harness.records.runs import RunSummary, summary
 from gauntlet.harness.records.schema import Ending, Played, faults_of, members_of
+from gauntlet.harness.report.diagnosis import judge
 from gauntlet.harness.run import RunResult, record
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
 from gauntlet.harness.tools.launcher import end_with
@@ -72,6 +72,9 @@ class Outcome:
         return (self.summary and self.summary.operations) or 0
 
     def shows(self, symptom: Symptom) -> bool:
+        """Damage without an activity, as earlier releases stored all of it, is shown by any activity."""
+        if symptom.check == DAMAGE and not symptom.call:
+            return symptom in (replace(shown, call="") for shown in self.symptoms)
         return symptom in self.symptoms
 
     def to_json(self) -> dict[str, Any]:
@@ -130,13 +133,13 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
     rpcs = {each["id"]: each["rpc"] for each in lines if "rpc" in each}
     told = json.loads(directory.simulation_file.read_text(encoding="utf-8")) if simulated else {}
     shown = symptoms(result.record.checks, rpcs)
-    if (damage := first_damage(played, result.record.checks, lines)) and damage.symptom:
+    diagnosis = result.diagnosis if result.verdict is Verdict.INVALID else None
+    if diagnosis and (damage := symptom_of(diagnosis, played)):
+        since_ns, _ = window(diagnosis, played, lines)
         later = {
-            known
-            for known, about in evidence(result.record.checks)
-            if (about.get("at_ns") or 0) > damage.since_ns
+            known for known, about in evidence(result.record.checks) if (about.get("at_ns") or 0) > since_ns
         }
-        shown = (damage.symptom, *(each for each in shown if not (each.known and each in later)))
+        shown = (damage, *(each for each in shown if not (each.known and each in later)))
     if result.record.failed_command:
         shown += (Symptom(COMMAND, alike(result.record.failed_command)),)
     stored, members = directory.read_plan(), members_of(directory)

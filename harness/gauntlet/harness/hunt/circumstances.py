@@ -10,9 +10,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Any, Final
 
+from gauntlet.checkers.explain.diagnosis import Diagnosis
+from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.errors import printable
 from gauntlet.harness.faults.episode import TRAP
-from gauntlet.harness.hunt.damage import Damage, Line
+from gauntlet.harness.hunt.damage import Line, window
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.report.logs import read_logs
@@ -48,31 +50,39 @@ _FAULTS: Final = {  # what begins one, and what ends it
 }
 
 
-def circumstances(run: RunDirectory, damage: Damage, lines: Sequence[Line], version: str) -> Iterator[str]:
+def circumstances(
+    run: RunDirectory, diagnosis: Diagnosis, lines: Sequence[Line], version: str
+) -> Iterator[str]:
     """As Markdown. lines: of the history. version: of the release whose source is linked; empty for none."""
-    if damage.against:
-        agree = " and ".join(damage.against)
-        yield from ("", f"**The member:** {damage.member} {damage.harm}. {agree} agree with each other.")
-    if damage.faults:
+    since_ns, at_ns = window(diagnosis, run, lines)
+    if diagnosis.member:
+        yield from ("", f"**The member:** {as_text(diagnosis.damage or diagnosis.member)}.", "")
+        yield from (f"- {label}: {as_text(text)}" for label, text in diagnosis.rows())
+    faults = [
+        fault
+        for fault in sorted(run.faults(), key=lambda fault: fault["start_ns"])
+        if not fault["evidence"].get("refused") and since_ns <= fault["end_ns"] and fault["start_ns"] <= at_ns
+    ]
+    if faults:
         yield from ("", "**The faults before it:**", "")
-    for fault in damage.faults:
+    for fault in faults:
         span = f"{_at(fault['start_ns'])} to {_at(fault['end_ns'])}"
         proof = "" if fault["name"] == TRAP else fault["evidence"]["proof"]
         yield f"- {span}: {as_text(fault['words'])}{proof and f' ({as_text(proof)})'}"
-    for trap in (fault for fault in damage.faults if fault["name"] == TRAP):
+    for trap in (fault for fault in faults if fault["name"] == TRAP):
         yield from (
             "",
             f"**The goroutine stood** at its visit {trap['params']['visit']}, before this line:",
             "",
         )
         yield from (f"- {_linked(frame, version)}" for frame in _stack(trap)[:MOST_FRAMES])
-    yield from _log(run, damage)
+    yield from _log(run, diagnosis, since_ns, at_ns)
     stored = run.read_plan()
     if stored.get("etcd_versions"):
         yield from ("", "**With stock etcd:** start each member with these settings, beside its URLs.", "")
-        yield f"    {printable(shlex.join([*stored.get('env', ()), 'etcd', *_flags(run, damage.member)]))}"
+        yield f"    {printable(shlex.join([*stored.get('env', ()), 'etcd', *_flags(run, diagnosis.member)]))}"
     yield from ("", "**The steps,** with the members' client URLs in `$m1` and so on:", "")
-    yield from (f"    {printable(step)}" for step in _steps(run, damage, lines))
+    yield from (f"    {printable(step)}" for step in _steps(run, diagnosis.finding, lines, at_ns))
 
 
 def _at(ns: int) -> str:
@@ -105,20 +115,21 @@ def _flags(run: RunDirectory, member: str) -> list[str]:
     return [flag for flag in dict.fromkeys(flags) if not _OF_THE_SETUP.match(flag)]
 
 
-def _log(run: RunDirectory, damage: Damage) -> Iterator[str]:
+def _log(run: RunDirectory, diagnosis: Diagnosis, since_ns: int, at_ns: int) -> Iterator[str]:
     """Before the crash and after it, the lines that the member logs least."""
     logs = read_logs(run.path, members_of(run))
-    own = [line for line in logs.lines if line.member == damage.member]
+    own = [line for line in logs.lines if line.member == diagnosis.member]
     times = Counter(_message(line.raw) for line in own)
     usual = {_message(line.raw) for line in own if line.at_ns <= 0}  # of every start
-    moment, shown = damage.crash["start_ns"] if damage.crash else damage.at_ns, []
-    for begin, end in ((damage.since_ns, moment), (moment + 1, max(damage.at_ns, moment + 10**9))):
+    fault, shown = diagnosis.last_fault, []
+    moment = fault.start_ns if fault and fault.restarts and fault.start_ns >= since_ns else at_ns
+    for begin, end in ((since_ns, moment), (moment + 1, max(at_ns, moment + 10**9))):
         during = [line for line in own if begin <= line.at_ns <= end and _message(line.raw) not in usual]
         during.sort(key=lambda line: (times[_message(line.raw)], abs(line.at_ns - moment)))
         logs.lines = [line for line in own if line in during[:LOG_LINES]]
         shown += logs.window(begin, end, LOG_LINES)
     if shown:
-        yield from ("", f"**The log of {damage.member}** around {_at(moment)}:", "")
+        yield from ("", f"**The log of {diagnosis.member}** around {_at(moment)}:", "")
         yield from (f"    {_at(line.at_ns):>9}  {printable(line.text)}" for line in shown)
 
 
@@ -126,10 +137,10 @@ def _message(logged: bytes) -> bytes:
     return logged.partition(b'"msg":"')[2].partition(b'"')[0]
 
 
-def _steps(run: RunDirectory, damage: Damage, lines: Sequence[Line]) -> list[str]:
+def _steps(run: RunDirectory, about: Explanation, lines: Sequence[Line], until_ns: int) -> list[str]:
     """What changed the cluster, and the requests that show the finding."""
-    named = {*(damage.about.get("operations") or ())}
-    streams = {str(record.get("watcher")).partition(".")[0] for record in damage.about.get("records") or ()}
+    named = {*(about.get("operations") or ())}
+    streams = {str(record.get("watcher")).partition(".")[0] for record in about.get("records") or ()}
     steps: list[tuple[int, str, str]] = []  # when, the kind, the text
     for line in lines:
         if "request" not in line or "rpc" not in line:
@@ -145,7 +156,7 @@ def _steps(run: RunDirectory, damage: Damage, lines: Sequence[Line]) -> list[str
         if not fault["evidence"].get("refused"):
             words = zip((fault["start_ns"], fault["end_ns"]), _fault(fault), strict=False)
             steps += ((at_ns, "", f"# {text}") for at_ns, text in words)
-    steps = sorted((step for step in steps if step[0] <= damage.at_ns), key=lambda step: step[0])
+    steps = sorted((step for step in steps if step[0] <= until_ns), key=lambda step: step[0])
     texts: list[str] = []
     for kind, group in groupby(steps, key=lambda step: step[1]):
         alike = [text for _, _, text in group]

@@ -8,15 +8,16 @@ from pathlib import Path
 from textwrap import shorten
 from typing import Any, Final
 
+from gauntlet.checkers.explain.diagnosis import Diagnosis, diagnose_finding
 from gauntlet.checkers.explain.story import in_words, tell
 from gauntlet.checkers.run import error_of
 from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
-from gauntlet.harness.analysis.pipeline import find_check, judge, read_run
+from gauntlet.harness.analysis.pipeline import find_check, read_run
 from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.circumstances import circumstances
-from gauntlet.harness.hunt.damage import damage_of, first_damage
+from gauntlet.harness.hunt.damage import symptom_of
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.script import SCRIPT
 from gauntlet.harness.hunt.symptoms import DAMAGE, FINDINGS, KNOWN, START, Symptom, evidence
@@ -26,8 +27,10 @@ from gauntlet.harness.records.rundir import RunDirectory, read_lines, write_line
 from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.report import write_report as write_page
+from gauntlet.harness.report.diagnosis import DIAGNOSIS, diagnosis_in, judge
 from gauntlet.harness.report.markdown import as_block, as_code, as_text
 from gauntlet.harness.run import RunResult
+from msgspec import to_builtins
 from porcupine.history import Operation
 
 REPORT: Final = "report.md"
@@ -45,10 +48,8 @@ def write_report(finding: Finding, folder: Path) -> None:
     told: Sequence[str] = ()
     if example.directory is not None:
         directory = RunDirectory(example.directory)
-        about = _explanation(directory, finding.symptom)
-        results = directory.read_results()
-        told = _circumstances(directory, finding, about)
-        directory.write_results(results)  # which judging has replaced
+        about, diagnosis = _explanation(directory, finding.symptom)
+        told = _circumstances(directory, finding, diagnosis)
         programs = directory.read_plan()["versions"]
         write_page(directory.path)
     script = folder / SCRIPT
@@ -59,48 +60,45 @@ def write_report(finding: Finding, folder: Path) -> None:
     write_lines(folder / REPORT, (f"{line}\n" for line in lines))
 
 
-def _circumstances(run: RunDirectory, finding: Finding, about: Explanation) -> list[str]:
+def _circumstances(run: RunDirectory, finding: Finding, diagnosis: Diagnosis) -> list[str]:
     """Of what needs a fault or a trap. Requests alone have a script."""
     plan = finding.example.plan
     if run.is_long or plan.application or not (finding.example.faults or plan.episodes):
         return []
     lines = list(read_lines(run.history_file))
-    symptom, checks = finding.symptom, RunResult(run, judge(run, strict=False)).record.checks
-    damage = first_damage(run, checks, lines, symptom)
-    if not (
-        damage and (symptom.check == DAMAGE or "hashes" in str(symptom) or symptom.label in SPOILS_THE_RUN)
-    ):
-        damage = damage_of(run, about, lines)
-    return [*circumstances(run, damage, lines, plan.spec.releases[0] if len(plan.spec.releases) == 1 else "")]
+    version = plan.spec.releases[0] if len(plan.spec.releases) == 1 else ""
+    return [*circumstances(run, diagnosis, lines, version)]
 
 
-def _explanation(directory: RunDirectory, symptom: Symptom) -> Explanation:
-    """What the run tells of it. From then on results.json is what `gauntlet recheck` would write, but for the
-    explanation that comes first."""
+def _explanation(directory: RunDirectory, symptom: Symptom) -> tuple[Explanation, Diagnosis]:
+    """What the run tells of it. From then on results.json is what `gauntlet recheck` would write, unless the
+    run's diagnosis is about something else: then this finding comes first."""
     results = directory.read_results()
-    if FINDINGS not in results:
-        found = _told(directory)
-        results = {**judge(directory), FINDINGS: found}
-    about = symptom.among(results[FINDINGS])
-    if results["explanation"] is not None:
-        results["explanation"] = about
+    found = results[FINDINGS] if FINDINGS in results else _told(directory)
+    results = {**judge(directory), FINDINGS: found}
+    about, diagnosis = symptom.among(found), diagnosis_in(results)
+    shows_damage = symptom.check == DAMAGE or "hashes" in str(symptom) or symptom.label in SPOILS_THE_RUN
+    if diagnosis and diagnosis.harm and shows_damage:
+        about = about if symptom.known else diagnosis.finding
+    else:
+        diagnosis = diagnose_finding(read_run(directory), about)
+        if results["explanation"] is not None:
+            results |= {"explanation": diagnosis.finding, DIAGNOSIS: to_builtins(diagnosis)}
     directory.write_results(results)
-    return about
+    return about, diagnosis
 
 
 def _told(directory: RunDirectory) -> dict[str, Explanation]:
     """The explanation of everything that the run shows, by symptom: that with the most operations, for one
     alone convinces nobody."""
     found: dict[str, Explanation] = {}
-    checks = RunResult(directory, judge(directory, strict=False)).record.checks
-    for symptom, about in evidence(checks):
+    result = RunResult(directory, judge(directory, strict=False))
+    for symptom, about in evidence(result.record.checks):
         before = found.get(symptom.bare)
         if before is None or len(about.get("operations") or ()) > len(before.get("operations") or ()):
             found[symptom.bare] = about
-    if (
-        damage := first_damage(directory, checks, list(read_lines(directory.history_file)))
-    ) and damage.symptom:
-        found[damage.symptom.bare] = damage.about.copy()
+    if result.diagnosis and (damage := symptom_of(result.diagnosis, directory)):
+        found[damage.bare] = result.diagnosis.finding
     run = read_run(directory)
     died = next(iter(members_of(directory).died), None)
     for about in found.values():
@@ -182,7 +180,7 @@ def _title(finding: Finding, head: str) -> str:
     if finding.bug:
         return head if len(head) <= LONGEST_TITLE else shorten(finding.bug.title, LONGEST_TITLE)
     if finding.symptom.check == DAMAGE:
-        return label.capitalize()
+        return label.capitalize() + (f" ({finding.symptom.call})" if finding.symptom.call else "")
     return head if len(head) <= LONGEST_TITLE else shorten(label, LONGEST_TITLE, placeholder=" ...")
 
 

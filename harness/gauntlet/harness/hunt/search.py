@@ -150,7 +150,7 @@ class Search:
     async def _count(self, finding: Finding, plan: Plan, times: int) -> None:
         """How often the plan shows it; the first run that does is the example."""
         outcomes = await asyncio.gather(*(self._run(plan, self._place(plan)) for _ in range(times)))
-        showing = [each for each in outcomes if finding.symptom in each.symptoms]
+        showing = [each for each in outcomes if each.shows(finding.symptom)]
         finding.tries, finding.showed = times, len(showing)
         for each in showing[1:]:
             _removed(each)

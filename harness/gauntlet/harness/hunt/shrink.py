@@ -66,7 +66,7 @@ async def shrink(
         while tries < MOST_TRIES and more() and (batch := list(islice(candidates, at_once))):
             tries += len(batch)
             for found in await asyncio.gather(*map(run, batch)):
-                if symptom not in found.symptoms:
+                if not found.shows(symptom):
                     continue
                 tries += repeats.of - 1
                 if await showing(found.plan, symptom, run, Repeats(repeats.need - 1, repeats.of - 1)):
@@ -105,7 +105,7 @@ async def _shrink_race(
 async def showing(plan: Plan, symptom: Symptom, run: Run, repeats: Repeats) -> bool:
     """Whether so many of so many runs show it."""
     outcomes = await asyncio.gather(*(run(plan) for _ in range(repeats.of)))
-    return sum(symptom in each.symptoms for each in outcomes) >= repeats.need
+    return sum(each.shows(symptom) for each in outcomes) >= repeats.need
 
 
 # Plans that do less, the boldest first.

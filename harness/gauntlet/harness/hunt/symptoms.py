@@ -27,7 +27,8 @@ _NUMBERS: Final = re.compile(r"(?=[a-f]*\d)[0-9a-f]{6,}|\d+")
 @dataclass(frozen=True, slots=True)
 class Symptom:
     """`check`: by its name, or KNOWN with the bug's reference as label. `code` identifies it, and `label` is
-    for people. Hunts of earlier releases stored no code, so it follows from the label by default."""
+    for people. Hunts of earlier releases stored no code, so it follows from the label by default. `call`: the
+    kind of request; of DAMAGE, what the member was doing at its last fault."""
 
     check: str
     label: str = field(compare=False)

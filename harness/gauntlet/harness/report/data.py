@@ -17,12 +17,14 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.checkers.explain.story import describe, subject
 from gauntlet.checkers.run import Process, Run
 from gauntlet.checkers.verdict import Explanation, first_explanation
 from gauntlet.harness.analysis.pipeline import history_of
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import FaultRecord, Members, Results, faults_of, members_of, results_of
+from gauntlet.harness.report.diagnosis import diagnosis_in
 from gauntlet.harness.report.logs import Logs, read_logs
 from porcupine.history import Operation
 
@@ -132,6 +134,7 @@ class RunFiles:
     """The last moment that anything happened at."""
     begin_ns: int = 0
     """Where the charts begin: an epoch has the times of its run."""
+    diagnosis: Diagnosis | None = None
 
     def __post_init__(self) -> None:
         self.begin_ns, last = self.history.begin_ns, max(self.history.end, default=1)
@@ -161,7 +164,10 @@ def load_run(path: Path, history: Log | None = None) -> RunFiles:
         read = history_of(run)
         history = Log.of(read)
         del read
-    return RunFiles(path, *records, history, members=members, logs=read_logs(path, members))
+    diagnosis = diagnosis_in(run.read_results()) if run.results_file.exists() else None
+    return RunFiles(
+        path, *records, history, members=members, logs=read_logs(path, members), diagnosis=diagnosis
+    )
 
 
 def points(run: RunFiles, marked: Iterable[int], share: int = 1) -> Record:

@@ -31,6 +31,8 @@ def banner(run: RunFiles) -> str:
     label = chip(str(explanation.get("label")), "invalid") if explanation else ""
     whole = explanation.get("text") if explanation and explanation.get("headline") else None
     more = f"<p>{text(' '.join(said.reasons))}</p>" if said.reasons else ""
+    if run.diagnosis and (rows := list(run.diagnosis.rows())):
+        more += facts(rows)
     if "interrupted" in (run.plan.get("state"), run.results.state):
         more += "<p>The run was interrupted; this is what it had recorded by then.</p>"
     if said.verdict == "unknown" and machine_words(run):

@@ -9,7 +9,7 @@ import sys
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import nullcontext, suppress
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -29,6 +29,7 @@ from gauntlet.harness.tools.interrupt import EXIT_CODE, ignore
 if TYPE_CHECKING:
     from concurrent.futures import Executor
 
+    from gauntlet.checkers.explain.diagnosis import Diagnosis
     from gauntlet.harness.analysis.saved import Judged, Saved
     from gauntlet.harness.report.data import RunFiles
     from porcupine.loading import Options
@@ -243,12 +244,28 @@ def _check_one(file: Path, asked: _Request) -> Output:
         with progress(len(history.operations), asked.budget):
             judged = saved.judge(history, asked.budget, asked.kernel, pool)
     judged.explanation = first_explanation(judged.checks)
-    results = OUTPUT_FORMAT.stamped(_results(history, judged))
+    diagnosis = _diagnose(history, judged)
+    if diagnosis is not None:
+        judged.explanation = diagnosis.finding
+    results = OUTPUT_FORMAT.stamped(_results(history, judged, diagnosis))
     if asked.certificate is not None:
         _write_certificate(asked.certificate, history, judged)
     if asked.html is not None:
         _write_html(asked.html, history, judged, results)
-    return results, _words(history, judged, results)
+    return results, _words(history, judged, results, diagnosis)
+
+
+def _diagnose(history: Saved, judged: Judged) -> Diagnosis | None:
+    """Only a history of etcd's calls has members to blame."""
+    if judged.explanation is None or not history.run.headers:
+        return None
+    from gauntlet.checkers.explain.diagnosis import diagnose
+    from gauntlet.harness.analysis.saved import RUN_DIRECTORY
+    from gauntlet.harness.records.rundir import RunDirectory
+    from gauntlet.harness.report.diagnosis import final_hashes
+
+    hashes = final_hashes(RunDirectory.open(history.path)) if history.format == RUN_DIRECTORY else {}
+    return diagnose(history.run, judged.checks, hashes)
 
 
 def _workers(count: int) -> Executor:
@@ -276,7 +293,7 @@ def _write_certificate(path: Path, history: Saved, judged: Judged) -> None:
         raise HarnessError(f"cannot write {path}: {error.strerror}") from error
 
 
-def _results(history: Saved, judged: Judged) -> dict[str, Any]:
+def _results(history: Saved, judged: Judged, diagnosis: Diagnosis | None) -> dict[str, Any]:
     from gauntlet.checkers.verdict import EXIT_CODES
     from gauntlet.harness.analysis.budget import peak_memory
     from porcupine.kernel import choose
@@ -291,6 +308,7 @@ def _results(history: Saved, judged: Judged) -> dict[str, Any]:
         "operations": sum(CARRIED not in each.tags for each in history.operations),
         "watchers": len(history.run.watches),
         "explanation": judged.explanation,
+        "diagnosis": diagnosis and asdict(diagnosis),
         "checks": [check.to_json() for check in judged.checks],
         "kernel": choose().name,
         "read_in_seconds": round(history.seconds, 3),
@@ -299,7 +317,7 @@ def _results(history: Saved, judged: Judged) -> dict[str, Any]:
     }
 
 
-def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> _Words:
+def _words(history: Saved, judged: Judged, results: dict[str, Any], diagnosis: Diagnosis | None) -> _Words:
     from gauntlet.checkers.cost import in_words as cost
     from gauntlet.harness.analysis.saved import FORMATS
 
@@ -310,6 +328,8 @@ def _words(history: Saved, judged: Judged, results: dict[str, Any]) -> _Words:
         f"history      {what} in {history.path}, read as {FORMATS[history.format]} ({history.format})",
         *(f"assumed      {each}" for each in results["assumptions"]),
     ]
+    if diagnosis is not None:
+        story += [f"{label}: {text}" for label, text in diagnosis.rows()]
     for each in judged.checks:
         found = each.details.get("certificate") or {}
         said.append(f"{each.name:<12} {each.verdict.value}: {each.summary}")
@@ -370,6 +390,7 @@ def _page_of(history: Saved, results: dict[str, Any]) -> RunFiles:
     from gauntlet.harness.analysis.saved import FORMATS
     from gauntlet.harness.records.schema import FaultRecord, Results
     from gauntlet.harness.report.data import Log, RunFiles
+    from gauntlet.harness.report.diagnosis import diagnosis_in
     from msgspec import convert
 
     level = ["--isolation", history.run.isolation] if history.run.isolation else []
@@ -382,6 +403,5 @@ def _page_of(history: Saved, results: dict[str, Any]) -> RunFiles:
     unit = history.unit
     log = Log(history.operations, bool(unit))
     faults = [fault for fault in history.run.faults if isinstance(fault.get("start_ns"), int)]
-    return RunFiles(
-        history.path, {}, convert(results, Results), convert(faults, list[FaultRecord]), [], log, unit, source
-    )
+    records = convert(results, Results), convert(faults, list[FaultRecord])
+    return RunFiles(history.path, {}, *records, [], log, unit, source, diagnosis=diagnosis_in(results))

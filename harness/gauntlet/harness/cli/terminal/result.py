@@ -10,7 +10,7 @@ from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.parts import APPLICATION
 from gauntlet.harness.application.output import FOLDER
 from gauntlet.harness.cli.terminal.layout import command, folded, near, width_of
-from gauntlet.harness.errors import counted
+from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.triggered import NEVER_AROSE
 from gauntlet.harness.instrumented.coverage import PROFILE, Profile
@@ -98,6 +98,8 @@ def _evidence(result: RunResult, width: int | None) -> Iterator[str]:
 
 def _outcome(result: RunResult) -> Iterator[tuple[str, str]]:
     results = result.record
+    if result.diagnosis:
+        yield from ((label, printable(text)) for label, text in result.diagnosis.rows())
     if results.epochs:
         yield "epochs", epoch_words(results)
     if parts := results.parts:

@@ -1,0 +1,265 @@
+"""Finds the member whose store stays wrong, and the first sign of that.
+
+Such a member makes most later responses wrong, and the checks may take its version of the past for the true
+one, so their findings can accuse any member. Only responses that contradict each other directly count here:
+
+- A *step back* is a linearizable response from a lower revision than one that had returned before it was
+  requested. Either the later member has lost revisions, or the earlier one has made too many.
+- Hashes of one revision, compacted at the same one, have to be equal.
+
+The damaged member is, in this order:
+
+1. one that steps back behind itself across its restart;
+2. the one that a majority outvotes at the first comparison of hashes that fails;
+3. of the two in the first step back, the one ahead if a write from before its restart came again after it,
+   and otherwise the one behind. A step back alone may be a stale read, so this needs a sign that it lasts;
+4. the only member, if it applied a write twice.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from itertools import accumulate
+from typing import Final, NamedTuple
+
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.effects import NEVER
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.words import gap
+from gauntlet.checkers.explain.accused import Accuser, has_code, member_of
+from gauntlet.checkers.explain.last_fault import LOOK_BACK, end_of, restarts_of
+from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.run import Fields, Run
+from gauntlet.checkers.verdict import Explanation
+from porcupine.history import Operation
+
+Hashes = Mapping[str, Fields]  # by member: `hash` and `compact_revision`, or an `error`
+
+_OF_THE_STORE: Final = ("etcd", "cluster", "hashes")  # checks
+_DIFFERENT: Final = (Code.HASH_MISMATCH.id, Code.MEMBERS_DIFFER.id)
+_REUSED: Final = (Code.REVISION_REUSED.id, Code.TWO_WRITES_WITH_ONE_REVISION.id)
+_UNREQUESTED: Final = (Code.REVISION_WITHOUT_WRITE.id, Code.UNREQUESTED_WRITE.id)
+_NOT_REFUSED: Final = (
+    Code.MISSING_ERROR.id,
+    Code.REFUSED_WRITE_APPLIED.id,
+    Code.SERVED_WITHOUT_PERMISSION.id,
+    Code.WRITE_WITHOUT_SPACE.id,
+)
+
+
+class Harm(StrEnum):
+    """How a member's store differs from what it should be."""
+
+    LOST = "loses revisions"
+    REPEATED = "applies writes twice"
+    AHEAD = "applies writes that the others do not"
+    CHANGED = "holds other data"
+
+
+@dataclass(frozen=True, slots=True)
+class Damage:
+    """`against`: the majority that outvotes the member. `finding` shows the harm, and `at_ns` is when."""
+
+    member: str
+    harm: Harm
+    against: Sequence[str]
+    finding: Explanation
+    at_ns: int
+
+
+class _StepBack(NamedTuple):
+    ahead: Operation
+    behind: Operation
+
+    @property
+    def at_ns(self) -> int:
+        return _returned(self.behind)
+
+    @property
+    def members(self) -> tuple[str, str]:
+        return member_of(self.ahead), member_of(self.behind)
+
+
+def first_damage(
+    run: Run, findings: Sequence[Explanation], hashes: Hashes, accuser: Accuser
+) -> Damage | None:
+    """Returns None unless a member's store stays wrong. findings: of all checks, the earliest first, each
+    with the name of its `check`. hashes: of the members at the end of the run."""
+    if not any(finding["check"] in _OF_THE_STORE for finding in findings):
+        return None
+    steps = list(_steps_back(run)) if run.knows_members else []
+    odd, majority = _first_vote(run, findings, hashes)
+    member = _damaged_member(run, findings, steps, odd, accuser)
+    if not member and len(hashes or accuser.members) == 1 and run.knows_members:
+        [member] = hashes or accuser.members
+    if not member:
+        return None
+    step = next((step for step in steps if member in step.members), None)
+    repeat = _repeated_write(run, findings, member, step.at_ns if step else NEVER, accuser)
+    against = majority if member in odd else []
+    if step and member_of(step.behind) == member and (odd or _lasts(run, findings, step)):
+        return Damage(member, Harm.LOST, against, _as_finding(step, member, findings), step.at_ns)
+    if repeat and (step or not odd):
+        return Damage(member, Harm.REPEATED, against, *repeat)
+    if step and member_of(step.behind) != member:
+        restarts = restarts_of(run.faults, member)
+        was_restarted = any(
+            fault["start_ns"] <= step.at_ns <= end_of(fault) + LOOK_BACK for fault in restarts
+        )
+        repeats = was_restarted and not any(has_code(finding, _NOT_REFUSED) for finding in findings)
+        harm = Harm.REPEATED if repeats else Harm.AHEAD
+        return Damage(member, harm, against, _as_finding(step, member, findings), step.at_ns)
+    for finding in findings if member in odd else ():
+        is_compared = has_code(finding, _DIFFERENT) and member in (accuser.involved(finding) or [member])
+        if is_compared or accuser.accused(finding) == member:
+            harm = Harm.LOST if _is_behind(hashes.get(member, {})) else Harm.CHANGED
+            return Damage(member, harm, against, finding, finding.get("at_ns") or NEVER)
+    return None
+
+
+def _damaged_member(
+    run: Run,
+    findings: Sequence[Explanation],
+    steps: Sequence[_StepBack],
+    odd: Sequence[str],
+    accuser: Accuser,
+) -> str:
+    """Applies the first three rules. Returns an empty name if none decides."""
+    if steps and _is_across_a_restart(run, steps[0]) and _lasts(run, findings, steps[0]):
+        return member_of(steps[0].behind)
+    if odd:
+        return next((member for step in steps for member in step.members if member in odd), odd[0])
+    if not (steps and _lasts(run, findings, steps[0])):
+        return ""
+    ahead, behind = steps[0].members
+
+    def restarted_at(member: str) -> int:
+        starts = (fault["start_ns"] for fault in restarts_of(run.faults, member))
+        return max((start for start in starts if start <= steps[0].at_ns), default=-1)
+
+    if restarted_at(ahead) > restarted_at(behind) and _repeated_write(
+        run, findings, ahead, steps[0].at_ns, accuser
+    ):
+        return ahead
+    return behind
+
+
+# ---- revisions ----
+
+
+def _revision(operation: Operation) -> int:
+    return c.answer_of(operation).revision or 0
+
+
+def _returned(operation: Operation) -> int:
+    return operation.return_time_ns or 0
+
+
+def _steps_back(run: Run) -> Iterator[_StepBack]:
+    """Yields them in the order in which they returned."""
+    responses = [
+        operation
+        for operation in run.history
+        if operation.is_ok
+        and isinstance(operation.call, c.REQUESTS)
+        and not c.is_serializable(operation.call)
+        and _revision(operation)
+    ]
+    responses.sort(key=_returned)
+    highest = list(accumulate(responses, lambda one, other: max(one, other, key=_revision)))
+    for operation in responses:
+        earlier = bisect_left(responses, operation.call_time_ns, key=_returned)
+        if earlier and _revision(operation) < _revision(highest[earlier - 1]):
+            yield _StepBack(highest[earlier - 1], operation)
+
+
+def _is_across_a_restart(run: Run, step: _StepBack) -> bool:
+    """Returns whether one member gave both responses, and was restarted between them."""
+    ahead, behind = step.members
+    starts = (fault["start_ns"] for fault in restarts_of(run.faults, behind))
+    return ahead == behind and any(step.ahead.call_time_ns <= start <= step.at_ns for start in starts)
+
+
+def _lasts(run: Run, findings: Sequence[Explanation], step: _StepBack) -> bool:
+    """Returns whether the findings show that the step back is more than a stale read."""
+    signs = [*_DIFFERENT, *_REUSED]
+    if _is_across_a_restart(run, step):
+        signs.append(Code.STALE_RESPONSE.id)
+    return any(has_code(finding, signs) for finding in findings)
+
+
+def _as_finding(step: _StepBack, member: str, findings: Sequence[Explanation]) -> Explanation:
+    ahead, behind = step.members
+    high, low = _revision(step.ahead), _revision(step.behind)
+    after = step.behind.call_time_ns - _returned(step.ahead)
+    if member == behind:
+        brief = f"{behind} responded from revision {low}, {gap(after)} {ahead} had responded from {high}"
+    else:
+        brief = (
+            f"{ahead} responded from revision {high}, {gap(after, 'before')} {behind} responded from {low}"
+        )
+    stale = (finding for finding in findings if has_code(finding, [Code.STALE_RESPONSE.id]))
+    labels = (finding["label"] for finding in stale if step.behind.id in finding["operations"])
+    label = next(labels, Code.STALE_RESPONSE)
+    finding = Finding.of("real_time", label, f"{brief}.", *step, code=Code.STALE_RESPONSE.id, brief=brief)
+    return finding.to_json() | {"check": "etcd", "headline": brief}
+
+
+def _repeated_write(
+    run: Run, findings: Sequence[Explanation], member: str, until_ns: int, accuser: Accuser
+) -> tuple[Explanation, int] | None:
+    """Returns a finding by which a write from before a restart of the member came again after it, and when
+    that showed. A finding has the time at which its revision was first seen. That is before the restart if
+    the member has rewritten the revision."""
+    restarts = restarts_of(run.faults, member)
+    twice = [finding for finding in findings if has_code(finding, [Code.WRITE_APPLIED_TWICE.id])]
+    unrequested = [finding for finding in findings if has_code(finding, _UNREQUESTED)]
+    for finding in (*twice, *unrequested):
+        at_ns = finding.get("at_ns") or NEVER
+        writes = (accuser.operations.get(number) for number in finding["operations"])
+        called = max((write.call_time_ns for write in writes if write), default=0)
+        for fault in restarts:
+            is_near = fault["start_ns"] - LOOK_BACK <= at_ns <= end_of(fault) + LOOK_BACK
+            if is_near and called <= end_of(fault) and fault["start_ns"] <= until_ns:
+                return finding, min(max(at_ns, fault["start_ns"]), until_ns)
+    if twice and len(accuser.members) == 1:
+        return twice[0], twice[0]["at_ns"]
+    return None
+
+
+# ---- hashes ----
+
+
+def _first_vote(run: Run, findings: Sequence[Explanation], last: Hashes) -> tuple[list[str], list[str]]:
+    """Returns the members that were outvoted first, and their majority."""
+    compared: dict[tuple[int, int], dict[str, Fields]] = defaultdict(dict)
+    if run.knows_members and any(has_code(finding, [Code.HASH_MISMATCH.id]) for finding in findings):
+        for operation, request, response in run.answered("Maintenance/HashKV"):
+            revision = request.get("revision") or response.get("header", {}).get("revision", 0)
+            state = {"compact_revision": response.get("compact_revision", 0), "hash": response.get("hash", 0)}
+            compared[revision, state["compact_revision"]][member_of(operation)] = state
+    votes = map(_vote, (*compared.values(), last))
+    return next(((odd, majority) for odd, majority in votes if odd), ([], []))
+
+
+def _vote(hashes: Hashes) -> tuple[list[str], list[str]]:
+    """A member that is compacted at another revision cannot be compared, and is on neither side."""
+    states = {
+        member: (state.get("compact_revision"), state["hash"])
+        for member, state in hashes.items()
+        if "hash" in state
+    }
+    for common, votes in Counter(states.values()).most_common(1):
+        if 2 * votes > len(hashes):
+            odd = [member for member, state in states.items() if state != common and state[0] == common[0]]
+            odd += [member for member, state in hashes.items() if _is_behind(state)]
+            return odd, [member for member, state in states.items() if state == common]
+    return [], []
+
+
+def _is_behind(state: Fields) -> bool:
+    return c.FUTURE_REVISION.message in state.get("error", "")

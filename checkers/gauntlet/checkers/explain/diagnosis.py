@@ -1,0 +1,152 @@
+"""One account of a failed run: the first damage, the member that has it, and that member's last fault.
+
+A member whose store stays wrong (`damage`) explains all other findings. Without one, the account begins with
+the check that found something first, and blames the member that this finding accuses. All other findings are
+its symptoms.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from gauntlet.checkers.environment.effects import NEVER
+from gauntlet.checkers.explain.accused import OF_RESPONSES, Accuser, names
+from gauntlet.checkers.explain.damage import Harm, Hashes, first_damage
+from gauntlet.checkers.explain.last_fault import LastFault, last_fault
+from gauntlet.checkers.explain.story import tell
+from gauntlet.checkers.guarantees import listed
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.verdict import CheckResult, Explanation, first_explanation
+from porcupine.search import Verdict
+
+SAME_MOMENT: Final = 10**9  # ns within which findings are taken for one event, and the clearest is shown
+MOST_LISTED: Final = 4  # symptoms in a line
+
+
+@dataclass(frozen=True, slots=True)
+class LaterSymptom:
+    """The other findings with one code. `members`: those that they accuse, which may be healthy."""
+
+    check: str
+    code: str
+    label: str
+    members: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Diagnosis:
+    """`finding`: the first damage, with its `headline` and `story`. `at_ns`: when it showed; None if only
+    the end of the run or a log shows it. `member`: the one that has it; empty if the findings point at none.
+    `harm`: None unless that member's store stays wrong. `against`: the majority that disagrees with it."""
+
+    finding: Explanation
+    member: str = ""
+    at_ns: int | None = None
+    harm: Harm | None = None
+    against: list[str] = field(default_factory=list)
+    last_fault: LastFault | None = None
+    symptoms: list[LaterSymptom] = field(default_factory=list)
+
+    @property
+    def damage(self) -> str:
+        """As in "m1 loses revisions after a crash during a compaction"; empty without a `harm`."""
+        if self.harm is None:
+            return ""
+        occasion = f" after {self.last_fault.occasion}" if self.last_fault else ""
+        return f"{self.member} {self.harm}{occasion}"
+
+    def rows(self) -> Iterator[tuple[str, str]]:
+        """Yields what the headline leaves out, as labels and texts."""
+        if self.against:
+            yield "majority", f"{' and '.join(self.against)} agree with each other"
+        if self.last_fault:
+            yield "last fault", str(self.last_fault)
+        if labels := dict.fromkeys(symptom.label for symptom in self.symptoms):
+            yield "symptoms", listed(labels, MOST_LISTED)
+
+
+def diagnose(run: Run, checks: Sequence[CheckResult], hashes: Hashes | None = None) -> Diagnosis | None:
+    """Returns None if no check has a finding. hashes: of the members at the end of the run."""
+    failed = [check for check in checks if check.verdict is not Verdict.VALID and check.findings]
+    if not failed:
+        return None
+    hashes = hashes or {}
+    accuser = Accuser(run, hashes)
+    findings = [finding | {"check": check.name} for check in failed for finding in check.findings]
+    findings.sort(key=lambda finding: _time(finding, accuser))
+    if any(check.name == "hashes" and check.verdict is Verdict.VALID for check in checks):
+        hashes = {member: {} for member in hashes}  # they are equal, or differ by a known bug
+    if damage := first_damage(run, findings, hashes, accuser):
+        found = _at_member(run, damage.finding, damage.member, damage.at_ns)
+        found = replace(found, harm=damage.harm, against=list(damage.against))
+        found.finding["damage"] = found.damage
+        sentence = found.finding["headline"].removeprefix(f"{found.finding['label']}: ")
+        found.finding["headline"] = f"{found.damage}: {sentence}"
+    else:
+        found = _without_damage(run, _first_finding(failed), findings, accuser)
+    return replace(found, symptoms=_symptoms(found.finding, findings, accuser))
+
+
+def diagnose_finding(run: Run, finding: Explanation) -> Diagnosis:
+    """Returns the diagnosis of a run as if this were its only finding. It has the name of its `check`."""
+    return _without_damage(run, finding, [], Accuser(run))
+
+
+def _time(finding: Explanation, accuser: Accuser) -> int:
+    operations = (accuser.operations.get(number) for number in finding.get("operations") or ())
+    times = (operation.return_time_ns or operation.call_time_ns for operation in operations if operation)
+    return finding.get("at_ns") or max(times, default=NEVER)
+
+
+def _first_finding(failed: Sequence[CheckResult]) -> Explanation:
+    """Checks that judge many operations together, or know no times, keep their place."""
+    began = {
+        check.name: min(finding.get("at_ns") or NEVER for finding in check.findings)
+        if check.name in OF_RESPONSES
+        else NEVER
+        for check in failed
+    }
+    earliest = min(began.values())
+    early = [check for check in failed if not earliest + SAME_MOMENT < began[check.name] < NEVER]
+    first = first_explanation(early) or first_explanation(failed)
+    for check in failed:
+        if first is not None and check.explanation is first:
+            return first | {"check": check.name}
+    gravest = min(failed, key=lambda check: check.verdict is not Verdict.INVALID)
+    return gravest.findings[0] | {"check": gravest.name}
+
+
+def _without_damage(
+    run: Run, first: Explanation, findings: Sequence[Explanation], accuser: Accuser
+) -> Diagnosis:
+    member = accuser.accused(first)
+    if not member:
+        accused = {accuser.accused(finding) for finding in findings} - {""}
+        if len(accused) == 1 and accused <= set(accuser.involved(first) or accused):
+            [member] = accused
+    if run.headers and not run.knows_members:  # an endpoint may lead to any member
+        member = ""
+    found = _at_member(run, first, member, _time(first, accuser))
+    if member and not names(found.finding["headline"], member):
+        found.finding["headline"] += f"; {member} is responsible"
+    return found
+
+
+def _at_member(run: Run, finding: Explanation, member: str, at_ns: int) -> Diagnosis:
+    finding = finding.copy()
+    tell(finding, run)
+    fault = last_fault(run, member, at_ns) if member else None
+    return Diagnosis(finding, member, at_ns if at_ns < NEVER else None, last_fault=fault)
+
+
+def _symptoms(first: Explanation, findings: Sequence[Explanation], accuser: Accuser) -> list[LaterSymptom]:
+    labels: dict[tuple[str, str], str] = {}
+    accused: dict[tuple[str, str], set[str]] = {}
+    for finding in findings:
+        kind = finding["check"], finding.get("code", "")
+        if kind != (first["check"], first.get("code", "")):
+            labels.setdefault(kind, finding.get("label", ""))
+            accused.setdefault(kind, set()).add(accuser.accused(finding))
+    return [LaterSymptom(*kind, label, sorted(filter(None, accused[kind]))) for kind, label in labels.items()]

@@ -1,0 +1,146 @@
+"""The last fault that hit a member before it went wrong, and what the member was doing then."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Final
+
+from gauntlet.checkers.environment.effects import NEVER, Effect, causes_of
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.explain.accused import member_of
+from gauntlet.checkers.guarantees import active, seconds
+from gauntlet.checkers.run import Fields, Run
+
+LOOK_BACK: Final = 5 * 10**9  # ns in which a restart counts for more than a later fault of another kind
+RECENT: Final = 2 * 10**9  # ns after an activity in which its files may not be durable yet
+_TRAP: Final = "trap"  # the fault that holds a goroutine; its proof is the stack
+_OUTSIDE_THE_MEMBER: Final = (Effect.CLIENTS, Effect.REQUESTS)
+
+
+class Activity(StrEnum):
+    """Work that rewrites a member's database."""
+
+    DEFRAGMENTATION = "defragmentation"
+    COMPACTION = "compaction"
+    SNAPSHOT_RECOVERY = "recovery from a snapshot"
+
+
+_BY_FUNCTION: Final = {
+    "backend.backend.defrag": Activity.DEFRAGMENTATION,
+    "mvcc.store.scheduleCompaction": Activity.COMPACTION,
+    "mvcc.store.compact": Activity.COMPACTION,
+    "etcdserver.EtcdServer.applySnapshot": Activity.SNAPSHOT_RECOVERY,
+}
+_BY_FAULT: Final = {"snapshot-recovery": Activity.SNAPSHOT_RECOVERY}
+_BY_NAME: Final = {"kill": "a crash", "power": "a loss of power", "restart": "a restart"}
+
+
+@dataclass(frozen=True, slots=True)
+class LastFault:
+    """`id`, `name` and `words` are as in faults.jsonl. `restarts`: it made the member start from its files.
+    `activity`: what the member was doing then if `during`, and otherwise had just done. `held_in`: the
+    function in which a trap held it."""
+
+    id: str
+    name: str
+    words: str
+    start_ns: int
+    restarts: bool = False
+    activity: Activity | None = None
+    during: bool = False
+    held_in: str = ""
+
+    @property
+    def occasion(self) -> str:
+        """As in "a crash during a compaction"."""
+        if self.name in _BY_FAULT:
+            return f"a {_BY_FAULT[self.name]}"
+        return _BY_NAME.get(self.name, f"the fault {self.name}") + self._activity_words()
+
+    def __str__(self) -> str:
+        doing = "" if self.name in _BY_FAULT else self._activity_words()
+        held = f", held in {self.held_in}" if self.held_in else ""
+        return f"{self.words} at {seconds(self.start_ns)}{doing}{held}"
+
+    def _activity_words(self) -> str:
+        if self.activity is None:
+            return ""
+        return f" during a {self.activity}" if self.during else f" that followed a {self.activity}"
+
+
+def restarts_of(faults: Sequence[Fields], member: str) -> list[Fields]:
+    """Returns the records of the faults that restarted the member, the earliest first."""
+    return [fault for fault in _hitting(faults, member) if _restarts(fault, member)]
+
+
+def last_fault(run: Run, member: str, at_ns: int) -> LastFault | None:
+    """Returns None if no fault had hit the member by then."""
+    before = [fault for fault in _hitting(run.faults, member) if fault["start_ns"] <= at_ns]
+    traps = [fault for fault in before if fault.get("name") == _TRAP]
+    if not before:
+        return None
+    recent = [fault for fault in restarts_of(before, member) if at_ns - end_of(fault) <= LOOK_BACK]
+    fault = (recent or before)[-1]
+    start = fault["start_ns"]
+    stack = next((_functions(trap) for trap in traps if trap["start_ns"] <= start <= end_of(trap)), [])
+    held = (_BY_FUNCTION[function] for function in stack if function in _BY_FUNCTION)
+    if activity := next(held, _BY_FAULT.get(fault.get("name", ""))):
+        until = NEVER
+    else:
+        until, activity = max(_activities(run, member, before, start), default=(0, None))
+    return LastFault(
+        str(fault.get("id", "")),
+        str(fault.get("name", "")),
+        active([fault], start, start)[0],
+        start,
+        _restarts(fault, member),
+        activity,
+        during=activity is not None and until >= start,
+        held_in=stack[0] if stack else "",
+    )
+
+
+def end_of(fault: Fields) -> int:
+    return int(fault.get("end_ns") or NEVER)
+
+
+def _hitting(faults: Sequence[Fields], member: str) -> list[Fields]:
+    def hits(fault: Fields) -> bool:
+        causes = causes_of(fault)
+        return any(cause.hits(member) and cause.effect not in _OUTSIDE_THE_MEMBER for cause in causes)
+
+    return sorted(filter(hits, faults), key=lambda fault: fault["start_ns"])
+
+
+def _restarts(fault: Fields, member: str) -> bool:
+    return any(cause.effect is Effect.RESTART and cause.hits(member) for cause in causes_of(fault))
+
+
+def _functions(trap: Fields) -> list[str]:
+    """Returns those of its stack, the innermost first."""
+    frames = str(trap.get("evidence", {}).get("proof") or "").split(" < ")
+    return [frame.partition(" ")[0] for frame in frames if frame]
+
+
+def _activities(
+    run: Run, member: str, faults: Sequence[Fields], at_ns: int
+) -> Iterator[tuple[int, Activity]]:
+    """Yields those that went on at that time or had just ended, each with its end."""
+    for operation in run.history:
+        until = operation.return_time_ns or NEVER
+        if operation.is_unknown:  # its client may have given up, while the member went on
+            until = min(until, operation.call_time_ns + LOOK_BACK)
+        may_have_happened = operation.is_ok or operation.is_unknown
+        if not (may_have_happened and operation.call_time_ns <= at_ns <= until + RECENT):
+            continue
+        if isinstance(operation.call, c.Compact) and not isinstance(operation.response, c.Refused):
+            yield until, Activity.COMPACTION  # every member compacts
+        elif (
+            getattr(operation.call, "rpc", "") == "Maintenance/Defragment" and member_of(operation) == member
+        ):
+            yield until, Activity.DEFRAGMENTATION
+    for fault in faults:
+        if fault.get("name") in _BY_FAULT and fault["start_ns"] <= at_ns <= end_of(fault) + RECENT:
+            yield end_of(fault), _BY_FAULT[fault["name"]]
