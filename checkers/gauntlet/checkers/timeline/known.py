@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import pairwise
 from typing import Any, Final
@@ -107,8 +108,18 @@ class Known:
             told = {at: () for at in passed if at not in answered} | told
         glimpses = _glimpses(watchers, told)
         excused = partial(_excused, Tally((), run.known, refine=run.refine))
+        unseen = set(range(self.store.last + 1, last + 1)).difference(told, answered) if self.watched else ()
+        campaigns = _campaigns(operations, unseen, self.shown) if unseen and scope == EVERYTHING else {}
         self.inference = Inference(
-            operations, self.store, told, answered, self.shown, last, glimpses, self.model, excused
+            [*operations, *campaigns.values()] if campaigns else operations,
+            self.store,
+            told,
+            answered | campaigns if campaigns else answered,
+            self.shown,
+            last,
+            glimpses,
+            self.model,
+            excused,
         )
         if own_prefix is not None and self.inference.gaps:
             passed = _passed(whole, self.store.last, last)
@@ -193,6 +204,27 @@ def _deleted(response: c.Answer) -> int:
     if isinstance(response, c.TxnAnswer):
         return sum(map(_deleted, response.answers or ()))
     return (response.deleted or 0) if isinstance(response, c.DeleteAnswer) else 0
+
+
+def _campaigns(operations: Sequence[Operation], unseen: Container[int], shown: Shown) -> dict[int, Operation]:
+    """Returns as puts the campaigns that created their key at one of these revisions, by their responses.
+    Not if another call with that name and lease may have created the key, with a value of its own."""
+    contenders: dict[tuple[bytes, int], list[Operation]] = {}
+    for operation in operations:
+        if is_recipe(call := operation.call) and "name" in call.request:
+            name = c.data(call.request["name"])
+            contenders.setdefault((name, call.request.get("lease", 0)), []).append(operation)
+    found = {}
+    for first, *others in contenders.values():
+        campaign: Any = first.call
+        leader = first.response.get("leader", {}) if isinstance(first.response, dict) else {}
+        revision, returned = leader.get("rev", 0), first.return_time_ns or NEVER
+        is_alone = all(other.call_time_ns > returned for other in others)
+        if is_alone and revision in unseen and shown.reached(first.call_time_ns) < revision:
+            value = c.data(campaign.request.get("value", ""))
+            put = c.Put(c.data(leader["key"]), value, leader.get("lease", 0))
+            found[revision] = replace(first, call=put, response=c.PutAnswer(revision))
+    return found
 
 
 def _unacknowledged(operations: Iterable[Operation]) -> int:
