@@ -11,8 +11,9 @@ The damaged member is, in this order:
 
 1. one that steps back behind itself across its restart;
 2. the one that a majority outvotes at the first comparison of hashes that fails;
-3. of the two in the first step back, the one ahead if a write from before its restart came again after it,
-   and otherwise the one behind. A step back alone may be a stale read, so this needs a sign that it lasts;
+3. of the two in the first step back, the one ahead if it was restarted last, and either just before or with a
+   repeated write; otherwise the one behind. A step back may be a stale read, so this needs a sign that it
+   lasts;
 4. the only member, if it applied a write twice.
 """
 
@@ -106,11 +107,8 @@ def first_damage(
     if repeat and (step or not odd):
         return Damage(member, Harm.REPEATED, against, *repeat)
     if step and member_of(step.behind) != member:
-        restarts = restarts_of(run.faults, member)
-        was_restarted = any(
-            fault["start_ns"] <= step.at_ns <= end_of(fault) + LOOK_BACK for fault in restarts
-        )
-        repeats = was_restarted and not any(has_code(finding, _NOT_REFUSED) for finding in findings)
+        missed_a_refusal = any(has_code(finding, _NOT_REFUSED) for finding in findings)
+        repeats = _was_just_restarted(run, member, step.at_ns) and not missed_a_refusal
         harm = Harm.REPEATED if repeats else Harm.AHEAD
         return Damage(member, harm, against, _as_finding(step, member, findings), step.at_ns)
     for finding in findings if member in odd else ():
@@ -135,17 +133,23 @@ def _damaged_member(
         return next((member for step in steps for member in step.members if member in odd), odd[0])
     if not (steps and _lasts(run, findings, steps[0])):
         return ""
-    ahead, behind = steps[0].members
+    step = steps[0]
+    ahead, behind = step.members
 
     def restarted_at(member: str) -> int:
         starts = (fault["start_ns"] for fault in restarts_of(run.faults, member))
-        return max((start for start in starts if start <= steps[0].at_ns), default=-1)
+        return max((start for start in starts if start <= step.at_ns), default=-1)
 
-    if restarted_at(ahead) > restarted_at(behind) and _repeated_write(
-        run, findings, ahead, steps[0].at_ns, accuser
-    ):
-        return ahead
+    if restarted_at(behind) < restarted_at(ahead) <= _returned(step.ahead):
+        repeat = _repeated_write(run, findings, ahead, step.at_ns, accuser)
+        if repeat or _was_just_restarted(run, ahead, step.at_ns):
+            return ahead
     return behind
+
+
+def _was_just_restarted(run: Run, member: str, at_ns: int) -> bool:
+    restarts = restarts_of(run.faults, member)
+    return any(fault["start_ns"] <= at_ns <= end_of(fault) + LOOK_BACK for fault in restarts)
 
 
 # ---- revisions ----

@@ -7,7 +7,7 @@ its symptoms.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -67,8 +67,14 @@ class Diagnosis:
             yield "symptoms", listed(labels, MOST_LISTED)
 
 
-def diagnose(run: Run, checks: Sequence[CheckResult], hashes: Hashes | None = None) -> Diagnosis | None:
-    """Returns None if no check has a finding. hashes: of the members at the end of the run."""
+def diagnose(
+    run: Run,
+    checks: Sequence[CheckResult],
+    hashes: Hashes | None = None,
+    snapshots: Callable[[str], Sequence[int]] = lambda _member: (),
+) -> Diagnosis | None:
+    """Returns None if no check has a finding. hashes: of the members at the end of the run. snapshots: gives
+    the times at which a member installed one, in ns."""
     failed = [check for check in checks if check.verdict is not Verdict.VALID and check.findings]
     if not failed:
         return None
@@ -79,19 +85,25 @@ def diagnose(run: Run, checks: Sequence[CheckResult], hashes: Hashes | None = No
     if any(check.name == "hashes" and check.verdict is Verdict.VALID for check in checks):
         hashes = {member: {} for member in hashes}  # they are equal, or differ by a known bug
     if damage := first_damage(run, findings, hashes, accuser):
-        found = _at_member(run, damage.finding, damage.member, damage.at_ns)
+        found = _at_member(run, damage.finding, damage.member, damage.at_ns, snapshots(damage.member))
         found = replace(found, harm=damage.harm, against=list(damage.against))
         found.finding["damage"] = found.damage
         sentence = found.finding["headline"].removeprefix(f"{found.finding['label']}: ")
         found.finding["headline"] = f"{found.damage}: {sentence}"
     else:
-        found = _without_damage(run, _first_finding(failed), findings, accuser)
+        first = _first_finding(failed)
+        member = _blamed(run, first, findings, accuser)
+        found = _at_member(run, first, member, _time(first, accuser), snapshots(member) if member else ())
+        _name_member(found)
     return replace(found, symptoms=_symptoms(found.finding, findings, accuser))
 
 
-def diagnose_finding(run: Run, finding: Explanation) -> Diagnosis:
+def diagnose_finding(run: Run, finding: Explanation, members: Iterable[str] = ()) -> Diagnosis:
     """Returns the diagnosis of a run as if this were its only finding. It has the name of its `check`."""
-    return _without_damage(run, finding, [], Accuser(run))
+    accuser = Accuser(run, members)
+    found = _at_member(run, finding, _blamed(run, finding, [], accuser), _time(finding, accuser), ())
+    _name_member(found)
+    return found
 
 
 def _time(finding: Explanation, accuser: Accuser) -> int:
@@ -118,27 +130,29 @@ def _first_finding(failed: Sequence[CheckResult]) -> Explanation:
     return gravest.findings[0] | {"check": gravest.name}
 
 
-def _without_damage(
-    run: Run, first: Explanation, findings: Sequence[Explanation], accuser: Accuser
-) -> Diagnosis:
-    member = accuser.accused(first)
-    if not member:
-        accused = {accuser.accused(finding) for finding in findings} - {""}
-        if len(accused) == 1 and accused <= set(accuser.involved(first) or accused):
-            [member] = accused
+def _blamed(run: Run, first: Explanation, findings: Sequence[Explanation], accuser: Accuser) -> str:
+    """Returns the member that the first finding accuses, or else the only one that any finding accuses."""
     if run.headers and not run.knows_members:  # an endpoint may lead to any member
-        member = ""
-    found = _at_member(run, first, member, _time(first, accuser))
-    if member and not names(found.finding["headline"], member):
-        found.finding["headline"] += f"; {member} is responsible"
-    return found
+        return ""
+    if member := accuser.accused(first):
+        return member
+    accused = {accuser.accused(finding) for finding in findings} - {""}
+    is_involved = accused <= set(accuser.involved(first) or accused)
+    return accused.pop() if len(accused) == 1 and is_involved else ""
 
 
-def _at_member(run: Run, finding: Explanation, member: str, at_ns: int) -> Diagnosis:
+def _at_member(
+    run: Run, finding: Explanation, member: str, at_ns: int, snapshots: Sequence[int]
+) -> Diagnosis:
     finding = finding.copy()
     tell(finding, run)
-    fault = last_fault(run, member, at_ns) if member else None
+    fault = last_fault(run, member, at_ns, snapshots) if member else None
     return Diagnosis(finding, member, at_ns if at_ns < NEVER else None, last_fault=fault)
+
+
+def _name_member(found: Diagnosis) -> None:
+    if found.member and not names(found.finding["headline"], found.member):
+        found.finding["headline"] += f"; {found.member} is responsible"
 
 
 def _symptoms(first: Explanation, findings: Sequence[Explanation], accuser: Accuser) -> list[LaterSymptom]:

@@ -41,7 +41,7 @@ _BY_NAME: Final = {"kill": "a crash", "power": "a loss of power", "restart": "a 
 class LastFault:
     """`id`, `name` and `words` are as in faults.jsonl. `restarts`: it made the member start from its files.
     `activity`: what the member was doing then if `during`, and otherwise had just done. `held_in`: the
-    function in which a trap held it."""
+    function in which a trap held it. `then_snapshot`: it has since installed a snapshot from the leader."""
 
     id: str
     name: str
@@ -51,6 +51,7 @@ class LastFault:
     activity: Activity | None = None
     during: bool = False
     held_in: str = ""
+    then_snapshot: bool = False
 
     @property
     def occasion(self) -> str:
@@ -65,9 +66,10 @@ class LastFault:
         return f"{self.words} at {seconds(self.start_ns)}{doing}{held}"
 
     def _activity_words(self) -> str:
+        then = f" and a {Activity.SNAPSHOT_RECOVERY}" if self.then_snapshot else ""
         if self.activity is None:
-            return ""
-        return f" during a {self.activity}" if self.during else f" that followed a {self.activity}"
+            return then
+        return f" {'during' if self.during else 'that followed'} a {self.activity}{then}"
 
 
 def restarts_of(faults: Sequence[Fields], member: str) -> list[Fields]:
@@ -75,8 +77,8 @@ def restarts_of(faults: Sequence[Fields], member: str) -> list[Fields]:
     return [fault for fault in _hitting(faults, member) if _restarts(fault, member)]
 
 
-def last_fault(run: Run, member: str, at_ns: int) -> LastFault | None:
-    """Returns None if no fault had hit the member by then."""
+def last_fault(run: Run, member: str, at_ns: int, snapshots: Sequence[int] = ()) -> LastFault | None:
+    """Returns None if no fault had hit the member by then. snapshots: when it installed one, in ns."""
     before = [fault for fault in _hitting(run.faults, member) if fault["start_ns"] <= at_ns]
     traps = [fault for fault in before if fault.get("name") == _TRAP]
     if not before:
@@ -99,6 +101,7 @@ def last_fault(run: Run, member: str, at_ns: int) -> LastFault | None:
         activity,
         during=activity is not None and until >= start,
         held_in=stack[0] if stack else "",
+        then_snapshot=any(start < installed <= at_ns for installed in snapshots),
     )
 
 

@@ -81,7 +81,7 @@ def _explanation(directory: RunDirectory, symptom: Symptom) -> tuple[Explanation
     if diagnosis and diagnosis.harm and shows_damage:
         about = about if symptom.known else diagnosis.finding
     else:
-        diagnosis = diagnose_finding(read_run(directory), about)
+        diagnosis = diagnose_finding(read_run(directory), about, members_of(directory).versions)
         if results["explanation"] is not None:
             results |= {"explanation": diagnosis.finding, DIAGNOSIS: to_builtins(diagnosis)}
     directory.write_results(results)

@@ -2,25 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from gauntlet.checkers.explain.diagnosis import Diagnosis, diagnose
 from gauntlet.checkers.registry import applied, find
 from gauntlet.checkers.run import Run
+from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis import pipeline
 from gauntlet.harness.analysis.parts import APPLICATION
 from gauntlet.harness.analysis.pipeline import Tell, quietly, read_run
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Results, members_of
+from gauntlet.harness.report.logs import read_logs
 from gauntlet.harness.tools.signal_errors import interrupted_by_signal_errors
 from msgspec import convert, to_builtins
 from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict
 
 DIAGNOSIS = "diagnosis"  # the key in results.json
+_INSTALLS_SNAPSHOT = b'"msg":"applying snapshot"'  # in etcd's log
 
 
 @interrupted_by_signal_errors()
@@ -63,9 +66,16 @@ def diagnosis_in(results: Mapping[str, Any]) -> Diagnosis | None:
     return convert(results[DIAGNOSIS], Diagnosis) if results.get(DIAGNOSIS) else None
 
 
-def final_hashes(directory: RunDirectory) -> dict[str, dict[str, Any]]:
-    hashes = members_of(directory).hashes
-    return hashes.members if hashes else {}
+def diagnose_run(directory: RunDirectory, run: Run, checks: Sequence[CheckResult]) -> Diagnosis | None:
+    """Returns the diagnosis of these checks, with what the directory has of the members' hashes and logs."""
+    members = members_of(directory)
+
+    def snapshots(member: str) -> list[int]:
+        lines = read_logs(directory.path, members).lines
+        return [line.at_ns for line in lines if line.member == member and _INSTALLS_SNAPSHOT in line.raw]
+
+    hashes = members.hashes.members if members.hashes else {member: {} for member in members.versions}
+    return diagnose(run, checks, hashes, snapshots)
 
 
 def _add_diagnosis(directory: RunDirectory, results: dict[str, Any], run: Run) -> None:
@@ -74,7 +84,7 @@ def _add_diagnosis(directory: RunDirectory, results: dict[str, Any], run: Run) -
         return
     with gc_paused():
         of_store = [check for check in record.checks if check.name != APPLICATION]
-        found = diagnose(run, of_store, final_hashes(directory))
+        found = diagnose_run(directory, run, of_store)
         if record.undecided and (damage := _damage_by_known_bug(directory, record, run)):
             found = damage
             results["undecided"]["reason"] = f"{damage.damage}: {record.undecided.reason}"
@@ -97,5 +107,5 @@ def _damage_by_known_bug(directory: RunDirectory, record: Results, run: Run) -> 
         if check.name == "hashes":
             first = next(iter(check.known_bugs.values()))
             checks.append(replace(check, verdict=Verdict.INVALID, explanation=first))
-    found = diagnose(run, checks, final_hashes(directory))
+    found = diagnose_run(directory, run, checks)
     return found if found and found.harm else None

@@ -262,10 +262,11 @@ def _diagnose(history: Saved, judged: Judged) -> Diagnosis | None:
     from gauntlet.checkers.explain.diagnosis import diagnose
     from gauntlet.harness.analysis.saved import RUN_DIRECTORY
     from gauntlet.harness.records.rundir import RunDirectory
-    from gauntlet.harness.report.diagnosis import final_hashes
+    from gauntlet.harness.report.diagnosis import diagnose_run
 
-    hashes = final_hashes(RunDirectory.open(history.path)) if history.format == RUN_DIRECTORY else {}
-    return diagnose(history.run, judged.checks, hashes)
+    if history.format == RUN_DIRECTORY:
+        return diagnose_run(RunDirectory.open(history.path), history.run, judged.checks)
+    return diagnose(history.run, judged.checks)
 
 
 def _workers(count: int) -> Executor:

@@ -1,0 +1,189 @@
+"""The diagnosis blames the member that has the damage, and says what it was doing at its last fault."""
+
+from __future__ import annotations
+
+from itertools import permutations
+
+import pytest
+from gauntlet.checkers.explain.damage import Harm
+from gauntlet.checkers.explain.diagnosis import Diagnosis, diagnose
+from gauntlet.checkers.explain.last_fault import Activity
+from gauntlet.checkers.explain.story import in_words
+from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.registry import judge_one
+from gauntlet.checkers.verdict import CheckResult
+from msgspec import convert, to_builtins
+from porcupine.search import Verdict
+from support.history_lines import SECOND, answer, call, fault, kv, run_of, watcher
+
+MEMBERS = ("m1", "m2", "m3")
+
+
+def put(member, at, value, revision):
+    return call("KV/Put", at, {"key": "k", "value": value}, answer(revision)) | {"member": member}
+
+
+def get(member, at, value, revision):
+    response = answer(revision, kvs=[kv("k", value, revision, 2, revision - 1)], count=1)
+    return call("KV/Range", at, {"key": "k"}, response) | {"member": member}
+
+
+def hashed(member, at, value):
+    return call("Maintenance/HashKV", at, {"revision": 3}, answer(3, hash=value)) | {"member": member}
+
+
+def kill(member, at):
+    return fault("restart", member, at, at + 0.5) | {"name": "kill"}
+
+
+def final_hashes(odd):
+    return {member: {"hash": 7 if member == odd else 1, "compact_revision": 0} for member in MEMBERS}
+
+
+def own_run(lines, faults=()):
+    run = run_of(call("KV/Range", 0, {"key": "k"}, answer(1)), *lines)
+    run.direct, run.faults = True, faults
+    return run
+
+
+def diagnosis_of(lines, faults=(), hashes=None):
+    run = own_run(lines, faults)
+    return diagnose(run, [judge_one(name, run) for name in ("etcd", "cluster")], hashes)
+
+
+def failed(check, finding):
+    return CheckResult(check, Verdict.INVALID, finding.label, explanation=finding.to_json())
+
+
+def went_back(member):
+    """It has lost revision 3, and gives that to another write."""
+    return [put("m1", 1, "a", 2), put("m1", 2, "b", 3), get(member, 6, "a", 2), put(member, 7, "c", 3)]
+
+
+def ran_ahead(member, other):
+    """It has applied the put of `b` again as revision 4."""
+    before = [put(other, 1, "a", 2), put(other, 2, "b", 3)]
+    return [*before, get(member, 6, "b", 4), get(other, 6.5, "b", 3), put(other, 7, "c", 4)]
+
+
+@pytest.mark.parametrize("member", MEMBERS)
+def test_an_outvoted_member_that_is_behind_has_lost_revisions(member):
+    found = diagnosis_of(went_back(member), [kill(member, 4)], final_hashes(member))
+    assert (found.member, found.harm, found.against) == (member, Harm.LOST, sorted({*MEMBERS} - {member}))
+    assert in_words(found.finding)[0] == (
+        f"{member} loses revisions after a crash: {member} responded from revision 2, 3.9 s after m1 had"
+        " responded from 3"
+    )
+    assert "two-writes-with-one-revision" in [symptom.code for symptom in found.symptoms]
+    assert convert(to_builtins(found), Diagnosis) == found
+
+
+@pytest.mark.parametrize(("member", "other"), list(permutations(MEMBERS, 2)))
+def test_a_member_that_runs_ahead_is_blamed_and_not_the_one_that_looks_stale(member, other):
+    found = diagnosis_of(ran_ahead(member, other), [kill(member, 4), kill(other, 5)], final_hashes(member))
+    assert (found.member, found.harm) == (member, Harm.REPEATED)
+    assert found.last_fault.start_ns == 4 * SECOND
+
+
+def test_without_a_restart_a_member_that_is_ahead_is_not_said_to_repeat_writes():
+    found = diagnosis_of(ran_ahead("m2", "m1"), [], final_hashes("m2"))
+    assert (found.member, found.harm, found.last_fault) == ("m2", Harm.AHEAD, None)
+
+
+def test_a_healthy_newcomer_is_not_blamed_for_a_member_that_repeats_writes():
+    events = [
+        {"kv": kv("k", value, revision, 2, revision - 1)} for revision, value in enumerate("abb", start=2)
+    ]
+    replay = watcher({"key": "\0", "range_end": "\0", "start_revision": 2}, (5.5, answer(4, events=events)))
+    found = diagnosis_of([*ran_ahead("m1", "m2"), replay], [kill("m1", 4)], {"m1": {"hash": 1}})
+    assert (found.member, found.harm) == ("m1", Harm.REPEATED)
+
+
+def test_a_newcomer_that_has_lost_revisions_is_blamed():
+    found = diagnosis_of(went_back("m2"), [kill("m1", 0.2)], {"m1": {"hash": 1}})
+    assert (found.member, found.harm) == ("m2", Harm.LOST)
+
+
+def test_the_first_comparison_of_hashes_decides_although_the_damage_spreads():
+    lines = [put("m1", 1, "a", 2), put("m1", 2, "b", 3)]
+    lines += [hashed("m2", 6, 7), hashed("m1", 6.2, 1), hashed("m3", 6.4, 1)]
+    found = diagnosis_of(lines, [kill("m2", 4)], final_hashes(odd="m3"))
+    assert (found.member, found.harm, found.against) == ("m2", Harm.CHANGED, ["m1", "m3"])
+
+
+def test_a_stale_read_names_its_member_but_is_no_lasting_damage():
+    found = diagnosis_of(went_back("m2")[:-1], [fault("partition", "m1>m2", 1.5, 8)], final_hashes(odd=""))
+    assert (found.member, found.harm, found.last_fault.name) == ("m2", None, "partition")
+
+
+def test_behind_a_load_balancer_no_endpoint_is_blamed():
+    run = own_run(went_back("m2"))
+    run.direct = False
+    assert diagnose(run, [judge_one("etcd", run)]).member == ""
+
+
+TRAP = fault("stall", "m1", 3.5, 4.2) | {
+    "name": "trap",
+    "evidence": {"proof": "bbolt.Tx.Commit tx.go:1 < backend.backend.defrag backend.go:2"},
+}
+
+
+@pytest.mark.parametrize(
+    ("more", "faults", "activity", "occasion"),
+    [
+        ([], [], None, "a crash"),
+        ([], [TRAP], Activity.DEFRAGMENTATION, "a crash during a defragmentation"),
+        ([call("Maintenance/Defragment", 3.95, {})], [], Activity.DEFRAGMENTATION, "a crash during a defrag"),
+        ([call("Maintenance/Defragment", 3.95, {}) | {"member": "m2"}], [], None, "a crash:"),
+        (
+            [call("KV/Compact", 3, {"revision": 2}, answer(3))],
+            [],
+            Activity.COMPACTION,
+            "a crash that followed",
+        ),
+        ([call("KV/Compact", 1.5, {"revision": 2}, answer(2))], [], None, "a crash:"),
+        ([], [fault("pause", "m1", 5, 5.2), fault("clients", "client>m1", 5.5, 5.6)], None, "a crash:"),
+    ],
+)
+def test_it_says_what_the_member_was_doing_at_its_last_fault(more, faults, activity, occasion):
+    found = diagnosis_of([*went_back("m1"), *more], [kill("m1", 0.2), kill("m1", 4), *faults, kill("m1", 9)])
+    assert (found.last_fault.start_ns, found.last_fault.activity) == (4 * SECOND, activity)
+    assert found.finding["headline"].startswith(f"m1 loses revisions after {occasion}")
+
+
+def test_it_says_that_the_member_has_installed_a_snapshot_since_its_last_fault():
+    run = own_run(went_back("m2"), [fault("partition", "m1>m2", 2.5, 4)])
+    checks = [judge_one("etcd", run)]
+    found = diagnose(run, checks, final_hashes("m2"), lambda member: {"m2": [5 * SECOND]}[member])
+    assert found.damage == "m2 loses revisions after the fault partition and a recovery from a snapshot"
+    assert not diagnose(run, checks, final_hashes("m2"), lambda _: [SECOND]).last_fault.then_snapshot
+
+
+@pytest.mark.parametrize("check", ["auth", "cluster", "lease", "responses", "liveness", "watch", "etcd"])
+@pytest.mark.parametrize(
+    "evidence",
+    [{"operations": [1, 2]}, {"part": "m3"}, {"records": [{"member": "m3"}]}, {"text": "So m3 did."}],
+    ids=["operations", "part", "records", "text"],
+)
+def test_the_headline_names_the_member_whatever_check_accuses_it(check, evidence):
+    run = own_run([put("m1", 1, "a", 2), get("m3", 6, "a", 2)], [kill("m3", 4), kill("m1", 5)])
+    finding = Finding("", "wrong", **{"text": "Wrong."} | evidence, at_ns=6 * SECOND, brief="it is wrong")
+    found = diagnose(run, [failed(check, finding)])
+    assert (found.member, found.last_fault.words) == ("m3", "kill (m3)")
+    assert in_words(found.finding)[0] == "wrong: it is wrong; m3 is responsible"
+
+
+def test_the_leader_is_responsible_for_a_renewal_that_another_member_has_forwarded():
+    run = own_run([call("Lease/LeaseTimeToLive", 6, {"ID": 5}, answer(1, ID=5, TTL=-1))])
+    run.leaders = [(0, "m1"), (5 * SECOND, "m2")]
+    finding = Finding("lives", "lease ended early", "It ended.", operations=[1], at_ns=6 * SECOND)
+    assert diagnose(run, [failed("lease", finding)]).member == "m2"
+
+
+def test_the_earliest_finding_comes_first_and_later_ones_are_its_symptoms():
+    run = own_run([put("m1", 1, "a", 2), get("m3", 6, "a", 2)])
+    late = Finding("serves", "does not serve", "Late.", operations=[0, 1], at_ns=20 * SECOND)
+    early = Finding("kept", "lost its key", "Early.", operations=[2], at_ns=6 * SECOND)
+    found = diagnose(run, [failed("liveness", late), failed("lock", early)])
+    assert (found.member, found.finding["label"]) == ("m3", "lost its key")
+    assert list(found.rows()) == [("symptoms", "does not serve")]
