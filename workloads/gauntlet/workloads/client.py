@@ -442,6 +442,12 @@ class Client:
         self._take(await login.new_token(partial(self._authenticate, name, password)))
         self.user, self._password = name, password
 
+    async def try_login(self, name: str, password: str) -> None:
+        """Like `login`, but at once and with a token of its own. A failure delays no later login."""
+        self.logout()
+        self._take(await self._authenticate(name, password))
+        self.user, self._password = name, password
+
     async def _authenticate(self, name: str, password: str) -> Token:
         request = pb.AuthenticateRequest(name=name, password=password)
         response = await self._send("Auth/Authenticate", request, max(self.timeout, LOGIN_SECONDS), "")

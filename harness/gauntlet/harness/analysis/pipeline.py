@@ -199,6 +199,8 @@ def judge(
     )
     beside = (*BESIDE, *(name for each in cluster.faults for name in each.checks))
     beside += Sizes.checks * bool(plan.episodes and not plan.profile)
+    if not (plan.scripted or plan.relayed or plan.profile):
+        beside += ("auth",)  # the audit reads the users that any workload has made
     absent = {
         "logs": not facts.managed,
         "guard": cluster.members.guard is None,

@@ -174,11 +174,6 @@ class ClientPool:
         self.as_root(True)
 
     @property
-    def users(self) -> list[tuple[str, str]]:
-        """The names and passwords that clients have logged in with, apart from the run's own."""
-        return sorted({(user, password) for user, password, _ in self._logins if user} - {self._user})
-
-    @property
     def is_root(self) -> bool:
         return self._user == (ROOT, ROOT)
 

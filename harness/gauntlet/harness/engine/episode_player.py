@@ -108,12 +108,12 @@ class EpisodePlayer:
                 self._release()
         calls = scene.recorder.counts.total - lines
         played.cost = round(scene.clock.seconds() - began + calls / LINES_A_SECOND, 3)
-        await scene.audit.read(member)
+        await scene.audit.look()
         if episode.then and not scene.audit.found_damage:
             async with scene.schedule.one_phase(scene.clock) as inject:
                 await self._begin(episode.then, member, inject, scene.context)
-            await scene.audit.read(member)
-        await scene.audit.finish(member)
+            await scene.audit.look()
+        await scene.audit.use(member)
         scene.run.target.check()
         raise_errors(self._tasks)
 

@@ -1,4 +1,4 @@
-"""Asks a healed, quiet cluster for every service that the workload used, for `analysis.liveness`.
+"""Asks a healed, quiet cluster for the workload's services and the audit's, for `analysis.liveness`.
 
 Rules:
 1. One service is asked of one member at a time, reads first, so that no other request helps it along.
@@ -15,11 +15,11 @@ from __future__ import annotations
 import asyncio
 import os
 import tempfile
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from gauntlet.api.errors import NO_SPACE, Code, RpcError
+from gauntlet.api.errors import Code, RpcError
 from gauntlet.checkers.codes import Code as Violation
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.service.silence import LOSSES
@@ -27,6 +27,7 @@ from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import RunClock
+from gauntlet.harness.engine.remedies import Ask, Remedies
 from gauntlet.harness.engine.services import Service, Services
 from gauntlet.harness.known_bugs.matching import affecting
 from gauntlet.harness.known_bugs.shows import NO_RESPONSE
@@ -47,11 +48,6 @@ CONFIRMATIONS: Final = 200  # requests after one has failed
 _PAUSE: Final = 0.1
 _SILENT: Final = (Code.DEADLINE_EXCEEDED, Code.UNAVAILABLE, Code.CANCELLED)
 _OF_A_MEMBER: Final = "etcdserver: "  # such an error is a response, and takes the time that it takes
-# What a workload that changes alarms and users may leave behind.
-_LEFT_BEHIND: Final = (
-    *(Code.RESOURCE_EXHAUSTED, Code.DATA_LOSS),
-    *(Code.PERMISSION_DENIED, Code.UNAUTHENTICATED, Code.INVALID_ARGUMENT),
-)
 
 
 class _NotOwed(Exception):
@@ -65,6 +61,7 @@ class Liveness:
         self,
         run: PreparedRun,
         services: Services,
+        remedies: Remedies,
         controls: Mapping[str, EtcdClient],
         term: Callable[[], int],
         clock: RunClock,
@@ -76,15 +73,16 @@ class Liveness:
             term,
             clock,
         )
+        self._remedies = remedies
         self._seconds = max(LEAST_SECONDS, run.plan.timeout, PROMPT * (services.usage.fastest_write or 0))
         self._examination = examination_of(run.target)
         self._slowest = 0.0  # of the control
         self._failure = ""  # the last error of this round that says nothing of the request
         self._trials: list[Trial] = []
 
-    async def trials(self) -> list[Trial]:
+    async def trials(self, services: Iterable[Service]) -> list[Trial]:
         """Ends with the first failure that decides the verdict: each takes a long time."""
-        for service in self._services.owed():
+        for service in services:
             members = [service.member] if service.member else list(self._controls)
             for member in members[: 1 if service.once else None]:
                 trial = Trial(service.name, member, self._clock.ns(), logged_in=self._services.logged_in)
@@ -94,7 +92,7 @@ class Liveness:
                 except _NotOwed as why:
                     trial.not_owed = str(why)
                     break
-                if (not trial.served or trial.lost >= LOSSES) and not self._may_be_suppressed(trial):
+                if (trial.has_failed or trial.lost >= LOSSES) and not self._may_be_suppressed(trial):
                     return self._trials
         return self._trials
 
@@ -161,7 +159,7 @@ class Liveness:
         """Returns the seconds that so many calls in a row may spend between us, the member and its peers."""
         return LATENCIES * calls * self._examination.endpoint(member).latency_ms / 1000
 
-    async def _try(self, ask: Callable[[str], Awaitable[object]], member: str, seconds: float) -> str:
+    async def _try(self, ask: Ask, member: str, seconds: float) -> str:
         """What went wrong; empty if it was served in time. After an error it is asked again at once."""
         error = NO_RESPONSE
         with suppress(TimeoutError):
@@ -174,19 +172,17 @@ class Liveness:
                         raise _NotOwed(str(avoided) or "the run does not send it") from avoided
                     except RpcError as refusal:
                         error = f"{refusal.code.name}: {refusal.message}"
-                        if self._excused(refusal):
+                        if await self._excused(refusal, ask, member):
                             raise _NotOwed(error) from refusal
                         if refusal.code.name in FAILURES:
                             self._failure = error
                     await asyncio.sleep(2 * _PAUSE)
         return error
 
-    def _excused(self, error: RpcError) -> bool:
+    async def _excused(self, error: RpcError, ask: Ask, member: str) -> bool:
         if not_offered(error):
             return not self._run.target.whole
-        if NO_SPACE.message in error.message and self._services.has_small_quota:
-            return True  # The check `responses` decides whether the load can have filled the quota.
-        return error.code in _LEFT_BEHIND and self._services.usage.administers
+        return await self._remedies.excuse(error, ask, member)
 
     async def _control(self) -> None:
         """A round that is cut off counts with the time that it has taken."""

@@ -12,7 +12,7 @@ import asyncio
 import contextlib
 import errno
 import shutil
-from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import partial
@@ -33,13 +33,12 @@ from gauntlet.harness.engine.aftermath import (
     until_leases_end,
 )
 from gauntlet.harness.engine.application import Application
-from gauntlet.harness.engine.audit import Audit
+from gauntlet.harness.engine.audit import Audit, Means
 from gauntlet.harness.engine.borders import BACKLOG, Borders, Stage
 from gauntlet.harness.engine.carry import Carry
 from gauntlet.harness.engine.clients import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.compaction_probe import CompactionProbe
 from gauntlet.harness.engine.controls import Controls, Script
-from gauntlet.harness.engine.durable_state import DurableState
 from gauntlet.harness.engine.episode_player import EpisodePlayer, Scene
 from gauntlet.harness.engine.epoch import Epochs, Notes
 from gauntlet.harness.engine.external_members import one_for_each_member
@@ -47,18 +46,21 @@ from gauntlet.harness.engine.facts import gather_facts, member_flags
 from gauntlet.harness.engine.fault_choice import extensions, is_punctual, owed_faults
 from gauntlet.harness.engine.liveness import Liveness
 from gauntlet.harness.engine.load import Load
+from gauntlet.harness.engine.observed import Observed
 from gauntlet.harness.engine.observer import LOAD, Observer, Stop, Stopped, View
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Pace, Recorder, RunClock
+from gauntlet.harness.engine.remedies import Remedies
 from gauntlet.harness.engine.resources import leftovers, levels
-from gauntlet.harness.engine.services import Services
+from gauntlet.harness.engine.services import Service, Services
+from gauntlet.harness.engine.space import Space
 from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
 from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.faults.outside import OutsideFaults
 from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED
-from gauntlet.harness.records.schema import Border, Examined, Incident, Machine, Members
+from gauntlet.harness.records.schema import Border, Examined, Incident, Machine, Members, Trial
 from gauntlet.harness.records.versions import versions
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
@@ -116,7 +118,7 @@ class Play:
         self._features = self.plan.spec.features
         self._stack = AsyncExitStack()
         self._loading = True
-        self._is_audited = False  # the last episode's audit got all its responses
+        self._observed = Observed()
         self._hash_seconds = HASH_SECONDS
         self._patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * self.plan.nodes)
         if self._features.controls_goroutines:
@@ -170,6 +172,7 @@ class Play:
             await self._read_everything()
             await self.stop.unless(last_look())
             await self.stop.unless(self._compare())
+            await self.stop.unless(self._try_to_free_space())
             await self._tidy()
 
     def phase(self, phase: str) -> None:
@@ -251,7 +254,18 @@ class Play:
         self._clients = ClientPool(self.plan, target, recorder, guard, self.prepared.profile.lacks)
         self._stack.push_async_callback(self._clients.close)
         self._load = Load(self.prepared, facts, self._clients, guard)
-        self._durable = DurableState(self.prepared, self._load, self._clients)
+        means = Means(
+            self.prepared,
+            self._load,
+            self._clients,
+            self._observed,
+            self._scope(),
+            self._connect_services,
+            self._make_trials,
+            recorder.reveal,
+        )
+        self._audit = Audit(means, self.members.trials)
+        recorder.taps.append(self._observed.note)
         recorder.listener = self._load.note
         recorder.now_and_then = self._checkpoint
         self._stack.callback(setattr, recorder, "now_and_then", lambda: None)
@@ -366,6 +380,7 @@ class Play:
             as_root=pool.as_root,
             scripted=self.plan.scripted,
             may_lose_quorum=self.plan.allow_quorum_loss,
+            look_at=self._audit.glance,
         )
         self.target.delay_locks(self.plan.delays_locks)
         try:
@@ -439,7 +454,7 @@ class Play:
         finally:
             self._loading = False
             await ended(*borders, *clients, faults, over, asked)
-            await self._durable.stop()
+            await self._audit.stop()
         raise_errors((*clients, faults))
         if self.stop.asked:
             raise Stopped
@@ -545,21 +560,20 @@ class Play:
             self.members.not_undone = schedule.not_undone()
 
     async def _play_episodes(self, schedule: Schedule, context: FaultContext) -> None:
-        audit = Audit(self.prepared, self._load, self._clients, self._durable, self._scope())
-        self._recorder.taps.append(audit.note)
+        audit = self._audit
         scene = Scene(self.prepared, self._load, audit, schedule, context, self.clock, self._recorder)
         try:
             await EpisodePlayer(scene, self.members.episodes).run()
         finally:
             self._loading = False
             self._load.rest(False)
-        self._is_audited = audit.is_complete
         if audit.found_damage and self._facts.virtual_time:  # they have caught up for it already
             self._hash_seconds = LOST_SECONDS
 
     def _after_phase(self, faults: Sequence[Mapping[str, Any]]) -> None:
         self._clients.end_phase()
-        self._durable.read_after(faults if self._loading and not self.plan.episodes else ())
+        if self._loading and not self.plan.episodes:
+            self._audit.after_phase(faults)
 
     def _end_load_early(self) -> None:
         if not self._load.evidence.missing:
@@ -624,8 +638,8 @@ class Play:
 
     @property
     def _ends_briefly(self) -> bool:
-        """Most runs of episodes: each of those has had its audit, and these steps cost as much as several."""
-        return self._is_audited and Random(f"{self.plan.seed}:brief end").random() < BRIEF_ENDS
+        """Most runs of episodes wait for no lease and check no space, which costs several episodes."""
+        return bool(self.plan.episodes) and Random(f"{self.plan.seed}:brief end").random() < BRIEF_ENDS
 
     async def _recover(self) -> None:
         self.phase("waiting until every member serves")
@@ -639,22 +653,53 @@ class Play:
                 self.observer.say(str(error))
         self.members.recovery_seconds = round(self.clock.seconds() - begin, 3)
 
+    @property
+    def _may_make_trials(self) -> bool:
+        has_failed = any(trial.has_failed for trial in self.members.trials)
+        return not (self._found_down or self.members.workload is None or has_failed)
+
     async def _try_services(self) -> None:
-        if self._found_down or self.members.workload is None or self._ends_briefly:
+        if not self._may_make_trials:
             return
         self.phase("trying every service at every member")
         await self._log_in()
         await self._store.drain(DRAIN_SECONDS)
+        services = await self._connect_services("liveness")
+        self.members.trials.extend(await self._make_trials(services, services.owed()))
+
+    async def _connect_services(self, area: str) -> Services:
         one, other = [await self._direct_connections(self.target.tested_endpoints) for _ in range(2)]
         new = partial(self._clients.of, timeout=TRIAL_SECONDS)
         clients = {name: (new(one[name], name), new(other[name], name)) for name in one}
         self._load.hidden += (client.number for pair in clients.values() for client in pair)
-        self.members.workload = self._load.record()
-        services = Services(self.prepared, self._facts, self._load.usage, clients, self._store)
-        trials = await Liveness(
-            self.prepared, services, self._direct, lambda: self._leader.term, self.clock
-        ).trials()
-        self.members.trials = [] if self._note_deaths() else trials
+        self._note_clients()
+        return Services(self.prepared, self._facts, self._load.usage, clients, self._store, area)
+
+    def _note_clients(self) -> None:
+        """Writes down again which clients are the harness's own, once the load is over."""
+        if self.members.workload is not None:
+            self.members.workload = self._load.record()
+
+    async def _make_trials(self, services: Services, wanted: Iterable[Service]) -> list[Trial]:
+        """Returns none if a member has ended meanwhile: that is the finding."""
+        remedies = Remedies(self.plan, self._facts, services, self._observed)
+        liveness = Liveness(
+            self.prepared, services, remedies, self._direct, lambda: self._leader.term, self.clock
+        )
+        trials = await liveness.trials(wanted)
+        return [] if self._note_deaths() else trials
+
+    async def _try_to_free_space(self) -> None:
+        """Only where the administrator has compacted, and nobody will need the history of the store."""
+        plan, hashes = self.plan, self.members.hashes
+        is_ours = self._load.is_administered and not (
+            plan.scripted or plan.relayed or self._facts.any_program
+        )
+        is_intact = self._may_make_trials and hashes is not None and hashes.equal
+        if is_ours and is_intact and self._observed.compacted and not self._ends_briefly:
+            self.phase("compacting the store")
+            services, space = await self._connect_services("space"), Space(self._direct, self.prepared.prefix)
+            self.members.trials.extend(await self._make_trials(services, [space.service()]))
 
     async def _let_leases_expire(self) -> None:
         """Every election extends a lease, so only a quiet time shows one that never ends. A simulated run
@@ -681,9 +726,9 @@ class Play:
 
     async def _read_everything(self) -> None:
         self.phase("reading every key on every member")
-        if self.prepared.has_faults and not self._found_down:
-            await self.stop.unless(self._durable.read_all())
-            self.members.workload = self._load.record()
+        if not self._found_down:
+            await self.stop.unless(self._audit.finish())
+            self._note_clients()
         there = [name for name, member in self.target.members.items() if member.running]
         through = {name: self._clients.connect(name) for name in there}
         writers: list[Writer] = [*self._load.writers, *filter(None, [self._application])]
@@ -696,6 +741,8 @@ class Play:
             self._load.hidden += (reader.number for reader in readers.values())
             self.members.workload = self._load.record()
             await self.stop.unless(final_reads([self._store], readers))
+        if not self._found_down:
+            await self.stop.unless(self._audit.end_leases())
         if self.plan.others_write and self._scope()[1] != ALL:
             await self.stop.unless(self._store.mark_end(f"{self.prepared.prefix}/end"))
         await self.stop.unless(self._store.drain(seconds, there))

@@ -177,6 +177,10 @@ class Recorder:
         packer = self._new_packer()  # the history's own would take these values for stored
         return [packer.pack(each) if "rpc" in each else each for each in lines]
 
+    def reveal(self, stand_in: str) -> str:
+        """Returns the password that the history has under this stand-in, or "" if it has none whole."""
+        return next((secret for secret, known in self._secrets.items() if known == stand_in), "")
+
     def _without_secrets(self, line: Mapping[str, Any]) -> Mapping[str, Any]:
         if not line.get("rpc", "").startswith("Auth/"):
             return line

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import asynccontextmanager
 from functools import partial
@@ -12,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
-from gauntlet.checkers.facts import DEFAULT_QUOTA, Facts
+from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.store_watch import StoreWatch
@@ -32,6 +33,7 @@ SLOW_SECONDS: Final = 0.25  # and longer than this
 VALUES: Final = 10  # that a leader proclaims in a row
 LONG_TTL: Final = 120
 _LOOK_AGAIN: Final = 0.05
+_REVOKE: Final = "Lease/LeaseRevoke"
 IN_A_ROW: Final = 3  # exchanges on one stream, which may work only at first
 
 
@@ -49,7 +51,8 @@ class Service(NamedTuple):
 
 
 class Services:
-    """`clients`: two for each member, whose calls wait as long as the caller does."""
+    """`clients`: two for each member, whose calls wait as long as the caller does. `at` has the first ones.
+    `area`: the name below the run's prefix under which their keys are."""
 
     def __init__(
         self,
@@ -58,12 +61,13 @@ class Services:
         usage: Usage,
         clients: Mapping[str, tuple[Client, Client]],
         store: StoreWatch,
+        area: str,
     ) -> None:
         self.usage = usage
         self._facts = facts
         self._run, self._pairs, self._store = run, clients, store
-        self._at = {member: pair[0] for member, pair in clients.items()}
-        self._keys = (f"{run.prefix}/liveness/{number}" for number in itertools.count())
+        self.at = {member: pair[0] for member, pair in clients.items()}
+        self._keys = (f"{run.prefix}/{area}/{number}" for number in itertools.count())
         self._expiring = ""  # the key of a short lease
 
     def owed(self) -> Iterator[Service]:
@@ -74,23 +78,23 @@ class Services:
             "KV/Range": ("read", self._read),
             "KV/Put": ("put", self.write),
             "KV/Txn": ("transaction", self._create),
-            "KV/DeleteRange": ("delete", lambda member: self._at[member].delete(next(self._keys))),
+            "KV/DeleteRange": ("delete", self._delete),
         }
         for rpc, (name, ask) in unary.items():
             if calls[rpc]:  # failures under faults may hide a member that fails some requests
-                more = calls[rpc] // (5 * len(self._at)) if rpc in self.usage.failed else 0
+                more = calls[rpc] // (5 * len(self.at)) if rpc in self.usage.failed else 0
                 yield Service(name, ask, True, min(MOST_TIMES, 1 + more), calls=1)
         # On an external cluster, other clients' load may be the reason.
-        for member in self._at if self._run.has_faults and self._facts.managed else ():
+        for member in self.at if self._run.has_faults and self._facts.managed else ():
             if member in self.usage.fastest_at:
                 yield Service(EARLIER_SPEED, self._keep_up, takes=2 * SLOW_SECONDS, member=member)
         if expires and writes:
             yield Service("short lease", self._short_lease, once=True)
-        for member in self._at:
+        for member in self.at:
             for rpc, request in self.usage.last_failures(member):
                 yield Service(f"repeat of a failed {rpc}", partial(self._repeat, rpc, request), member=member)
         if calls["Lease/LeaseGrant"]:
-            yield Service("lease", self._lease)
+            yield Service("lease", partial(self._lease, calls=calls))
         if calls["Watch/Watch"] and writes:
             yield from [Service("event on an old watch", self._old_watch)] * self._store.watching
             yield Service("event on a new watch", self._new_watch)
@@ -100,11 +104,11 @@ class Services:
         if calls[CANCEL]:
             yield Service("creation and cancellation of watches", self._cancellations)
         if calls["Election/Observe"] and calls["Election/Campaign"]:
-            yield Service(OBSERVED, self._observe, takes=VALUES * SLOW_SECONDS / 2, calls=VALUES + 12)
+            yield self._observation
         if calls["Lock/Lock"]:
-            yield Service(NEXT_WAITER, partial(self._hand_over, ByService.lock, ByService.unlock))
+            yield from self.of_rpc("Lock/Lock")
         if calls["Election/Campaign"]:
-            yield Service(NEXT_CANDIDATE, partial(self._hand_over, self._campaign, ByService.resign))
+            yield from self.of_rpc("Election/Campaign")
         if calls[NOTIFY] and writes and (interval := self._notify_interval()):
             yield Service(
                 "periodic progress notification", self._notifications, takes=4 * interval, once=True
@@ -119,14 +123,31 @@ class Services:
         if calls["Lock/Lock"]:
             yield Service(ABANDONED, self._abandon)
 
-    @property
-    def logged_in(self) -> bool:
-        return any(etcd.user for etcd in self._at.values())
+    def of_rpc(self, rpc: str) -> Iterator[Service]:
+        """Yields the exchange that uses this RPC of keys, leases, locks or elections, if there is one."""
+        match rpc.partition("/"):
+            case "KV", _, "Txn":
+                yield Service("transaction", self._create)
+            case "KV", _, "DeleteRange":
+                yield Service("delete", self._delete)
+            case "Lease", _, call if call != "LeaseLeases":
+                yield Service(f"lease with {call}", partial(self._lease, calls=Counter([rpc, _REVOKE])))
+            case "Lock", _, _:
+                yield Service(NEXT_WAITER, partial(self._hand_over, ByService.lock, ByService.unlock))
+            case "Election", _, "Campaign" | "Resign":
+                yield Service(NEXT_CANDIDATE, partial(self._hand_over, self._campaign, ByService.resign))
+            case "Election", _, "Proclaim" | "Observe":
+                yield self._observation
+            case "Election", _, "Leader":
+                yield Service("question for an election's leader", self._ask_for_the_leader)
 
     @property
-    def has_small_quota(self) -> bool:
-        """Whether a member was given less than etcd's default quota, so that the load may have filled it."""
-        return 0 < self._facts.bounds("quota_backend_bytes")[0] < DEFAULT_QUOTA
+    def _observation(self) -> Service:
+        return Service(OBSERVED, self._observe, takes=VALUES * SLOW_SECONDS / 2, calls=VALUES + 12)
+
+    @property
+    def logged_in(self) -> bool:
+        return any(etcd.user for etcd in self.at.values())
 
     def _notify_interval(self) -> float:
         """Returns the seconds between progress notifications, or 0 if they are unknown or too many.
@@ -139,7 +160,7 @@ class Services:
             return 0
         intervals = [
             read_settings(target.options.flags_of(member)).seconds("watch-progress-notify-interval") or 0
-            for member in self._at
+            for member in self.at
         ]
         return max(intervals) if all(0 < interval <= 1 for interval in intervals) else 0
 
@@ -147,7 +168,7 @@ class Services:
         """The revision. Some stores take only Kubernetes' transactions."""
         if not self.usage.calls["KV/Put"]:
             return await self._create(member, key, lease)
-        return (await self._at[member].put(key or next(self._keys), "1", lease=lease)).header.revision
+        return (await self.at[member].put(key or next(self._keys), "1", lease=lease)).header.revision
 
     async def _keep_up(self, member: str) -> None:
         """Each kind that the workload used, some times in a row."""
@@ -166,16 +187,19 @@ class Services:
                 )
 
     async def _read(self, member: str) -> None:
-        await self._at[member].range(next(self._keys))
+        await self.at[member].range(next(self._keys))
+
+    async def _delete(self, member: str) -> None:
+        await self.at[member].delete(next(self._keys))
 
     async def _create(self, member: str, key: str = "", lease: int = 0) -> int:
         key = key or next(self._keys)
-        done = await self._at[member].txn([compare(key, "mod", "=", 0)], [put(key, "1", lease=lease)])
+        done = await self.at[member].txn([compare(key, "mod", "=", 0)], [put(key, "1", lease=lease)])
         return done.header.revision
 
     async def _repeat(self, rpc: str, request: Any, member: str) -> None:
         """Any verdict on the request will do."""
-        etcd = self._at[member]
+        etcd = self.at[member]
         try:
             if rpc == "KV/Put":
                 await etcd.put(next(self._keys), request.value, prev_kv=request.prev_kv)
@@ -187,23 +211,24 @@ class Services:
             if error.code.name in FAILURES:
                 raise
 
-    async def _lease(self, member: str) -> None:
-        etcd, calls = self._at[member], self.usage.calls
+    async def _lease(self, member: str, calls: Counter[str]) -> None:
+        """Grants one, and makes those of the other calls that are counted."""
+        etcd = self.at[member]
         lease = await etcd.grant(LONG_TTL)
         for _ in range(min(IN_A_ROW, calls["Lease/LeaseKeepAlive"])):
             if not await etcd.renew(lease):
                 raise RpcError(Code.NOT_FOUND, "a new lease was not renewed")
         if calls["Lease/LeaseTimeToLive"]:
             await etcd.time_to_live(lease)
-        if calls["Lease/LeaseRevoke"]:
+        if calls[_REVOKE]:
             await etcd.revoke(lease)
 
     async def _short_lease(self, member: str) -> None:
-        await self.write(member, key := next(self._keys), await self._at[member].grant(1))
+        await self.write(member, key := next(self._keys), await self.at[member].grant(1))
         self._expiring = key
 
     async def _expiry(self, member: str) -> None:
-        await _until(self._at[member], self._expiring, exists=False)
+        await _until(self.at[member], self._expiring, exists=False)
 
     async def _old_watch(self, member: str) -> None:
         await self._store.reaches(member, await self.write(member))
@@ -215,7 +240,7 @@ class Services:
         key = next(self._keys)
         start = await self.write(member, key) if past else 0
         create = pb.WatchCreateRequest(key=key.encode(), start_revision=start, progress_notify=notify)
-        async with _opened(self._at[member], "Watch/Watch", pb.WatchRequest(create_request=create)) as stream:
+        async with _opened(self.at[member], "Watch/Watch", pb.WatchRequest(create_request=create)) as stream:
             await _next(stream)
             if not past:
                 await self.write(member, key)
@@ -229,16 +254,23 @@ class Services:
 
     async def _cancellations(self, member: str) -> None:
         create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=next(self._keys).encode()))
-        async with _opened(self._at[member], "Watch/Watch", *[create] * IN_A_ROW) as stream:
+        async with _opened(self.at[member], "Watch/Watch", *[create] * IN_A_ROW) as stream:
             for watch in [(await _next(stream)).watch_id for _ in range(IN_A_ROW)]:
                 await stream.send(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watch)))
                 await stream.receive()
 
     async def _notifications(self, _member: str) -> None:
-        await together(self._new_watch(member, notify=True) for member in self._at)
+        await together(self._new_watch(member, notify=True) for member in self.at)
 
     async def _campaign(self, candidate: ByService) -> None:
         await candidate.campaign(candidate.key)
+
+    async def _ask_for_the_leader(self, member: str) -> None:
+        etcd = self.at[member]
+        leader = ByService(etcd, next(self._keys), await etcd.grant(LONG_TTL))
+        await self._campaign(leader)
+        await etcd.call("Election/Leader", v3electionpb.LeaderRequest(name=leader.name.encode()))
+        await etcd.revoke(leader.lease)
 
     async def _observe(self, member: str) -> None:
         """The leader, its next values, and its successor."""

@@ -61,7 +61,3 @@ class Usage:
         """(RPC, request) of those that it failed most recently, each with other fields or of another size."""
         for line in sorted(self._by_shape[member].values(), key=lambda line: line["id"])[-REPEATED:]:
             yield line["rpc"], filled(services[PATHS[line["rpc"]]].request, line["request"])
-
-    @property
-    def administers(self) -> bool:
-        return any(rpc.startswith(("Auth/User", "Auth/Role", "Maintenance/Alarm")) for rpc in self.calls)

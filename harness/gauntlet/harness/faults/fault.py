@@ -21,7 +21,7 @@ from __future__ import annotations
 import asyncio
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
@@ -70,6 +70,10 @@ def _no_client(_member: str) -> Client:
     raise Refused("there is no client to do it")
 
 
+async def _no_look(_member: str) -> None:
+    pass
+
+
 def _no_clients(_root: bool) -> None:
     """Nobody is there to log in."""
 
@@ -108,6 +112,8 @@ class FaultContext:
     """On an external cluster: the members that each fault takes from the quorum, until it is healed."""
     may_lose_quorum: bool = False
     """Whether a fault may take the quorum of an external cluster because another member is missing."""
+    look_at: Callable[[str], Awaitable[None]] = _no_look
+    """Reads a member's state into the history. For one that still runs, and that healing will restart."""
 
     def need_all_members(self) -> None:
         """Raises `Refused` while a fault holds any."""

@@ -107,6 +107,8 @@ class FailingDisk(ProcessFault):
             await member.restart()
 
     async def took_effect(self) -> bool:
+        if self.target.members[self.members[0]].pid is not None:
+            await self.context.look_at(self.members[0])
         refused = self._refused(self.members[0])
         self.proof.append(f"{refused} writes refused")
         return refused > 0

@@ -135,6 +135,10 @@ class Trial(Struct):
     not_owed: str = ""  # why it was not tried
     logged_in: bool = False
 
+    @property
+    def has_failed(self) -> bool:
+        return not (self.served or self.not_owed)
+
 
 class Leftover(Struct):
     member: str
