@@ -208,6 +208,7 @@ class Audit:
         if self._means.run.plan.calls:
             return
         yield self._optional(services, "list of members", _list_members)
+        yield self._optional(services, "status", _ask_for_the_status)
         if not self._may_administer:
             return
         yield self._optional(services, "list of alarms", _list_alarms)
@@ -326,6 +327,9 @@ async def _with_rpc(ask: Callable[[Client, str], Awaitable[None]], rpc: str, etc
 
 async def _list_members(etcd: Client) -> None:
     await etcd.call("Cluster/MemberList", pb.MemberListRequest(linearizable=True))
+
+
+async def _ask_for_the_status(etcd: Client) -> None:
     await etcd.call("Maintenance/Status", pb.StatusRequest())
 
 

@@ -71,6 +71,11 @@ async def _stream_no_key(etcd: Client, rpc: str) -> None:
     await etcd.collect(rpc, pb.RangeRequest(key=NOBODY.encode()))
 
 
+async def _keep_authentication_on(etcd: Client, rpc: str) -> None:
+    if (await etcd.call("Auth/AuthStatus", pb.AuthStatusRequest())).enabled:
+        await etcd.call(rpc, pb.AuthEnableRequest())
+
+
 def _sending(request: Message, *refusals: RpcError, takes: float = 0.0) -> Harmless:
     return Harmless(lambda etcd, rpc: expect(etcd, rpc, request, *refusals), takes)
 
@@ -103,6 +108,7 @@ HARMLESS: Final[Mapping[str, Harmless]] = {
     "Maintenance/Downgrade": _sending(
         pb.DowngradeRequest(version="none"), errors.WRONG_DOWNGRADE_VERSION_FORMAT
     ),
+    "Auth/AuthEnable": Harmless(_keep_authentication_on),
     "Auth/UserAdd": _sending(
         pb.AuthUserAddRequest(options=authpb.UserAddOptions(no_password=True)), errors.USER_EMPTY
     ),
