@@ -212,6 +212,6 @@ def test_a_stream_that_outlasts_its_server_is_no_silent_watch():
 def test_a_waiter_of_a_user_leaves_the_queue_unless_the_store_has_etcds_bug(run):
     result, liveness = run("lock", auth=True, nodes=1)
     result.check()
-    last = liveness.details["trials"][-1]
-    assert (last["service"], last["served"], last["logged_in"]) == (ABANDONED, True, True)
+    (trial,) = [trial for trial in liveness.details["trials"] if trial["service"] == ABANDONED]
+    assert (trial["served"], trial["logged_in"]) == (True, True)
     assert "known bug etcd#13330" in run("lock", auth=True, nodes=1, bugs_of="3.7.4")[1].summary
