@@ -85,7 +85,7 @@ def emptied(*hashes: int) -> list[Line | list[Line]]:
         call("Maintenance/HashKV", at, {"revision": 3}, answer(3, hash=each, compact_revision=3))
         for at, each in enumerate(hashes, 1)
     ]
-    return [told, *asked]
+    return [told, call("KV/Compact", 0.6, {"revision": 3}), *asked]
 
 
 def inner_put(at: float, depth: int) -> Line:
@@ -104,7 +104,7 @@ WRONG = {
     "revision went back": [told(0, revision=9), told(1, revision=8)],
     "answers of two clusters": [told(0, cluster_id=7), told(1, cluster_id=8)],
     "two members with one id": [on("m1", 0, member_id=7), on("m2", 1, member_id=7)],
-    "member with another id": [told(at, member_id=id) for at, id in enumerate((7, 8, 7))],
+    "member with another id": [ADDED, *(told(at, member_id=id) for at, id in enumerate((7, 8, 7)))],
     "change is not in its own answer": [members("MemberRemove", 0, ONE, VOTER, ID=2)],
     "alarm is not told": [alarm(0, "ACTIVATE", RAISED), alarm(1, "GET")],
     "write without space": [alarm(0, "GET", RAISED), inner_put(1, 1), alarm(2, "DEACTIVATE", RAISED)],
@@ -164,7 +164,7 @@ RIGHT = {
     "a refused update that would have changed nothing": [NOT_MOVED, AFTER],
     "what the member does not offer at all": [BY_JSON, hashed(0, 7, 5) | {"member": "m2"}],
     "one answer overtook another": [told(0, revision=9), told(0.05, revision=8)],
-    "a machine that joins again": [on("m4", at, member_id=id) for at, id in enumerate((7, 8, 9))],
+    "a machine that joins again": [ADDED, *(on("m4", at, member_id=id) for at, id in enumerate((7, 8, 9)))],
     "an alarm that was lowered": [
         alarm(0, "ACTIVATE", RAISED),
         alarm(1, "DEACTIVATE", RAISED),
@@ -304,7 +304,7 @@ def test_an_event_may_be_one_revision_ahead_of_its_member(then: int, verdict: Ve
 
 
 def test_behind_somebody_s_endpoint_may_be_any_member() -> None:
-    run = run_of(*WRONG["two members with one id"], *WRONG["member with another id"])
+    run = run_of(*WRONG["two members with one id"], *WRONG["member with another id"][1:])
     assert not run.direct
     assert by_name("cluster")(run).exercised is False
 
@@ -354,8 +354,9 @@ def test_only_a_fault_that_touches_files_excuses_a_corrupt_store(
 @pytest.mark.parametrize(("begins_at", "verdict"), [(9, Verdict.VALID), (8, Verdict.INVALID)])
 def test_a_hash_may_be_that_of_a_compaction_before_the_run(begins_at: int, verdict: Verdict) -> None:
     read = call("KV/Range", 0, {"key": "a"}, answer(begins_at))
-    compacted = call("KV/Compact", 1, {"revision": 5}, answer(9))
-    assert by_name("cluster")(run_of(read, compacted, hashed(2, 7, 3))).verdict is verdict
+    compacted = call("KV/Compact", 1, {"revision": 12}, answer(12))
+    old = call("Maintenance/HashKV", 2, {"revision": 9}, answer(12, hash=7, compact_revision=3))
+    assert by_name("cluster")(run_of(read, compacted, old)).verdict is verdict
 
 
 @pytest.mark.parametrize(("revision", "store"), [(3, "a store without keys"), (2, "its store")])
@@ -363,7 +364,7 @@ def test_a_store_may_lose_its_last_key_while_it_is_compacted(revision: int, stor
     """It does so at revision 3, which explains no alarm that was there before."""
     compacted = call("KV/Compact", 2, {"revision": 2}, answer(2))
     told = call("Maintenance/Alarm", 3, {}, answer(revision, alarms=[{"memberID": 1, "alarm": "CORRUPT"}]))
-    result = by_name("cluster")(of([*emptied(), compacted, told]))
+    result = by_name("cluster")(of([emptied()[0], compacted, told]))
     assert [*result.details["labels"]] == [f"member calls {store} corrupt"]
 
 

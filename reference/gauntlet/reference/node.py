@@ -569,9 +569,11 @@ class Node:
                 if proposal is not None:
                     del unanswered[data]
             else:
+                # Raft also logs an empty entry in place of a change of members that it drops.
+                begins_term = entry.term != machine.applied_term
                 machine.skip(entry.index, entry.term)
                 self.reads.committed_in_term(now)
-                if self.is_leader:
+                if self.is_leader and (begins_term or not self.is_primary):
                     machine.lessor.promote(now, self.config.election_timeout)
                     self.on_primary()
                 continue

@@ -89,6 +89,18 @@ def test_without_checkpoints_a_new_leader_gives_the_whole_ttl(world: MakeWorld) 
     assert left(cluster, depose(cluster, leader)) == pytest.approx(TTL + ELECTION, abs=5)
 
 
+def test_a_dropped_change_of_members_renews_no_lease(world: MakeWorld) -> None:
+    """Raft logs an empty entry in its place, as a new leader does."""
+    cluster = world(3)
+    leader = grant(cluster)
+    pass_time(cluster, INTERVAL)
+    applied = leader.node.machine.applied_index
+    leader.node.raft.propose(b"")
+    cluster.tick(2)
+    assert leader.node.machine.applied_index == applied + 1
+    assert left(cluster, leader) == pytest.approx(TTL - INTERVAL, abs=10)
+
+
 def test_with_checkpoints_a_new_leader_goes_on_where_the_old_one_was(world: MakeWorld) -> None:
     cluster = world(3, machine=CHECKPOINTS)
     leader = grant(cluster)

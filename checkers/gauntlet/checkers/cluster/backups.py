@@ -1,7 +1,9 @@
 """Backups.
 
 - backups: one has every write that its member had acknowledged when it was asked for, and its keys are the
-  store's at its revision. etcd commits its database before it copies it.
+  store's at its revision. etcd commits its database before it copies it. A member that replays its log may
+  send an older one. One with damaged files may send anything until it is replaced, as bbolt has no checksums
+  for its keys.
 """
 
 from __future__ import annotations
@@ -29,12 +31,23 @@ def judge_backups(run: Run, tally: Tally) -> None:
         begun, back, name = operation.call_time_ns, returned_at(operation), str(operation.tags.get("member"))
         earlier = (each for each in reversed(run.headers) if each.member == name and each.back < begun)
         member = next((each.member_id for each in earlier if each.member_id), 0)
-        excuse = restarts.between(member, begun, back)
-        excuse = excuse or environment(run).windows({Effect.DAMAGE}, name).cause(0, back)
-        tally.saw("backups", excuse=excuse)
+        damage = environment(run).windows({Effect.DAMAGE}, name).cause(_joined(run, name, member), back)
+        restart = restarts.between(member, begun, back)
+        tally.saw("backups", excuse=restart or damage)
         due = max((each.revision for each in restarts.writes[member] if each.back < begun), default=0)
-        if not excuse and (wrong := _wrong(run, contents, due)):
+        if not damage and (wrong := _wrong(run, contents, 0 if restart else due)):
             fail(tally, "backups", wrong[0], f"{who(operation)} sent a backup {wrong[1]}", operation)
+
+
+def _joined(run: Run, name: str, member: int) -> int:
+    """Returns a moment before which the member of this ID had no files: its machine still had another ID."""
+    before = 0
+    for header in run.headers:
+        if header.member == name and header.member_id:
+            if header.member_id == member:
+                break
+            before = header.call
+    return before if member else 0
 
 
 def _wrong(run: Run, contents: Fields, due: int) -> tuple[Code, str] | None:

@@ -3,20 +3,25 @@
 - hashes: members that are asked for the hash of their store at one revision, and compacted at the same one,
   answer the same. None calls the store corrupt, unless somebody told it to or its disk was broken.
 - compaction: a hash tells up to where its member had compacted, and that is not less than what the member
-  had acknowledged before it was asked. But at the revision of a compaction etcd tells the hash that this
-  compaction found, with the compaction before it: upstream's own tests demand that.
+  had acknowledged before it was asked. It is "the compacted revision when hash begins" (rpc.proto), and etcd
+  keeps the hash that a compaction began: at that revision it tells the compaction just before. It is also one
+  that was requested, since a hash with a compaction of its own would be compared with no other.
 - snapshots: a copy of the store is as long as it was said to be, and its digest is that of its content.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Iterable
 from hashlib import sha256
 from typing import Any
 
 from gauntlet.checkers.cluster.evidence import OlderCompaction, OtherHash
+from gauntlet.checkers.cluster.headers import rebuilds
 from gauntlet.checkers.cluster.report import fail, returned_at, who
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.effects import NEVER
 from gauntlet.checkers.etcd.calls import (
     Compact,
     Other,
@@ -26,6 +31,7 @@ from gauntlet.checkers.etcd.calls import (
 )
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.run import Run
+from gauntlet.checkers.timeline.known import known_store
 from porcupine.history import Operation
 
 
@@ -47,6 +53,29 @@ def judge_hashes(run: Run, tally: Tally) -> None:
                 f"{who(operation)} the hash {response.get('hash', 0)}"
             )
             fail(tally, "hashes", Code.HASH_MISMATCH, text, by, operation, evidence=OtherHash(run, revision))
+    if found and run.alone and not (run.others_compact or rebuilds(run)):
+        _compactions_were_requested(run, tally)
+
+
+def _may_have_compacted(history: Iterable[Operation]) -> dict[int, int]:
+    """Returns, by revision, when the first compaction at it was called that may have taken effect."""
+    called: dict[int, int] = {}
+    for operation in history:
+        refused = isinstance(operation.response, Refused) or not (operation.is_ok or operation.is_unknown)
+        if isinstance(operation.call, Compact) and not refused:
+            called.setdefault(operation.call.revision, operation.call_time_ns)
+    return called
+
+
+def _compactions_were_requested(run: Run, tally: Tally) -> None:
+    requested, inherited = _may_have_compacted(run.history), known_store(run).inherited
+    for operation, _, response in run.answered("Maintenance/HashKV"):
+        compacted = response.get("compact_revision", 0)
+        if compacted > max(inherited, 0) and requested.get(compacted, NEVER) > returned_at(operation):
+            text = (
+                f"{who(operation)} had a hash that was compacted at {compacted}, which nobody had requested"
+            )
+            fail(tally, "compaction", Code.UNREQUESTED_COMPACTION, text, operation)
 
 
 def inherited_revisions(run: Run) -> range:
@@ -59,29 +88,22 @@ def inherited_revisions(run: Run) -> range:
 
 def judge_compaction(history: Iterable[Operation], inherited: range, tally: Tally) -> None:
     """Of each member by itself: another one may be behind. Anybody may have compacted what is inherited."""
-    compacted: dict[Any, tuple[int, Operation]] = {}  # member -> the furthest it had acknowledged
-    remembered = {
-        each.call.revision
-        for each in history
-        if isinstance(each.call, Compact)
-        and (each.is_ok or each.is_unknown)
-        and not isinstance(each.response, Refused)
-    }
+    acknowledged: dict[Any, list[tuple[int, Operation]]] = defaultdict(list)  # by member, each further
+    remembered = set(_may_have_compacted(history))
     for operation in sorted((each for each in history if each.is_ok), key=returned_at):
-        member, call = operation.tags.get("member"), operation.call
+        compactions, call = acknowledged[operation.tags.get("member")], operation.call
         if isinstance(call, Compact) and not isinstance(operation.response, Refused):
-            if call.revision > compacted.get(member, (0, operation))[0]:
-                compacted[member] = call.revision, operation
-        elif isinstance(call, Other) and call.rpc == "Maintenance/HashKV" and member in compacted:
-            revision, by = compacted[member]
+            if call.revision > (compactions[-1][0] if compactions else 0):
+                compactions.append((call.revision, operation))
+        elif isinstance(call, Other) and call.rpc == "Maintenance/HashKV":
             response: Any = operation.response
             asked = call.request.get("revision", 0)
-            if (
-                returned_at(by) >= operation.call_time_ns
-                or (asked and asked in remembered)
-                or asked in inherited
-            ):
+            place = bisect_left(compactions, operation.call_time_ns, key=lambda pair: returned_at(pair[1]))
+            if (asked and asked in remembered) or asked in inherited:
+                place = min(place, bisect_left(compactions, asked, key=lambda pair: pair[0]))
+            if not place:
                 continue
+            revision, by = compactions[place - 1]
             tally.saw("compaction")
             told = response.get("compact_revision", 0)
             if told < revision:

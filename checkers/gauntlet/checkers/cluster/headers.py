@@ -2,33 +2,37 @@
 
 - terms, revisions: the term of a member never goes back, nor does the revision that it has reached; in the
   header of no answer. But etcd hands the events of a revision to its watchers a moment before the store
-  counts it: they prove only that the member has reached the one before.
-- identity: all responses come from one cluster, and each member keeps its own ID. A restore from a
-  snapshot begins another cluster.
+  counts it: they prove only that the member has reached the one before ("etcd does not ensure
+  linearizability for watch operations").
+- identity: all responses come from one cluster, and each member keeps its own ID until it is added anew. A
+  restore from a snapshot begins another cluster.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.environment.description import Environment, environment
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import NEVER, Effect
+from gauntlet.checkers.etcd.calls import Other
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.run import PROCESS, REBUILD, Header, Run
+from gauntlet.checkers.timeline.restarts import Restarts
 from porcupine.history import Operation
 
 
 class _Highest:
     """The most that each member has told of something that never goes back.
 
-    A member that starts anew while the others are away may not know any more how far the log was committed:
-    what it told before is then forgotten here too.
+    A member that restarts may lack what it had not synced. `synced` gives, for its first lower header, the
+    moment before which all that it showed still counts.
     """
 
-    def __init__(self, environment: Environment) -> None:
-        self._environment = environment
+    def __init__(self, run: Run, synced: Callable[[Header], int]) -> None:
+        self._environment, self._synced = environment(run), synced
         self._told: dict[object, tuple[list[int], list[tuple[int, Header]]]] = defaultdict(lambda: ([], []))
 
     def more_before(self, value: int, reached: int, header: Header) -> tuple[int, Header] | None:
@@ -45,13 +49,40 @@ class _Highest:
         if not place or told[place - 1][0] <= value:
             return None
         if self._environment.restarts(header.member).touches(times[place - 1], header.call):
-            times[:], told[:] = [header.back], [(reached, header)]
-            return None
+            place = bisect_left(times, self._synced(header))
+            if not place or told[place - 1][0] <= value:
+                del times[place:], told[place:]
+                return self.more_before(value, reached, header)
         return told[place - 1]
 
 
+class _Synced:
+    """Raft saves the commit index with the next entry (etcd's `wal.Save`). So a member that acknowledges a
+    write keeps the revision that it had shown before that write was sent, as long as it keeps its files."""
+
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._restarts = Restarts(run)
+        self._rebuilds = [rebuild.call_time_ns for rebuild in rebuilds(run)]
+
+    def before(self, header: Header) -> int:
+        writes = self._restarts.writes.get(header.member_id, [])
+        place = bisect_left(writes, header.call, key=lambda write: write.back)
+        if not place:
+            return 0
+        sent = writes[place - 1].call
+        return sent if self._kept_its_files(header.member, sent, header.back) else 0
+
+    def _kept_its_files(self, member: str, since: int, until: int) -> bool:
+        if not self._run.private or any(since <= rebuilt <= until for rebuilt in self._rebuilds):
+            return False
+        replacing = {Effect.DAMAGE, Effect.MEMBERSHIP, Effect.UNDECLARED}
+        return not environment(self._run).windows(replacing, member).touches(since, until)
+
+
 def judge_progress(run: Run, tally: Tally) -> None:
-    terms, revisions = _Highest(environment(run)), _Highest(environment(run))
+    terms = _Highest(run, lambda _header: 0)  # `responses.raft` bounds the term after a restart
+    revisions = _Highest(run, _Synced(run).before)
     statuses = {operation.id: status for operation, _, status in run.answered("Maintenance/Status")}
     for header in run.headers:
         status = statuses.get(header.id)
@@ -71,6 +102,7 @@ def judge_progress(run: Run, tally: Tally) -> None:
                 more, by = before
                 text = f"{_of(header)} was at {what} {value}, after {_of(by)} had been at {more}"
                 _accuse(tally, f"{what}s", code, text, by, header)
+    _first_ids_stay(run, tally)
     tally.saw("terms", sum(1 for each in run.headers if each.raft_term) + len(statuses))
     tally.saw("revisions", sum(1 for each in run.headers if each.revision))
 
@@ -90,6 +122,37 @@ def by_cluster(run: Run) -> list[list[Header]]:
         part = part_of.setdefault((header.member, header.call), bisect_left(restores, header.back))
         parts[part].append(header)
     return parts
+
+
+def _first_ids_stay(run: Run, tally: Tally) -> None:
+    """A member with a new ID would escape all that its old ID has shown."""
+    added = _first_addition(run)
+    last: dict[str, Header] = {}
+    for header in run.headers:
+        if not header.member_id or header.back >= added:
+            continue
+        before = last.get(header.member, header)
+        last[header.member] = header
+        if before.member_id != header.member_id:
+            text = (
+                f"{_of(header)} had the id {header.member_id:x}, although no member had been added: "
+                f"{_of(before)} had {before.member_id:x}"
+            )
+            _accuse(tally, "identity", Code.MEMBER_ID_CHANGED, text, before, header)
+
+
+def _first_addition(run: Run) -> int:
+    """Returns the moment from which on the cluster may have had new members."""
+    if not run.alone:
+        return 0
+    requests = (
+        operation.call_time_ns
+        for operation in run.history
+        if isinstance(operation.call, Other) and operation.call.rpc == "Cluster/MemberAdd"
+    )
+    faults = (cause.start for cause in environment(run).of({Effect.MEMBERSHIP, Effect.UNDECLARED}))
+    restores = (rebuild.call_time_ns for rebuild in rebuilds(run))
+    return min([*requests, *faults, *restores], default=NEVER)
 
 
 def judge_identity(headers: Iterable[Header], direct: bool, tally: Tally) -> None:

@@ -11,9 +11,10 @@ that it applied. Members' logs tell who became leader (`gauntlet.harness.analysi
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Collection, Mapping, Sequence
-from itertools import pairwise
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import groupby, pairwise
 from operator import itemgetter
 from typing import Any, Final
 
@@ -22,6 +23,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.environment.effects import ANY
 from gauntlet.checkers.etcd.calls import (
+    Compact,
     Other,
     Put,
 )
@@ -66,7 +68,8 @@ def judge_leaders(run: Run, election_ms: int, tally: Tally) -> None:
 
 
 def judge_service(run: Run, tally: Tally) -> None:
-    """One lost answer is nothing; all of a kind are, while everything else is answered."""
+    """One lost answer is nothing; all of a kind are, while everything else is answered. For keys and leases
+    it is enough that all between two restarts are. Other calls may take long on a correct member."""
     interrupted = environment(run).interrupted
     writes: dict[Any, list[Operation]] = {}
     kinds: dict[tuple[Any, str], list[Operation]] = {}
@@ -93,17 +96,29 @@ def judge_service(run: Run, tally: Tally) -> None:
         if kind in WAITING or len(operations) < TIMES:
             continue
         tally.saw("service")
-        if not all(map(_given_up, operations)):
-            continue
-        carried_out = [number for each in operations if (number := meanwhile(each))]
-        if len(carried_out) >= TIMES and sum(carried_out) >= MEANWHILE:
-            text = (
-                f"{who(operations[0])} did not respond to {kind}, nor the {len(operations) - 1} times after "
-                "that, while it served other requests"
-            )
-            finding = Finding.of("service", Code.NEVER_ANSWERED, f"{text}.", *operations[:TIMES])
-            finding.brief = f"{who(operations[0])} responded to none of {len(operations)} {kind} requests"
-            tally.fail(finding, *operations[:TIMES])
+        for calls in _between_restarts(run, operations):
+            if not all(map(_given_up, calls)):
+                continue
+            carried_out = [number for each in calls if (number := meanwhile(each))]
+            if len(carried_out) >= TIMES and sum(carried_out) >= MEANWHILE:
+                text = (
+                    f"{who(calls[0])} did not respond to {kind}, nor the {len(calls) - 1} times after "
+                    "that, while it served other requests"
+                )
+                finding = Finding.of("service", Code.NEVER_ANSWERED, f"{text}.", *calls[:TIMES])
+                finding.brief = f"{who(calls[0])} responded to none of {len(calls)} {kind} requests"
+                tally.fail(finding, *calls[:TIMES])
+                break
+
+
+def _between_restarts(run: Run, operations: list[Operation]) -> Iterator[list[Operation]]:
+    """Yields all the calls, which are of one kind and member, and then those of each life of the member."""
+    yield operations
+    if isinstance(operations[0].call, (Other, Compact)):
+        return
+    restarts = environment(run).restarts(str(operations[0].tags.get("member", ANY)))
+    for _, life in groupby(operations, lambda call: bisect_left(restarts.starts, call.call_time_ns)):
+        yield list(life)
 
 
 def _given_up(operation: Operation) -> bool:

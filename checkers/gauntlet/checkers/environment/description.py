@@ -81,6 +81,7 @@ class Environment:
         self._knows_members, self._members = run.knows_members, {each.member for each in run.headers}
         self._windows: dict[tuple[frozenset[Effect], str], Windows] = {}
         self._interruptions: dict[str, Windows] = {}
+        self._restarts: dict[str, Windows] = {}
 
     def of(self, effects: Collection[Effect], member: str = ANY) -> Iterator[Cause]:
         """The causes with one of these effects on the member. Behind a load balancer may be any."""
@@ -96,8 +97,11 @@ class Environment:
 
     def restarts(self, member: str) -> Windows:
         """An undeclared fault may restart others than its targets."""
-        causes = (each for each in self.of({Effect.RESTART}) if each.hits(member) or not each.declared)
-        return self.windows({Effect.RESTART}, member if all(each.hits(member) for each in causes) else ANY)
+        if member not in self._restarts:
+            undeclared = (cause for cause in self.of({Effect.RESTART}) if not cause.declared)
+            causes = {*self.of({Effect.RESTART}, member), *undeclared}
+            self._restarts[member] = Windows(Span(cause.start, cause.served, str(cause)) for cause in causes)
+        return self._restarts[member]
 
     def interrupted(self, member: str, start: int, end: int) -> str:
         """Why a call to the member may have been lost or refused, although others were served around it.
@@ -159,6 +163,13 @@ class Environment:
             if elected or (cause.effect is Effect.RESTART and leadership.while_leading(cause.member, span)):
                 spans.append(span)
         return Windows(spans)
+
+    @cached_property
+    def requests_delayed(self) -> Windows:
+        """When a request may be held up on its way to the leader. TCP backs off for as long again as its
+        packets were lost."""
+        spans = [Span(cause.start, cause.served + cause.end - cause.start) for cause in self.causes]
+        return Windows([*spans, *self.leadership.elections])
 
     @cached_property
     def leader_delays(self) -> Windows:

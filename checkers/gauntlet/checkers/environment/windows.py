@@ -44,6 +44,11 @@ class Windows:
             place += 1
         return self.spans[place].cause
 
+    def last_end(self, moment: int) -> int:
+        """Returns the end of the last window that had begun by that moment, or 0."""
+        place = bisect_right(self.starts, moment)
+        return self.ends[place - 1] if place else 0
+
     def within(self, start: int, end: int) -> int:
         """How much of [start, end] they cover."""
         met = range(bisect_left(self.ends, start), bisect_right(self.starts, end))

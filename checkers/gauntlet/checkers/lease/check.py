@@ -11,13 +11,22 @@ from gauntlet.checkers.check import checker
 from gauntlet.checkers.environment.description import DEPOSES, LONGEST_ELECTION_MS, Environment, environment
 from gauntlet.checkers.environment.effects import NEVER, Cause, Effect
 from gauntlet.checkers.environment.windows import Span, Windows
-from gauntlet.checkers.etcd.calls import Other
+from gauntlet.checkers.etcd.calls import Grant, Other
 from gauntlet.checkers.guarantees import Guarantee, Tally
-from gauntlet.checkers.lease.backlog import Backlog
+from gauntlet.checkers.lease.backlog import EACH, Backlog
 from gauntlet.checkers.lease.ends import Ends
 from gauntlet.checkers.lease.evidence import Bounds, Evidence, gather
 from gauntlet.checkers.lease.listings import Listings
-from gauntlet.checkers.lease.rules import Keys, Timeline, credible, judge_lease, strangers
+from gauntlet.checkers.lease.lost_grants import add_lost_grants
+from gauntlet.checkers.lease.rules import (
+    Keys,
+    Timeline,
+    credible,
+    grants_a_lease,
+    judge_lease,
+    store_was_new,
+    strangers,
+)
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.timeline.known import Known, watched_store
 from gauntlet.checkers.verdict import CheckResult
@@ -80,7 +89,8 @@ def judge_leases(
 
 def bounds_of(run: Run) -> Bounds:
     """By the members' election timeout. etcd's own timeout of a request is 5 s and two of those."""
-    usual, election_ms = Bounds(begin=run.begin_ns), environment(run).settings.election_ms
+    usual = Bounds(begin=run.begin_ns, least_ttl=max(Bounds().least_ttl, run.model.min_ttl))
+    election_ms = environment(run).settings.election_ms
     if election_ms is None:
         unknown = LONGEST_ELECTION_MS * MS - usual.extension
         return replace(
@@ -108,6 +118,9 @@ def timelines(
     around = environment(run or Run(operations, faults=faults, leader_changes=leader_changes, direct=True))
     bounds = replace(_under_faults(bounds, around), transfers=_transfers(operations, bounds, around))
     evidence = gather(operations, around, bounds)
+    if run is not None and run.alone and store_was_new(operations):
+        add_lost_grants(evidence, operations, bounds, around.leader_delays)
+        bounds = replace(bounds, spread=EACH * sum(map(_may_grant, operations)))
     members = Windows(
         Span(each.call_time_ns, each.return_time_ns or each.call_time_ns)
         for each in operations
@@ -116,17 +129,17 @@ def timelines(
     observed, more = around.leadership.observed, max(0, bounds.settle - bounds.extension)
     unseen = around.of({Effect.UNDECLARED, *(() if observed else DEPOSES)})
     renewing = [Span(each.start, each.served + more, str(each)) for each in unseen]
-    # etcd also renews all leases when it drops a change of members.
-    changing = around.windows({Effect.MEMBERSHIP})
-    for start, end, _ in members.spans:
-        if cause := changing.cause(start, end):
-            renewing.append(Span(start, end + more, cause))
     windows = Windows([*around.leadership.elections, *renewing])
     lines = {
         number: Timeline(lease, windows, bounds, observed, members, around.leader_delays)
         for number, lease in evidence.leases.items()
     }
     return evidence, lines
+
+
+def _may_grant(operation: Operation) -> bool:
+    call = operation.call
+    return isinstance(call, Grant) or (isinstance(call, Other) and grants_a_lease(call))
 
 
 def _transfers(

@@ -1,7 +1,8 @@
 """What a history says about leases: when each could have been renewed, and when it was seen alive or gone.
 
 All of it is interval knowledge from the client's side: an operation took effect between its call and its
-return. An operation of unknown outcome may still do so until `linger` after the client gave up.
+return. An operation of unknown outcome may still do so until `linger` after the client gave up. A call that
+stays open renews no lease later than `linger` after it was made, not counting the time of faults.
 
 Answers about leases come from the leader's memory, not from the log: a leader that was cut off may answer
 from the past. So `firm` says of each observation whether it can be relied upon: revocations, puts and reads
@@ -40,6 +41,7 @@ class Bounds:
     least_ttl: in seconds, the most to which servers raise a shorter TTL: one and a half election time-outs.
     extension: what a new leader adds to every lease: an election timeout.
     unknown_extension: how much more it may add, where that timeout is unknown.
+    spread: by how much it may put off the end of a lease besides, so that not too many end at once.
     begin: from when on the history has every call.
     retry: after how long the leader proposes a revocation again: its own timeout of a request.
     transfers: from when to when a leader may have dropped proposals, as it tried in vain to hand over.
@@ -58,6 +60,7 @@ class Bounds:
     begin: int = 0
     retry: int = 7_000_000_000
     transfers: tuple[tuple[int, int], ...] = ()
+    spread: int = 300_000_000_000  # enough for 225,000 leases, where their number is unknown
 
 
 @dataclass(slots=True)
@@ -98,6 +101,7 @@ class Lease:
     overslept: set[int] = field(default_factory=set)  # ids of those by a member that had just stood still
     keys: set[bytes] = field(default_factory=set)
     excuses: dict[int, str] = field(default_factory=dict)  # by the id of each of these answers
+    sighted: Renewal | None = None  # stands for a grant without a response, when the lease was first seen
 
     @property
     def grants(self) -> list[Renewal]:
@@ -106,7 +110,7 @@ class Lease:
     @property
     def ttl(self) -> int | None:
         """The longest that it can have had, under any of its grants; None when no answer told one."""
-        if not any(renewal.sure for renewal in self.renewals):
+        if self.sighted is None and not any(renewal.sure for renewal in self.renewals):
             return None
         return max(renewal.ttl or 0 for renewal in self.renewals)
 
@@ -143,12 +147,18 @@ def back_of(operation: Operation, bounds: Bounds) -> int:
     return NEVER if returned is None else returned + bounds.linger
 
 
+def _renewed_by(operation: Operation, environment: Environment, bounds: Bounds) -> int:
+    """Returns the last moment at which a call can have renewed a lease, if no response says when it did."""
+    arrived = environment.requests_delayed.after(operation.call_time_ns, bounds.linger)
+    return min(arrived, back_of(operation, bounds))
+
+
 def gather(operations: Sequence[Operation], environment: Environment, bounds: Bounds) -> Evidence:
     """`operations`: of a run's history."""
     evidence = Evidence()
     for operation in operations:
         if isinstance(operation.call, c.Other):
-            _session(operation, evidence, bounds)
+            _session(operation, evidence, environment, bounds)
         elif operation.is_ok or operation.is_unknown:
             if isinstance(operation.call, c.REQUESTS):
                 _key_calls(operation, evidence, bounds)
@@ -157,9 +167,9 @@ def gather(operations: Sequence[Operation], environment: Environment, bounds: Bo
     return evidence
 
 
-def _session(operation: Operation, evidence: Evidence, bounds: Bounds) -> None:
-    """The lock and election services begin with a session, which may renew its lease, whatever becomes of the
-    call."""
+def _session(operation: Operation, evidence: Evidence, environment: Environment, bounds: Bounds) -> None:
+    """The lock and election services begin with a session, which may renew its lease once, whatever becomes
+    of the call. They orphan the session before they wait (`v3lock/lock.go`, `v3election/election.go`)."""
     rpc, request = cast(c.Other, operation.call)
     about = request.get("leader", request)
     number = about.get("lease", 0)
@@ -171,9 +181,8 @@ def _session(operation: Operation, evidence: Evidence, bounds: Bounds) -> None:
             evidence.of(number).keys.add(key)
     if number and rpc.startswith(("Lock/", "Election/")):
         lease = evidence.of(number)
-        lease.renewals.append(
-            Renewal(operation, operation.call_time_ns, back_of(operation, bounds), None, False, False)
-        )
+        renewed = _renewed_by(operation, environment, bounds)
+        lease.renewals.append(Renewal(operation, operation.call_time_ns, renewed, None, False, False))
         if rpc in ("Lock/Lock", "Election/Campaign"):
             lease.keys.add(c.data(request.get("name", "")) + b"/%x" % number)
 
@@ -201,7 +210,8 @@ def _lease_call(operation: Operation, evidence: Evidence, environment: Environme
         case c.KeepAlive():
             lease = evidence.of(call.id)
             if answer is None:
-                lease.renewals.append(Renewal(operation, begin, back, None, False, False))
+                renewed = _renewed_by(operation, environment, bounds)
+                lease.renewals.append(Renewal(operation, begin, renewed, None, False, False))
             elif isinstance(answer, c.KeepAliveAnswer) and answer.ttl > 0:
                 if deposed:
                     lease.overslept.add(operation.id)

@@ -13,7 +13,7 @@ Source: etcd's lease package (release 3.7). With `r` a renewal (a grant or an an
 3. final: what is gone stays gone, until it is granted again.
 4. unique: an id that is in use is not granted. Ids that the server chose never come twice.
 5. ttl: answers are plausible: the TTL that was granted, no more than that left, and as much left as the last
-   renewals allow; keys listed are keys that were attached.
+   renewals allow; keys listed are keys that were attached. A server raises a TTL only to its minimum.
 6. keys_go: the keys are gone when the lease is.
 7. keys_stay: they do not go without it, as long as nobody deletes or overwrites them.
 8. granted: in a new store that only the run uses, nobody is shown a lease that was not granted before.
@@ -30,7 +30,7 @@ from operator import is_
 from typing import Any, NamedTuple, TypeVar, cast
 
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.environment.windows import Windows
+from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import as_answered, puts, within
 from gauntlet.checkers.guarantees import Tally
@@ -48,8 +48,6 @@ from gauntlet.checkers.lease.evidence import (
 from porcupine.history import Operation
 
 SECOND = 1_000_000_000
-EXTENSION = 300  # s that a new leader adds at most: an election time-out, and a delay to spread expiries
-NO_EXPIRY = 9_223_372_036  # the TTL that a leader reports while it takes over or steps down
 SESSIONS = ("Lock/Lock", "Election/Campaign", "Election/Proclaim", "Election/Resign")
 Timed = TypeVar("Timed", Observation, Touch)
 
@@ -106,7 +104,15 @@ class Timeline:
             gone=[each for each in lease.gone if not left_out(each.operation)],
             answers=[each for each in lease.answers if not left_out(each)],
         )
-        line = Timeline(rest, self.windows, self.bounds, self.all_changes, self.members, self.delays)
+        return self._with(rest, self.windows)
+
+    def if_member_changes_renewed(self) -> Timeline:
+        """As if every request to change the members had been an election."""
+        changes = (Span(start, end + self.bounds.settle) for start, end, _ in self.members.spans)
+        return self._with(self.lease, Windows([*self.windows.spans, *changes]))
+
+    def _with(self, lease: Lease, windows: Windows) -> Timeline:
+        line = Timeline(lease, windows, self.bounds, self.all_changes, self.members, self.delays)
         line.backlog = self.backlog
         return line
 
@@ -148,8 +154,9 @@ class Timeline:
     def runs_out(self, before: int) -> int:
         """When its TTL is over at the latest, going by the renewals that were called before this moment."""
         place = bisect_left(self._calls, before)
-        if not place or self.ttl is None or self.kept_by(before) is None:  # it may be older than the history
-            return NEVER
+        sighted = self.lease.sighted is not None and self.lease.sighted.back <= before
+        if not place or self.ttl is None or not (sighted or self.kept_by(before)):
+            return NEVER  # it may be older than the history
         return self._latest[place - 1]
 
     def due(self, before: int, unknown: int = 0) -> int:
@@ -296,6 +303,8 @@ def judge_lease(line: Timeline, tally: Tally) -> None:
     if lease.revokes:  # one that succeeds has found the lease
         _final(line.without(_from_memory), lease.revokes, tally)
     _unique(line, tally)
+    for grant in line.grants:
+        _not_raised(line, grant, tally)
     for operation in lease.answers:
         _answer(line, operation, tally)
     for renewal in lease.renewals:
@@ -396,7 +405,9 @@ def _ends(line: Timeline, alive: Observation, tally: Tally) -> None:
         f"Lease {line.lease.id:x} was still there for {words(alive.operation)}; the last that could renew it "
         f"was {words(last.operation)}, so that it should have been gone by {end / SECOND:.3f} s."
     )
-    evidence = Outlived(line, alive.call)
+    # An election may prolong a lease that a change of members has kept, long after that change.
+    kept_by_a_change = alive.call <= line.if_member_changes_renewed().latest_end(alive.call)
+    evidence = Outlived(line, end if kept_by_a_change else alive.call)
     tally.accuse("ends", Code.LEASE_OUTLIVED_TTL, text, last.operation, alive.operation, evidence=evidence)
 
 
@@ -447,6 +458,14 @@ def _unique(line: Timeline, tally: Tally) -> None:
             tally.accuse("unique", Code.WRONG_LEASE_ID, text, grant.operation)
 
 
+def _not_raised(line: Timeline, grant: Renewal, tally: Tally) -> None:
+    """Rule 5 for a grant. The server chooses the TTL (rpc.proto), and all other rules go by its choice."""
+    most = max(cast(c.Grant, grant.operation.call).ttl, line.bounds.least_ttl)
+    if (grant.ttl or 0) > most:
+        text = f"Lease {line.lease.id:x}: {words(grant.operation)} gave it more than {most} s."
+        tally.accuse("ttl", Code.WRONG_GRANTED_TTL, text, grant.operation)
+
+
 def _as_granted(line: Timeline, operation: Operation, told: int | None, tally: Tally) -> bool:
     """Rule 5 for the whole TTL that an answer tells: can it be right?"""
     if told is None or not line.is_ours(operation.call_time_ns):
@@ -491,9 +510,9 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
     excuse = line.lease.excuses.get(operation.id) or line.extended(operation.call_time_ns, back)
     tally.saw("ttl", excuse=excuse)
     if excuse or not grants:
-        if granted and granted + EXTENSION < answer.ttl < NO_EXPIRY and not line.bounds.leaps:
+        if granted and answer.ttl > _most_under_an_excuse(line, operation, granted):
             text = f"{about} leaves it more than any change of the leader adds."
-            tally.accuse("ttl", Code.TTL_TOO_LONG, text, operation)
+            tally.accuse("ttl", Code.TTL_TOO_LONG, text, operation, evidence=Outlived(line, back))
         return
     longest = granted if granted is not None and right else max(grants)
     most: float = longest
@@ -507,6 +526,20 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
         text = f"{about} leaves it more than the {most:.3f} s that the last renewal allows."
         named = [grants[longest], operation] if longest in grants else [operation]
         tally.accuse("ttl", Code.TTL_TOO_LONG, text, *named, evidence=Outlived(line, operation.call_time_ns))
+
+
+def _most_under_an_excuse(line: Timeline, operation: Operation, granted: int) -> int:
+    """Returns the seconds that a lease can have left if a new leader has started its TTL anew
+    (`lessor.Promote`). That was no later than the last election or delay of the leader."""
+    bounds, called = line.bounds, operation.call_time_ns
+    back = operation.return_time_ns or called
+    anew = granted * SECOND + bounds.extension + bounds.unknown_extension + bounds.spread
+    if not line.all_changes or line.lease.excuses.get(operation.id):
+        return anew // SECOND
+    excused_until = max(line.windows.last_end(back), line.delays.last_end(back))
+    slowed = sum(by for _, _, by in bounds.leaps)
+    end = max(line.runs_out(back), excused_until + anew) + bounds.late + slowed
+    return max(0, min(anew, end - called)) // SECOND
 
 
 class Keys:
@@ -620,23 +653,29 @@ class _Touches:
         return any(each is not put and each.call < before for each in self._earliest[place])
 
 
-def _grants(call: c.Other) -> bool:
+def grants_a_lease(call: c.Other) -> bool:
     """The lock and election services grant a lease to who brings none."""
     return call.rpc.startswith(SESSIONS) and not call.request.get("leader", call.request).get("lease", 0)
 
 
+def store_was_new(operations: Sequence[Operation]) -> bool:
+    """Does a response show the store before its first write?"""
+    answered = (each for each in operations if each.is_ok and not isinstance(each.call, c.Other))
+    pairs = ((c.call_of(each), c.answer_of(each)) for each in answered)
+    return any(c.shown_revision(call, answer) == 1 + c.effective(answer) for call, answer in pairs)
+
+
 def strangers(operations: Sequence[Operation], tally: Tally, guarantee: str = "granted") -> None:
     """Rule 8."""
+    if not store_was_new(operations):
+        return
     answered = [each for each in operations if each.is_ok and not isinstance(each.call, c.Other)]
-    pairs = ((c.call_of(each), c.answer_of(each)) for each in answered)
-    if not any(c.shown_revision(call, answer) == 1 + c.effective(answer) for call, answer in pairs):
-        return  # it was not new
     granted: dict[int, int] = {}  # when it was first asked for; 0: any whose ID no response tells
     for operation in operations:
         call, answer = operation.call, operation.response
         if isinstance(call, c.Grant) and (operation.is_unknown or isinstance(answer, c.GrantAnswer)):
             number = answer.id if isinstance(answer, c.GrantAnswer) else call.id
-        elif isinstance(call, c.Other) and _grants(call):
+        elif isinstance(call, c.Other) and grants_a_lease(call):
             number = 0
         else:
             continue

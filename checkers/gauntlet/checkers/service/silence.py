@@ -13,8 +13,8 @@ from collections.abc import Collection, Hashable, Sequence
 from typing import Final, cast
 
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.environment.description import environment
-from gauntlet.checkers.environment.effects import ANY, Effect
+from gauntlet.checkers.environment.description import DEPOSES, environment
+from gauntlet.checkers.environment.effects import ANY, NEVER, Effect
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd.calls import Other, Range, data
 from gauntlet.checkers.etcd.watches import Event, Watcher
@@ -33,10 +33,11 @@ LOSSES: Final = 3  # of responses: fewer may be chance
 APART: Final = 2_000_000_000  # ns between losses that count as several
 NEARBY: Final = 3 * TICK
 _ALWAYS_SERVED: Final = ("KV/", "Watch/", "Lease/", "Lock/", "Election/")
-_WHILE_SERVING: Final = (  # after a deadline that the client chose, during a transfer, or under an alarm
-    *("request timed out", "request cancel", "watch cancel", "raft proposal dropped", "not a primary lessor"),
+_WHILE_SERVING: Final = (  # after a deadline that the client chose, or under an alarm
+    *("request timed out", "request cancel", "watch cancel"),
     *("database space exceeded", "database is locked", "database table is locked"),
 )
+_OF_A_HANDOVER: Final = ("raft proposal dropped", "not a primary lessor")  # while reads are served
 _STREAMS: Final = ("Watch/Watch", "Lease/LeaseKeepAlive")
 
 
@@ -95,11 +96,11 @@ def _reached_a_member(operation: Operation) -> bool:
 
 def needless_unavailability(run: Run, prompt: Promptness, tally: Tally) -> None:
     """Calls refused at once, and ended streams. To lose its leader takes a member longer than NEARBY."""
-    interrupted = environment(run).interrupted
+    interrupted, handovers = environment(run).interrupted, _handovers(run)
     needless = [
         each
         for each in run.failures
-        if each.rpc.startswith(_ALWAYS_SERVED) and _claims_unavailability(each)
+        if each.rpc.startswith(_ALWAYS_SERVED) and _claims_unavailability(each, handovers)
         if each.rpc in _STREAMS or each.back - each.called <= TICK
         if not interrupted(each.member, each.called - NEARBY, each.back + NEARBY)
         if prompt.between(each.member, each.back - NEARBY, each.back)
@@ -117,8 +118,26 @@ def needless_unavailability(run: Run, prompt: Promptness, tally: Tally) -> None:
         )
 
 
-def _claims_unavailability(failure: Failure) -> bool:
+def _handovers(run: Run) -> Windows:
+    """When a leader may have been handing over or taking over. Raft drops proposals during a transfer, and
+    gives it up after an election timeout. A leader that stops starts one without a request."""
+    around = environment(run)
+    if not run.private or around.settings.election_ms is None:
+        return Windows([Span(0, NEVER)])
+    requests = (
+        Span(operation.call_time_ns, operation.return_time_ns or NEVER)
+        for operation in run.history
+        if isinstance(operation.call, Other) and operation.call.rpc == "Maintenance/MoveLeader"
+    )
+    spans = (*requests, *around.leadership.elections, *around.windows(DEPOSES | {Effect.UNDECLARED}).spans)
+    given_up = 2 * around.settings.election_ms * 1_000_000
+    return Windows(Span(start, around.leader_delays.after(end, given_up)) for start, end, _ in spans)
+
+
+def _claims_unavailability(failure: Failure, handovers: Windows) -> bool:
     if failure.tags.get("gateway") or failure.tags.get("hurried") or messages.is_a_lack(failure):
+        return False
+    if messages.text_of(failure) in _OF_A_HANDOVER and handovers.touches(failure.called, failure.back):
         return False
     claimed = messages.is_transient(failure) and messages.is_of_a_member(failure)
     return claimed and not messages.text_of(failure).startswith(_WHILE_SERVING)
@@ -167,10 +186,11 @@ def stalled_observers(run: Run, clients: Collection[Hashable], prompt: Promptnes
         until = cast(int, last.tags["open_until"])
         if str(last.client).partition("/")[0] not in own or (known := watched_store(run)) is None:
             continue
-        excuse = environment(run).windows({Effect.RESTART}, member).cause(since, until)
-        tally.saw("delivers", excuse=excuse or prompt.held[member].cause(since, until))
+        restarts = environment(run).windows({Effect.RESTART}, member)
+        tally.saw("delivers", excuse=restarts.cause(since, until) or prompt.held[member].cause(since, until))
+        until = min([until, *(span.start for span in restarts.spans if span.end >= since)])
         middle = (since + until) // 2
-        if excuse or not (news := _news(last, known, middle)):
+        if until <= since or not (news := _news(last, known, middle)):
             continue
         if min(prompt.between(member, news, middle), prompt.between(member, middle, until)) >= WATCH_TICKS:
             text = (

@@ -4,6 +4,7 @@ A cluster that refuses everything never contradicts itself. So when fewer than h
 clear of every fault succeeded, the run is unknown, whatever the other checks say. A write without an answer
 succeeded as well when those who watched the store saw what it did: it was judged like the others. The same is
 asked of the workload's own calls, so that an administrator who is served cannot make up for them.
+Refusals count as successes only for a while (`refusals`), and no member may keep refusing what others serve.
 And every kind of call that the workload declares it needs must have succeeded in its own steps.
 """
 
@@ -21,6 +22,7 @@ from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd.calls import Other, Put, Refused, Txn
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.run import CARRIED, UNLIMITED, Load, Run, error_of
+from gauntlet.checkers.service.refusals import ANSWERS, Refusals
 from gauntlet.checkers.timeline.writers import observed_writes
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation, Outcome
@@ -68,22 +70,16 @@ def _name(operation: Operation) -> str:
     return call.rpc if isinstance(call, Other) else type(call).__name__.lower()
 
 
-ANSWERS = frozenset(
-    {
-        *("INVALID_ARGUMENT", "NOT_FOUND", "ALREADY_EXISTS", "PERMISSION_DENIED"),
-        *("FAILED_PRECONDITION", "OUT_OF_RANGE", "UNAUTHENTICATED"),
-    }
-)
-"""Errors by which a member that serves says no."""
 FAILURES = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "INTERNAL")
 
 
-def _served(operation: Operation) -> bool:
-    return operation.is_ok or error_of(operation).get("code") in ANSWERS
+def _served(operation: Operation, lasting: Collection[int] = ()) -> bool:
+    """lasting: the IDs of refusals that have gone on for too long."""
+    return (operation.is_ok or error_of(operation).get("code") in ANSWERS) and operation.id not in lasting
 
 
-def _availability(operations: Sequence[Operation]) -> dict[str, Any]:
-    succeeded = sum(map(_served, operations))
+def _availability(operations: Sequence[Operation], lasting: Collection[int] = ()) -> dict[str, Any]:
+    succeeded = sum(_served(operation, lasting) for operation in operations)
     share = succeeded / len(operations) if operations else None
     return {"operations": len(operations), "ok": succeeded, "share": share}
 
@@ -111,7 +107,10 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
         if error := error_of(operation):
             text = f"{error.get('code')}: {error.get('message')}"
             errors[text] = errors.get(text, 0) + 1
-    clear, faulty = _availability(outside), _availability(inside)
+    on_purpose = _grants_permissions(run.load, run.history)
+    refusals = Refusals(own, outside, on_purpose)
+    lasting = refusals.lasting()
+    clear, faulty = _availability(outside, lasting), _availability(inside)
     seen = observed_writes(run)
     clear["seen"] = sum(operation.id in seen for operation in outside)
     details = {
@@ -132,10 +131,14 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
     verdict, summary = _judge(clear, faulty, bool(run.faults))
     if verdict is Verdict.VALID and (load := run.load):
         why = (
-            _unserved(load, outside, seen) or _no_write(load, history, seen) or _never(outside, inside, seen)
+            _unserved(load, outside, seen, lasting)
+            or (None if on_purpose else _no_write(load, history, seen))
+            or _never(outside, inside, seen)
         )
         why = why + _usual_error(load, history) if why else _missing(load, run, seen)
         verdict, summary = (Verdict.UNKNOWN, why) if why else (verdict, summary)
+    if verdict is Verdict.VALID and run.knows_members and (refusing := refusals.of_one_member()):
+        verdict, summary = Verdict.UNKNOWN, refusing
     lacking = run.load and run.load.missing
     chances = sum(not run.load or each.client in run.load.clients for each in outside)
     idle = (
@@ -163,20 +166,25 @@ def _usual_error(load: Load, history: Sequence[Operation]) -> str:
     return "".join(f" (most often: {text})" for text, _ in Counter(filter(None, said)).most_common(1))
 
 
-def _unserved(load: Load, outside: Sequence[Operation], seen: Collection[int]) -> str | None:
+def _grants_permissions(load: Load | None, history: Sequence[Operation]) -> bool:
+    """A workload that grants permissions itself is refused on purpose."""
+    grants = (operation for operation in history if _name(operation) == "Auth/UserGrantRole")
+    return any(load is None or operation.client in load.clients for operation in grants)
+
+
+def _unserved(
+    load: Load, outside: Sequence[Operation], seen: Collection[int], lasting: Collection[int]
+) -> str | None:
     if not load.answered:
         return f"no call of the workload {load.name} succeeded"
-    own = [_served(each) or each.id in seen for each in outside if each.client in load.clients]
+    own = [_served(each, lasting) or each.id in seen for each in outside if each.client in load.clients]
     if len(own) >= ENOUGH and sum(own) / len(own) < LEAST_SUCCESS:
         return f"only {sum(own)} of {len(own)} calls of the workload {load.name} outside faults succeeded"
     return None
 
 
 def _no_write(load: Load, history: Sequence[Operation], seen: Collection[int]) -> str | None:
-    """A refusal counts as served, so reads and refusals alone could make up the share. A workload that
-    grants permissions itself is refused on purpose."""
-    if any(each.client in load.clients and _name(each) == "Auth/UserGrantRole" for each in history):
-        return None
+    """A refusal counts as served, so reads and refusals alone could make up the share."""
     writes = [each for each in history if each.client in load.clients and _puts(each.call)]
     done = (each.id in seen or (each.is_ok and not isinstance(each.response, Refused)) for each in writes)
     return f"none of the workload's {len(writes)} writes succeeded" if writes and not any(done) else None

@@ -227,10 +227,10 @@ class Audit:
     # ---- leases ----
 
     def _of_a_lease(self, operation: Operation, call: Any, response: Any) -> None:
-        """The header of a compaction is read later, and places nothing."""
+        """These and compactions go through the log, so their headers are as new as a read's."""
         if isinstance(call, c.Grant):
             self._wrong("writes", operation, differences(call, self._apply(call, 1).response, response))
-        if response.revision and not isinstance(call, c.Compact):
+        if response.revision:
             self._in_time(operation, response.revision, wrote=False)
             if isinstance(call, c.Revoke):
                 self._keys_went(operation, call.id, response.revision)

@@ -14,6 +14,7 @@ from typing import NamedTuple, cast
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import (
+    each_of,
     executed,
     is_recipe,
     leases_of,
@@ -76,6 +77,8 @@ class Errors:
                 else:
                     leases[lease] = 0
         for error in dict.fromkeys(state_errors(State(known.store, revision, compacted, leases), path)):
+            if error == c.COMPACTED and _only_negative_revisions(path, compacted):
+                continue
             if error != c.KEY_NOT_FOUND:
                 yield Due(error, {c.COMPACTED: compaction, c.LEASE_NOT_FOUND: end}.get(error))
             elif response.revision and self._knows(call, revision, guesses=True):
@@ -152,6 +155,13 @@ class Errors:
         """Can keys have changed without a request of their own in the history?"""
         services = any(is_recipe(operation.call) for operation in self._run.history)
         return services or self._run.own_prefix is not None or self._known.jump is not None
+
+
+def _only_negative_revisions(call: c.Call, compacted: int) -> bool:
+    """Is it a txn that reads no compacted revision but negative ones? etcd refuses it, and so must a member
+    that shares a log with etcd. But by rpc.proto these mean the newest revision, so a store may serve it."""
+    reads = (part.revision for part in each_of(call) if isinstance(part, c.Range))
+    return isinstance(call, c.Txn) and not any(0 < revision < compacted for revision in reads)
 
 
 def too_deep(call: c.Call, levels: int = 45) -> bool:

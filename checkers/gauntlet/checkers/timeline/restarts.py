@@ -8,6 +8,7 @@ from typing import Final
 
 from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.environment.effects import ANY, Effect
+from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.run import Header, Run
 
@@ -22,9 +23,9 @@ class Restarts:
         listed = (each for _, _, got in run.answered("Cluster/MemberList") for each in got.get("members", ()))
         self._names = {each["ID"]: each["name"] for each in listed if {"ID", "name"} <= each.keys()}
         # A target that is no member's name may stand for any.
-        targets = {cause.member for cause in self._environment.of({Effect.RESTART})}
-        if not targets <= {ANY, *self._names.values()}:
-            self._names.clear()
+        names = set(self._names.values())
+        unnamed = (cause for cause in self._environment.of({Effect.RESTART}) if cause.member not in names)
+        self._of_any = Windows(Span(cause.start, cause.served, str(cause)) for cause in unnamed)
         written = {each.id for each in run.history if each.is_ok and c.effective(c.answer_of(each))}
         self.writes: dict[int, list[Header]] = defaultdict(list)
         """By member: the writes that it acknowledged, in that order."""
@@ -37,4 +38,5 @@ class Restarts:
         writes, start = self.writes.get(member, []), since - self._recovery
         if place := bisect_left(writes, since, key=lambda each: each.back):
             start = max(start, writes[place - 1].call)
-        return self._environment.windows({Effect.RESTART}, self._names.get(member, ANY)).cause(start, until)
+        own = self._environment.windows({Effect.RESTART}, self._names.get(member, ANY))
+        return own.cause(start, until) or self._of_any.cause(start, until)

@@ -315,7 +315,7 @@ class SingleWatcher:
             )
             self._fail("bookmarkable", Code.PROGRESS_WENT_BACK, text, (self.last_in, None), (delivery, None))
         start = self.watcher.request.start_revision
-        if delivery.revision + 1 < start and not self.watcher.early_progress:  # else it was meant for others
+        if delivery.revision + 1 < start and not self._meant_for_others(delivery):
             text = (
                 f"{self.watcher} was notified {told(delivery)} of progress up to revision "
                 f"{delivery.revision}. A client that resumes after that gets events from before its start."
@@ -323,6 +323,13 @@ class SingleWatcher:
             self._fail("resumable", Code.PROGRESS_BEFORE_START, text, (delivery, None))
         if self.mark is None or delivery.revision > self.mark.revision:
             self.mark = delivery
+
+    def _meant_for_others(self, progress: Delivery) -> bool:
+        """A notification speaks for a whole stream (rpc.proto), and may have been queued before this watch
+        began. Then it is no newer than the watch's confirmation."""
+        created = self.watcher.deliveries[0]
+        is_newer = created.kind == "created" and 0 < created.revision < progress.revision
+        return self.watcher.early_progress and not is_newer
 
     def _canceled(self, delivery: Delivery) -> None:
         compacted = delivery.compact_revision

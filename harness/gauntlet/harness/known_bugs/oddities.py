@@ -2,8 +2,57 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
 
-from gauntlet.harness.known_bugs.entry import KnownBug
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.lease.check import bounds_of
+from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
+from porcupine.history import Operation
 
-ODDITIES: Final[tuple[KnownBug, ...]] = ()
+ENDLESS_TTL: Final = (
+    9_223_372_036  # s: Go's longest duration, for a lease whose time its member does not count
+)
+
+
+def _endless_ttl(finding: Finding, operations: Sequence[Operation]) -> bool:
+    response = operations[-1].response if operations else None
+    endless = isinstance(response, c.TimeToLiveAnswer) and response.ttl == ENDLESS_TTL
+    return endless and finding.has(Code.TTL_TOO_LONG, Code.TTL_TOO_LONG_AFTER_MEMBER_CHANGE)
+
+
+def _leader_was_changing(occasion: Occasion) -> bool:
+    """May the response be from a leader that had stepped down, or had not yet taken over the leases?"""
+    around, settle = environment(occasion.run), bounds_of(occasion.run).settle
+    operation = occasion.operations[-1]
+    called, returned = operation.call_time_ns, operation.return_time_ns or operation.call_time_ns
+    if not around.leadership.observed:
+        return True
+    if around.stale_leader(str(operation.tags.get("member")), called, returned, settle):
+        return True
+    return any(
+        election.start <= returned and called <= around.leader_delays.after(election.end, settle)
+        for election in around.leadership.elections
+    )
+
+
+ODDITIES: Final[tuple[KnownBug, ...]] = (
+    KnownBug(
+        "etcd#17642",
+        "a lease reports a TTL of 292 years while the leader changes",
+        "3.4-3.4.32 3.5-3.5.14",
+        _endless_ttl,
+        _leader_was_changing,
+    ),
+    # The fix reads the TTL first, and asks afterwards whether the member counts the lease's time.
+    KnownBug(
+        "TTL during a takeover",
+        "a lease reports a TTL of 292 years if a new leader takes it over during the call",
+        "3.4.32-3.5 3.5.14-",
+        _endless_ttl,
+        _leader_was_changing,
+    ),
+)

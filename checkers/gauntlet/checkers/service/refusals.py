@@ -1,0 +1,110 @@
+"""Refusals that last.
+
+A member that says no has served the request, if the model explains why. Other refusals of calls on keys and
+leases are about the caller or the member: a token, a permission, an alarm. Any one of them may be right. But
+where a member gives a user nothing else for a kind of call, they count as service for a few seconds only.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import Final, NamedTuple
+
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.guarantees import seconds
+from gauntlet.checkers.model.specification import TOO_LARGE
+from gauntlet.checkers.run import error_of
+from porcupine.history import Operation
+
+ANSWERS: Final = frozenset(
+    {
+        *("INVALID_ARGUMENT", "NOT_FOUND", "ALREADY_EXISTS", "PERMISSION_DENIED"),
+        *("FAILED_PRECONDITION", "OUT_OF_RANGE", "UNAUTHENTICATED"),
+    }
+)
+"""Errors by which a member that serves says no."""
+PATIENCE: Final = 5_000_000_000  # ns in which a client can log in again, and a member can catch up
+TIMES: Final = 10  # calls: fewer may be chance
+
+_REFUSING: Final = ANSWERS | {"RESOURCE_EXHAUSTED", "DATA_LOSS"}  # with the two of alarms
+_OF_THE_REQUEST: Final = frozenset(error.message for error in (*c.REFUSALS, TOO_LARGE))
+
+
+class _Kind(NamedTuple):
+    """Calls that a correct cluster treats alike at every member. An alarm refuses only those that write."""
+
+    call: type
+    writes: bool
+    user: object
+
+
+class Refusals:
+    """operations: all, in the order of their calls. outside: those outside faults; no other refusal counts.
+    on_purpose: does the workload grant permissions itself? Then it asks for denials, which the check `auth`
+    judges."""
+
+    def __init__(
+        self, operations: Iterable[Operation], outside: Iterable[Operation], on_purpose: bool
+    ) -> None:
+        counting = {operation.id for operation in outside}
+        self._served: dict[_Kind, list[int]] = defaultdict(list)
+        self._streaks: list[tuple[_Kind, list[Operation]]] = []
+        current: dict[tuple[object, _Kind], list[Operation]] = {}
+        for operation in operations:
+            call, member = operation.call, operation.tags.get("member")
+            if isinstance(call, c.Other):
+                continue
+            kind = _Kind(type(call), c.writes(c.call_of(operation)), operation.tags.get("user"))
+            if operation.is_ok and not isinstance(operation.response, c.Refused):
+                current.pop((member, kind), None)
+                self._served[kind].append(operation.call_time_ns)
+            elif not _is_refusal(operation):
+                continue
+            elif _was_asked_for(operation, on_purpose):
+                current.pop((member, kind), None)
+            elif operation.id in counting:
+                if (member, kind) not in current:
+                    self._streaks.append((kind, current.setdefault((member, kind), [])))
+                current[member, kind].append(operation)
+
+    def lasting(self) -> set[int]:
+        """Returns the IDs of the refusals that no longer count as service."""
+        return {
+            operation.id
+            for _, streak in self._streaks
+            for operation in streak[TIMES:]
+            if operation.call_time_ns - streak[0].call_time_ns > PATIENCE
+        }
+
+    def of_one_member(self) -> str | None:
+        """Describes a member that kept refusing what the others served. A learner is meant to."""
+        for kind, streak in self._streaks:
+            first, last = streak[0].call_time_ns, streak[-1].call_time_ns
+            if len(streak) < TIMES or last - first <= PATIENCE or "learner" in _message(streak[-1]):
+                continue
+            served = self._served[kind]
+            if bisect_left(served, last) - bisect_left(served, first + PATIENCE) >= TIMES:
+                return (
+                    f"{streak[0].tags.get('member')} refused all {len(streak)} {kind.call.__name__.lower()} "
+                    f"requests from {seconds(first)} to {seconds(last)} ({_message(streak[-1])}), while "
+                    "other members served the same user"
+                )
+        return None
+
+
+def _message(operation: Operation) -> str:
+    response = operation.response
+    return response.message if isinstance(response, c.Refused) else str(error_of(operation).get("message"))
+
+
+def _is_refusal(operation: Operation) -> bool:
+    return isinstance(operation.response, c.Refused) or error_of(operation).get("code") in _REFUSING
+
+
+def _was_asked_for(operation: Operation, on_purpose: bool) -> bool:
+    """Does the refusal follow from the request, or from what the workload chose to allow?"""
+    message = _message(operation)
+    denied = message.endswith("permission denied") or not operation.tags.get("user")
+    return message in _OF_THE_REQUEST or (on_purpose and denied)
