@@ -29,7 +29,7 @@ class Watches(Stream):
         self.pending: deque[Fields] = deque()  # the requests of `asked`
         self.in_use: set[int] = set()  # a compaction ends a watch, and does not free its ID
         self.cancels: dict[int, int] = {}  # by ID: the line of the last request to cancel it
-        self.progress_asked = False
+        self.progress_line: int | None = None  # of the last progress request
 
     def owes(self) -> bool:
         return bool(self.active or self.asked)
@@ -63,12 +63,14 @@ class Watches(Stream):
                     record["client"], name, record.get("member", ""), _watch(create), at, number
                 )
                 watcher.user = record.get("user")
-                watcher.early_progress = self.progress_asked or create.get("watch_id") in self.cancels
+                reused = create.get("watch_id") in self.cancels
+                watcher.early_progress = self.progress_line is not None or reused
                 self.asked.append(watcher)
                 self.pending.append(create)
                 self.found.watchers.append(watcher)
             cancel = record["request"].get("cancel_request")
-            self.progress_asked |= "progress_request" in record["request"]
+            if "progress_request" in record["request"]:
+                self.progress_line = number
             if cancel is not None:
                 self.cancels[cancel.get("watch_id", 0)] = number
             if cancel is not None and (left := self.active.get(cancel.get("watch_id", 0))) is not None:
@@ -116,8 +118,19 @@ class Watches(Stream):
         elif not response.get("created"):
             # -1 speaks for all watches of the stream, unless one has that id.
             all_of_them = identity == -1 and identity not in self.active
-            for each in self.active.values() if all_of_them else [self._watcher(identity, at, number)]:
-                each.deliveries.append(Delivery("progress", at, number, revision))
+            for each in self._still_wanted() if all_of_them else [self._watcher(identity, at, number)]:
+                each.deliveries.append(Delivery("progress", at, number, revision, requested=identity == -1))
+
+    def _still_wanted(self) -> list[Watcher]:
+        """The watchers for which the response to a progress request speaks.
+
+        A cancel request means that no more events are owed, so progress that is requested after it says
+        nothing of that watch, even if it arrives before the cancellation is confirmed."""
+        return [
+            watcher
+            for identity, watcher in self.active.items()
+            if not watcher.line <= self.cancels.get(identity, -1) < (self.progress_line or 0)
+        ]
 
     def _watcher(self, identity: int, at: int, number: int) -> Watcher:
         """Whom the server speaks to: also one that has ended, and one that never was, which asked for

@@ -107,6 +107,7 @@ class Delivery:
     reason: str = ""
     whole: bool = True
     unusual: tuple[Any, ...] = ()  # events as in the history, where `events` and `prev` drop a field of them
+    requested: bool = False  # a progress notification for the whole stream, which a client has asked for
 
 
 @dataclass(slots=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from gauntlet.api.messages import etcdserverpb as pb
@@ -64,10 +64,11 @@ def writes_and_reads(rpc: str, request: Any) -> bool:
 
 
 def takes_urls_away(rpc: str, request: Any) -> bool:
-    if rpc != "Cluster/MemberUpdate":
-        return False
-    urls = list(request.peerURLs)
-    return not urls or not all(re.fullmatch(r"https?://[^/:]+:\d+", url) for url in urls)
+    return rpc == "Cluster/MemberUpdate" and not are_peer_urls(request.peerURLs)
+
+
+def are_peer_urls(urls: Sequence[str]) -> bool:
+    return bool(urls) and all(re.fullmatch(r"https?://[^/:]+:\d+", url) for url in urls)
 
 
 LONGEST_KEY: Final = 32768  # bytes: etcd's database takes no longer ones

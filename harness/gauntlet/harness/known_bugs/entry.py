@@ -8,7 +8,8 @@ from typing import Any, NamedTuple
 
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.run import Run
-from gauntlet.harness.settings.spec import Version
+from gauntlet.harness.known_bugs.lives import Lives
+from gauntlet.harness.settings.spec import Version, release_order
 from porcupine.history import Operation
 
 
@@ -16,13 +17,15 @@ class Occasion(NamedTuple):
     """A finding, the operations that it names, and its run.
 
     `cuts`: (member, ns) of each bit flip at which the member cut its write-ahead log. `renames`: of each
-    loss of power after which it started on its database from before a snapshot."""
+    loss of power after which it started on its database from before a snapshot. `lives`: what members
+    have logged."""
 
     finding: Finding
     operations: Sequence[Operation]
     run: Run
     cuts: Sequence[tuple[str, int]] = ()
     renames: Sequence[tuple[str, int]] = ()
+    lives: Lives = Lives()
 
 
 Shows = Callable[[Finding, Sequence[Operation]], bool]
@@ -39,8 +42,8 @@ class KnownBug:
     reference: str
     title: str
     versions: str
-    """Spans from the first release with it to the first without, as `3.4-3.4.25 3.5-`. Newer releases inherit
-    a bug that nobody has fixed."""
+    """Spans from the first release with it to the first without, as `3.4-3.4.25 3.5-3.7.0-rc.0`. `3.5` is
+    before every pre-release of 3.5.0. A span without an end is for a bug that nobody has fixed."""
     shows: Shows | None = None
     """Does this finding have the bug's symptom?"""
     precondition: Precondition | None = None
@@ -56,6 +59,8 @@ class KnownBug:
     """Does it explain so much of what follows that the run proves nothing?"""
     lasts: bool = False
     """Does it stay with a cluster that looks healthy, so that later runs meet it too?"""
+    counts: bool = False
+    """Is it too grave to suppress? Then its findings make the run invalid, and a hint names the bug."""
 
     def __post_init__(self) -> None:
         if (self.shows is None) != (self.precondition is None):
@@ -67,11 +72,18 @@ class KnownBug:
         return self.shows(occasion.finding, occasion.operations) and self.precondition(occasion)
 
     def affects(self, version: str) -> bool:
-        found, spans = Version.find(version), (span.split("-") for span in self.versions.split())
-        return found is not None and any(
-            Version.parse(first) <= found and (not fixed or found < Version.parse(fixed))
-            for first, fixed in spans
-        )
+        return self.fixed_in(version) is not None
+
+    def fixed_in(self, version: str) -> str | None:
+        """The first later release without the bug. Empty if there is none; None if this one lacks the bug."""
+        if Version.find(version) is None:
+            return None
+        order = release_order(version)
+        for span in self.versions.split():
+            first, _, fixed = span.partition("-")
+            if _bound(first) <= order and (not fixed or order < _bound(fixed)):
+                return fixed
+        return None
 
     @property
     def url(self) -> str:
@@ -80,3 +92,8 @@ class KnownBug:
             return f"https://www.cve.org/CVERecord?id={self.reference}"
         number = self.reference.partition("etcd#")[2]
         return number and f"https://github.com/etcd-io/etcd/issues/{number}"
+
+
+def _bound(text: str) -> tuple[int, ...]:
+    is_a_series = text.count(".") == 1
+    return release_order(f"{text}.0-alpha.0" if is_a_series else text)

@@ -1,24 +1,42 @@
-"""Names the known bugs of etcd that findings match, on a store that only reports one of etcd's versions.
+"""Names the known bugs of etcd that findings match, where those findings count all the same.
 
-Such findings count, because other stores report those versions too. Only the user knows whether it is etcd.
+They count if the bug is too grave to suppress. They also count on a store that only reports one of etcd's
+versions, because other stores report those too: only the user knows whether it is etcd.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from gauntlet.checkers.guarantees import Finding, Known
+from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import Explanation
+from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
+from gauntlet.harness.known_bugs.lives import Lives
+from gauntlet.harness.known_bugs.matching import affecting
 from porcupine.history import Operation
 
 
 class Lookalikes:
-    """Stands in for `Run.known`. It excuses what `known` does, and notes what `by_version` would excuse."""
+    """Stands in for `Run.known`. It excuses what `known` does, and notes what `by_version` would excuse.
 
-    def __init__(self, known: Known, by_version: Mapping[str, Known]) -> None:
+    It also notes which grave bugs of these `versions` explain a finding, given the run and its members' logs.
+    """
+
+    def __init__(
+        self,
+        known: Known,
+        by_version: Mapping[str, Known],
+        versions: Iterable[str] = (),
+        run: Run | None = None,
+        lives: Lives | None = None,
+    ) -> None:
         self._known = known
         self._by_version = by_version
+        self._run, self._lives = run or Run(), lives or Lives()
+        self._grave = {bug: version for version in versions for bug in affecting([version]) if bug.counts}
         self._matches: dict[str, tuple[str, str]] = {}  # the version and the bug, by the code of a finding
+        self._explained: dict[KnownBug, set[str]] = {bug: set() for bug in self._grave}  # codes of findings
 
     def __call__(self, finding: Finding, operations: Sequence[Operation]) -> str | None:
         if excuse := self._known(finding, operations):
@@ -26,17 +44,32 @@ class Lookalikes:
         for version, recognise in self._by_version.items():
             if finding.code not in self._matches and (bug := recognise(finding, operations)):
                 self._matches[finding.code] = version, bug
+        occasion = Occasion(finding, operations, self._run, lives=self._lives)
+        for grave, codes in self._explained.items():
+            if finding.code not in codes and grave.explains(occasion):
+                codes.add(finding.code)
         return None
 
     def advice(self, findings: Iterable[Explanation]) -> list[str]:
-        """Returns a hint for each version that has a bug like one of the findings that were reported."""
-        codes = {finding.get("code") for finding in findings}
+        """Returns the hints for the findings that were reported."""
+        codes = {str(finding.get("code")) for finding in findings}
+        return [*self._on_grave_bugs(codes), *self._on_versions(codes)]
+
+    def _on_grave_bugs(self, reported: set[str]) -> Iterator[str]:
+        for bug, version in self._grave.items():
+            if codes := sorted(self._explained[bug] & reported):
+                yield (
+                    f"etcd {version} has a known bug that can cause {', '.join(codes)} in a run like this:"
+                    f" {bug.title} ({bug.url}). It is fixed in {bug.fixed_in(version)}"
+                )
+
+    def _on_versions(self, reported: set[str]) -> Iterator[str]:
         matches: dict[str, list[str]] = {}
         for code, (version, bug) in self._matches.items():
-            if code in codes:
+            if code in reported:
                 matches.setdefault(version, []).append(f'{code} matches the known bug "{bug}"')
-        return [
-            f"The store reports version {version}, but was not identified as etcd; {', and '.join(found)}."
-            f" If it is etcd, add --bugs-of {version}"
-            for version, found in matches.items()
-        ]
+        for version, found in matches.items():
+            yield (
+                f"The store reports version {version}, but was not identified as etcd;"
+                f" {', and '.join(found)}. If it is etcd, add --bugs-of {version}"
+            )

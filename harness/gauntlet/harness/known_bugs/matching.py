@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 from gauntlet.checkers.guarantees import Finding, Known
 from gauntlet.checkers.run import Run
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
+from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.known_bugs.table import KNOWN_BUGS
 from gauntlet.harness.plan import Plan
 from google.protobuf.message import Message
@@ -48,12 +49,14 @@ def recognise(
     run: Run | None = None,
     cuts: Sequence[tuple[str, int]] = (),
     renames: Sequence[tuple[str, int]] = (),
+    lives: Lives | None = None,
 ) -> Known:
-    """Names the bug that a finding shows, for `Run.known`. cuts, renames: as in `Occasion`."""
-    history = run or Run()
+    """Names the bug that suppresses a finding, for `Run.known`. cuts, renames, lives: as in `Occasion`."""
+    history, logged = run or Run(), lives or Lives()
+    suppressing = [bug for bug in bugs if not bug.counts]
 
     def name(finding: Finding, operations: Sequence[Operation]) -> str | None:
-        occasion = Occasion(finding, operations, history, cuts, renames)
-        return next((bug.reference for bug in bugs if bug.explains(occasion)), None)
+        occasion = Occasion(finding, operations, history, cuts, renames, logged)
+        return next((bug.reference for bug in suppressing if bug.explains(occasion)), None)
 
     return name

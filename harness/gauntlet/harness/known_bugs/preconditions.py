@@ -2,20 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Final
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import takewhile
+from typing import Any, Final
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.description import SECOND, environment
-from gauntlet.checkers.environment.effects import NEVER, Effect
+from gauntlet.checkers.environment.effects import ANY, NEVER, Effect
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.requests import puts
+from gauntlet.checkers.etcd.watches import Watcher
 from gauntlet.checkers.guarantees import Finding
-from gauntlet.checkers.run import Failure, Run
-from gauntlet.harness.known_bugs.entry import Occasion
+from gauntlet.checkers.lock.records import Lock
+from gauntlet.checkers.run import Failure, Run, once
+from gauntlet.harness.known_bugs import sent
+from gauntlet.harness.known_bugs.entry import Occasion, Precondition
+from gauntlet.harness.known_bugs.lives import Life
 from porcupine.history import Operation
 
 LAG: Final = 2 * SECOND  # by which a leader that serves may be behind in applying entries
 AFTERMATH: Final = 10 * SECOND  # in which a revocation that a stalled leader proposed arrives
+UNSAVED: Final = 10 * SECOND  # for which the end of a compaction or a defragmentation may not be on the disk
 _OF_TWO_VERSIONS: Final = (
     Code.TERM_WENT_BACK,
     *(
@@ -28,12 +36,331 @@ _OF_TWO_VERSIONS: Final = (
     *(Code.ACKNOWLEDGED_WRITE_MISSING, Code.WRITE_WRONG_METADATA, Code.UNREQUESTED_WRITE),
     *(Code.RANGE_WRONG_FIELD, Code.RANGE_EXTRA_KEY, Code.RANGE_MISSING_KEYS, Code.RANGE_WRONG_COUNT),
 )
+_INDEXES: Final = re.compile(r"consistent_index[ :(]+(\d+).*snapshot[_ ]index[ :(]+(\d+)")
 _WAITING: Final = ("Lock/Lock", "Election/Campaign")
 
 
 def in_code(_occasion: Occasion) -> bool:
-    """For a code that `gauntlet.checkers.known_bugs` gives only where it has found the bug's circumstances."""
+    """For a code that names the bug's circumstances. The checks give it only where they have found those, and
+    report the same symptom under a plain code otherwise (`gauntlet.checkers.known_bugs`)."""
     return True
+
+
+def all_of(*preconditions: Precondition) -> Precondition:
+    return lambda occasion: all(holds(occasion) for holds in preconditions)
+
+
+def _until(occasion: Occasion) -> int:
+    """When the finding was seen. One from a log, or from the end of the run, has no time."""
+    return occasion.finding.at_ns or NEVER
+
+
+def _member(occasion: Occasion) -> str:
+    """The member whose log or watcher the finding is about, or which responded last; else `ANY`."""
+    finding = occasion.finding
+    if finding.has(Code.CRASH_IN_LOG, Code.DATA_RACE):
+        return finding.part or ANY
+    if watcher := _watcher(occasion):
+        return watcher.member
+    last = _last_operation(occasion)
+    return ANY if last is None else str(last.tags.get("member", ANY))
+
+
+def _last_operation(occasion: Occasion) -> Operation | None:
+    ids = occasion.finding.operations
+    return _operations_by_id(occasion.run).get(ids[-1]) if ids else None
+
+
+@once
+def _operations_by_id(run: Run) -> dict[int, Operation]:
+    return {operation.id: operation for operation in run.history}
+
+
+# ---- requests ----
+
+
+def names(kind: sent.Kind) -> Precondition:
+    """One of the finding's own operations is of that kind."""
+    return lambda occasion: any(map(kind, occasion.operations))
+
+
+def ends_with(kind: sent.Kind) -> Precondition:
+    """The operation whose response is wrong is of that kind."""
+    return lambda occasion: any(map(kind, occasion.operations[-1:]))
+
+
+def after(kind: sent.Kind) -> Precondition:
+    """A request of that kind had been sent to some member."""
+    return lambda occasion: any(
+        first.call_time_ns <= _until(occasion) for first in sent.matching(occasion.run, kind)[:1]
+    )
+
+
+def sent_to_the_member(kind: sent.Kind) -> Precondition:
+    """For a crash: the member got a request of that kind itself."""
+    return lambda occasion: any(
+        _may_be_at(occasion.run, operation.tags.get("member"), _member(occasion))
+        for operation in sent.matching(occasion.run, kind)
+    )
+
+
+def _may_be_at(run: Run, one: object, other: object) -> bool:
+    """Can these two names mean the same member?"""
+    return one == other or ANY in (one, other) or not run.knows_members
+
+
+def changed_a_key_twice(kind: sent.Kind) -> Precondition:
+    """The finding is about a txn of this kind, or about events of a key that one has put. A crash only has to
+    follow one."""
+
+    def holds(occasion: Occasion) -> bool:
+        if occasion.operations:
+            return kind(occasion.operations[-1])
+        keys = {c.data(record["event"]["key"]) for record in occasion.finding.records if "event" in record}
+        return any(
+            not keys or any(put.key in keys for put in puts(txn.call))
+            for txn in sent.matching(occasion.run, kind)
+        )
+
+    return holds
+
+
+def invalid_sort_option(occasion: Occasion) -> bool:
+    due = occasion.finding.due
+    return due is not None and due[0] == c.INVALID_SORT.message
+
+
+def applied_without_its_caller(occasion: Occasion) -> bool:
+    """etcd leaves out the ranges of a txn where no caller waits for it: on the other members, after a
+    timeout, and when it replays its log."""
+    gave_up = any(operation.is_unknown for operation in occasion.operations)
+    return gave_up or may_lag(occasion)
+
+
+def compacted(occasion: Occasion) -> bool:
+    return occasion.run.others_compact or after(sent.compaction)(occasion)
+
+
+# ---- members ----
+
+
+@once
+def _is_single(run: Run) -> bool:
+    """Is the cluster known to have had only one member?"""
+    return run.direct and _began_alone(run) and not _members_changed(run)
+
+
+def _members_changed(run: Run) -> bool:
+    by_request = sent.matching(run, sent.member_addition) or sent.matching(run, sent.member_removal)
+    return bool(by_request) or any(environment(run).of({Effect.MEMBERSHIP}))
+
+
+def members_changed(occasion: Occasion) -> bool:
+    return _members_changed(occasion.run)
+
+
+def single_member(occasion: Occasion) -> bool:
+    """The cluster began with one member, so that it may have been its own quorum."""
+    return _began_alone(occasion.run)
+
+
+@once
+def _began_alone(run: Run) -> bool:
+    joined = min((added.call_time_ns for added in sent.matching(run, sent.member_addition)), default=NEVER)
+    return len({header.member for header in run.headers if header.back < joined}) == 1
+
+
+def may_lag(occasion: Occasion) -> bool:
+    """A member can be behind what has been acknowledged, unless it is alone and has never restarted."""
+    return not _is_single(occasion.run) or restarted(occasion)
+
+
+def restarted(occasion: Occasion) -> bool:
+    """Some member had."""
+    return environment(occasion.run).windows({Effect.RESTART}).touches(0, _until(occasion))
+
+
+def updated_a_removed_member(occasion: Occasion) -> bool:
+    run = occasion.run
+    updated, removed = (
+        {sent.request_of(operation).get("ID") for operation in sent.matching(run, kind)}
+        for kind in (sent.member_update, sent.member_removal)
+    )
+    removed_by_a_fault = any(environment(run).of({Effect.MEMBERSHIP}))
+    return run.continued or bool(updated if removed_by_a_fault else updated & removed)
+
+
+def promoted_before_the_leader_knew(occasion: Occasion) -> bool:
+    """The promotion came before the leader had had the time to apply the learner's addition."""
+    run = occasion.run
+    delays = environment(run).leader_delays
+    return any(
+        added.call_time_ns <= (promotion.return_time_ns or NEVER)
+        and promotion.call_time_ns < delays.after(added.return_time_ns or NEVER, LAG)
+        for promotion in occasion.operations
+        for added in sent.matching(run, sent.member_addition)
+        if _may_have_added(added, sent.request_of(promotion).get("ID"))
+    )
+
+
+def _may_have_added(addition: Operation, member_id: object) -> bool:
+    response: Any = addition.response
+    return addition.is_unknown or (addition.is_ok and response.get("member", {}).get("ID") == member_id)
+
+
+def at_a_follower(occasion: Occasion) -> bool:
+    """One of the finding's requests went to a member that is not known to have led at that time."""
+
+    def leader_at(moment: int) -> str:
+        return next((leader for at, leader in reversed(occasion.run.leaders) if at <= moment), ANY)
+
+    return not occasion.run.knows_members or any(
+        leader_at(operation.call_time_ns) != operation.tags.get("member") for operation in occasion.operations
+    )
+
+
+def crashed_before_it_served(occasion: Occasion) -> bool:
+    """With automatic compaction."""
+    lives = occasion.lives.of(_member(occasion))
+    early = not lives or any(life.has_crashed and not life.has_served for life in lives)
+    return occasion.run.others_compact and early
+
+
+# ---- snapshots ----
+
+
+def _may_have_fallen_behind(occasion: Occasion) -> bool:
+    """What is left to ask where the member's log does not tell whether it got a snapshot."""
+    run = occasion.run
+    return bool(environment(run).behind(_member(occasion), 0, _until(occasion))) or _members_changed(run)
+
+
+def _snapshots(occasion: Occasion, logged: Callable[[Life], bool]) -> bool:
+    lives = occasion.lives.of(_member(occasion))
+    return any(map(logged, lives)) if lives else _may_have_fallen_behind(occasion)
+
+
+def got_a_snapshot(occasion: Occasion) -> bool:
+    return _snapshots(occasion, lambda life: life.snapshots_received > 0)
+
+
+def crashed_after_a_snapshot(occasion: Occasion) -> bool:
+    return _snapshots(occasion, lambda life: life.has_crashed and life.snapshots_received > 0)
+
+
+def crashed_with_two_snapshots(occasion: Occasion) -> bool:
+    """It had received a snapshot while the one before still waited to be installed."""
+    return _snapshots(
+        occasion, lambda life: life.has_crashed and life.snapshots_received >= life.snapshots_installed + 2
+    )
+
+
+def rebuilt_its_index(occasion: Occasion) -> bool:
+    """A member does that when it starts, and when it installs a snapshot."""
+    restarts = environment(occasion.run).restarts(_member(occasion))
+    return occasion.run.continued or restarts.touches(0, _until(occasion)) or got_a_snapshot(occasion)
+
+
+def database_ahead_of_snapshot(occasion: Occasion) -> bool:
+    """The failed assertion gives both indexes. A database that is behind its snapshot has another cause."""
+    for record in occasion.finding.records:
+        if found := _INDEXES.search(record["message"]):
+            return int(found[1]) > int(found[2])
+    return False
+
+
+def defragmented_beside_a_snapshot(occasion: Occasion) -> bool:
+    """One member had both."""
+    members = {
+        str(operation.tags.get("member")) for operation in sent.matching(occasion.run, sent.defragmentation)
+    }
+    if occasion.finding.has(Code.CRASH_IN_LOG):
+        members &= {_member(occasion)}
+    return any(life.snapshots_received for member in members for life in occasion.lives.of(member))
+
+
+# ---- crashes ----
+
+
+def _crashed_after(occasion: Occasion, requests: Iterable[Operation], at_its_member: bool) -> bool:
+    """Was a member stopped during one of these requests, or soon after it?"""
+    run = occasion.run
+    for request in requests:
+        restarts = environment(run).restarts(str(request.tags.get("member")) if at_its_member else ANY)
+        if restarts.touches(request.call_time_ns, (request.return_time_ns or request.call_time_ns) + UNSAVED):
+            return True
+    return False
+
+
+def crashed_in_a_defragmentation(occasion: Occasion) -> bool:
+    return _crashed_after(occasion, sent.matching(occasion.run, sent.defragmentation), at_its_member=True)
+
+
+def crashed_in_a_compaction(occasion: Occasion) -> bool:
+    """Every member carries a compaction out, whichever was asked."""
+    if occasion.run.others_compact:
+        return restarted(occasion)
+    return _crashed_after(occasion, sent.matching(occasion.run, sent.compaction), at_its_member=False)
+
+
+def paused(occasion: Occasion) -> bool:
+    """A member had stood still shortly before."""
+    stood_still = environment(occasion.run).windows({Effect.PAUSE, Effect.STALL})
+    return stood_still.touches(occasion.finding.at_ns - AFTERMATH, _until(occasion))
+
+
+def leader_had(*faults: str) -> Precondition:
+    """The finding about a leader lists the faults that it had itself meanwhile."""
+    return lambda occasion: any(record.get("fault") in faults for record in occasion.finding.records)
+
+
+# ---- watches ----
+
+
+@once
+def _watchers_by_name(run: Run) -> dict[str, Watcher]:
+    return {watcher.name: watcher for watcher in run.watches}
+
+
+def _watcher(occasion: Occasion) -> Watcher | None:
+    return _watchers_by_name(occasion.run).get(occasion.finding.part or "")
+
+
+def was_watched(occasion: Occasion) -> bool:
+    """The member had watchers: a client's, or its own for locks and elections."""
+    run, member = occasion.run, _member(occasion)
+    by_clients = any(_may_be_at(run, watcher.member, member) for watcher in run.watches)
+    return by_clients or sent_to_the_member(sent.inner_watch)(occasion)
+
+
+def progress_was_requested(occasion: Occasion) -> bool:
+    """Only the response to a progress request takes another way than events. Periodic ones do not."""
+    lines = _requested_progress(occasion.run)
+    return any(record.get("line") in lines for record in occasion.finding.records)
+
+
+@once
+def _requested_progress(run: Run) -> set[int]:
+    return {delivery.line for watcher in run.watches for delivery in watcher.deliveries if delivery.requested}
+
+
+def began_in_the_future(occasion: Occasion) -> bool:
+    """The watch asked for a revision that its member had not reached when it created the watch."""
+    watcher = _watcher(occasion)
+    return watcher is not None and watcher.request.start_revision > watcher.deliveries[0].revision
+
+
+def compacted_past_the_event(occasion: Occasion) -> bool:
+    run, lost = occasion.run, occasion.finding.revision or 0
+    return run.others_compact or any(
+        isinstance(operation.call, c.Compact)
+        and operation.call.revision > lost
+        and operation.call_time_ns <= _until(occasion)
+        for operation in sent.matching(run, sent.compaction)
+    )
+
+
+# ---- lost entries ----
 
 
 def cut_log(occasion: Occasion) -> bool:
@@ -56,10 +383,13 @@ def _after_a_loss(finding: Finding, losses: Sequence[tuple[str, int]]) -> bool:
     return of_it and finding.has(Code.CRASH_IN_LOG, Code.MEMBER_NOT_RECOVERED)
 
 
+# ---- hashes and leases ----
+
+
 def of_a_hash(occasion: Occasion) -> bool:
     """The revision that went back is in the response to `Hash`."""
-    hashes = (each.id for each, _, _ in occasion.run.answered("Maintenance/Hash"))
-    return occasion.finding.operations[-1] in hashes
+    last = _last_operation(occasion)
+    return last is not None and sent.hash_of_the_database(last)
 
 
 def leader_lagged(occasion: Occasion) -> bool:
@@ -91,6 +421,45 @@ def leader_stood_still(occasion: Occasion) -> bool:
         and since <= cause.end
         and around.leadership.changes.touches(cause.start, cause.served)
         for cause in around.of({Effect.PAUSE, Effect.STALL})
+    )
+
+
+# ---- locks and elections ----
+
+
+def waiter_was_logged_in(occasion: Occasion) -> bool:
+    return any(trial.get("logged_in") for trial in occasion.finding.records)
+
+
+def had_to_wait(occasion: Occasion) -> bool:
+    """Somebody else had contended for the lock, so the caller's key could go while it waited."""
+    return any(
+        isinstance(waiter.call, Lock) and _has_a_rival(occasion.run, waiter, waiter.call.name)
+        for waiter in occasion.operations
+    )
+
+
+def _has_a_rival(run: Run, waiter: Operation, name: bytes) -> bool:
+    """By the service, or by a client that writes a key of the lock itself."""
+
+    def contends(other: Operation) -> bool:
+        if isinstance(other.call, c.Put | c.Txn):
+            return any(put.key.startswith(name + b"/") for put in puts(other.call))
+        return sent.inner_watch(other) and c.data(sent.request_of(other).get("name", "")) == name
+
+    earlier = takewhile(lambda other: other.call_time_ns < (waiter.return_time_ns or NEVER), run.history)
+    return any(other.id != waiter.id and contends(other) for other in earlier)
+
+
+def another_caller_came_first(occasion: Occasion) -> bool:
+    """The member's own watch stream keeps the token of the caller for whom it was opened."""
+    refused = occasion.operations[0]
+    has_unseen_callers = occasion.run.continued or occasion.run.own_prefix is not None
+    return has_unseen_callers or any(
+        other.id != refused.id
+        and other.call_time_ns < (refused.return_time_ns or NEVER)
+        and _may_be_at(occasion.run, other.tags.get("member"), refused.tags.get("member"))
+        for other in sent.matching(occasion.run, sent.inner_watch)
     )
 
 

@@ -8,11 +8,8 @@ from typing import Final
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.requests import each_of
 from gauntlet.checkers.guarantees import Finding
-from gauntlet.checkers.known_bugs import txns
 from gauntlet.checkers.lock.records import Lock
-from gauntlet.checkers.model.requests import Collision, collisions
 from gauntlet.checkers.run import error_of
 from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG_REVISION, forbidden
 from gauntlet.harness.known_bugs.entry import Shows
@@ -59,30 +56,16 @@ def lost_entries(finding: Finding, _operations: Sequence[Operation]) -> bool:
     return finding.code in _OF_LOST_ENTRIES
 
 
-def only_compares(finding: Finding, operations: Sequence[Operation]) -> bool:
-    call = operations[-1].call if operations else None
-    return finding.has(Code.STALE_RESPONSE) and isinstance(call, c.Txn) and not (call.success or call.failure)
+def either(*symptoms: Shows) -> Shows:
+    return lambda finding, operations: any(shows(finding, operations) for shows in symptoms)
 
 
-def _overlooked(finding: Finding, operations: Sequence[Operation]) -> list[Collision]:
-    """Of a txn that can change a key twice: its collisions, if etcd overlooks them all."""
-    call = operations[-1].call if operations else None
-    if not finding.has(Code.TXN_CHANGED_KEY_TWICE) or not isinstance(call, c.Txn):
-        return []
-    found = list(collisions(call))
-    return found if all(map(txns.overlooked, found)) else []
+def invalid_request_served(finding: Finding, _operations: Sequence[Operation]) -> bool:
+    return finding.due is not None and finding.due[1] == "no error"
 
 
-def inner_txns_change_a_key_twice(finding: Finding, operations: Sequence[Operation]) -> bool:
-    return any(map(txns.in_a_later_txn, _overlooked(finding, operations)))
-
-
-def open_delete_of_a_put_key(finding: Finding, operations: Sequence[Operation]) -> bool:
-    return any(map(txns.open_ended, _overlooked(finding, operations)))
-
-
-def refused_for_a_read(*errors: str) -> Shows:
-    """A txn with a read was refused with one of these, or timed out where one was due, and was applied."""
+def refused_txn_applied(*errors: str) -> Shows:
+    """A txn was refused with one of these errors, or timed out where one was due, and was applied."""
 
     def shows(finding: Finding, operations: Sequence[Operation]) -> bool:
         def failed(txn: Operation) -> bool:
@@ -90,26 +73,9 @@ def refused_for_a_read(*errors: str) -> Shows:
                 return finding.guarantee == "refusals" and bool(finding.due and finding.due[0] in errors)
             return finding.has(Code.REFUSED_WRITE_APPLIED) and error_of(txn).get("message") in errors
 
-        return any(
-            failed(operation) and any(isinstance(part, c.Range) for part in each_of(operation.call))
-            for operation in operations
-        )
+        return any(isinstance(operation.call, c.Txn) and failed(operation) for operation in operations)
 
     return shows
-
-
-def stayed_leader(*faults: str) -> Shows:
-    """While it had one of these faults itself."""
-    return lambda finding, _operations: (
-        finding.guarantee == "leaders" and any(each.get("fault") in faults for each in finding.records)
-    )
-
-
-def with_call(rpc: str, code: Code) -> Shows:
-    return lambda finding, operations: (
-        finding.has(code)
-        and any(isinstance(each.call, c.Other) and each.call.rpc == rpc for each in operations)
-    )
 
 
 def _follows(operations: Sequence[Operation], first: tuple[type, ...], asked: tuple[type, ...]) -> bool:
@@ -164,7 +130,7 @@ def inner_watch_refused(finding: Finding, operations: Sequence[Operation]) -> bo
     return waits and str(error_of(operations[0]).get("message")).startswith("rpc error: ")
 
 
-def waiter_of_a_user_stayed(finding: Finding, _operations: Sequence[Operation]) -> bool:
+def waiter_stayed(finding: Finding, _operations: Sequence[Operation]) -> bool:
     return finding.has(Code.SERVICE_UNAVAILABLE) and any(
-        each.get("service") == ABANDONED and each.get("logged_in") for each in finding.records
+        trial.get("service") == ABANDONED for trial in finding.records
     )

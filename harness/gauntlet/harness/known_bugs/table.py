@@ -2,7 +2,8 @@
 
 A run says which of them it met. They do not make a verdict invalid, unless everything counts (`--strict`), so
 that a suite goes red for what is new. A request that ends or spoils a cluster is kept out of such a run, so
-that the bug does not hide the next one.
+that the bug does not hide the next one. Bugs that lose data or skip checks in old releases do make it
+invalid, and a hint names the release that fixes them.
 """
 
 from __future__ import annotations
@@ -11,26 +12,34 @@ from typing import Final
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.harness.known_bugs import asks, preconditions, shows
+from gauntlet.harness.known_bugs import asks, preconditions, sent, shows
 from gauntlet.harness.known_bugs.entry import KnownBug as KnownBug
 from gauntlet.harness.known_bugs.oddities import ODDITIES
 
 ENDED_EARLY: Final = (Code.LEASE_ENDED_EARLY, Code.KEY_GONE_BEFORE_LEASE)
 ENDED_AFTER_A_PAUSE: Final = tuple(code.variant("AFTER_PAUSE") for code in ENDED_EARLY)
+CHANGED_TWICE: Final = (Code.TXN_CHANGED_KEY_TWICE, Code.KEY_CHANGED_TWICE_IN_REVISION)
+DIVERGED: Final = (Code.MEMBERS_DIFFER, Code.HASH_MISMATCH)
+APPLIED_TWICE: Final = (Code.WRITE_APPLIED_TWICE, Code.REVISION_WITHOUT_WRITE, Code.UNREQUESTED_WRITE)
+LOST_REVISIONS: Final = (
+    *(Code.STALE_RESPONSE, Code.REVISION_WENT_BACK, Code.FALSE_FUTURE_REVISION),
+    *(Code.REVISION_REUSED, Code.TWO_WRITES_WITH_ONE_REVISION),
+)
+LOST_WRITES: Final = (*LOST_REVISIONS, Code.ACKNOWLEDGED_WRITE_MISSING, Code.LOST_WRITE, Code.LOST_ELEMENT)
 
 KEEPS_ABANDONED_KEY: Final = KnownBug(
     "etcd#13330",
     "with authentication on, a cancelled Lock call leaves its key, which blocks later waiters",
     "3.4-",
-    shows.waiter_of_a_user_stayed,
-    preconditions.in_code,
+    shows.waiter_stayed,
+    preconditions.waiter_was_logged_in,
 )
 
 KNOWN_BUGS: Final = (
     KnownBug(
         "CVE-2026-33343",
         "nested transactions bypass permission checks",
-        "3.4-3.4.42 3.5-3.5.28 3.6-3.6.9",
+        "3.4-3.4.42 3.5-3.5.28 3.6-3.6.9 3.7-3.7.0-beta.0",
         shows.codes(Code.INNER_TXN_WITHOUT_PERMISSION),
         preconditions.in_code,
         cases=("auth.txn_nested_put_denied", "auth.txn_nested_comparison_denied"),
@@ -38,7 +47,7 @@ KNOWN_BUGS: Final = (
     KnownBug(
         "etcd#21681",
         "a put in a txn returns the previous value without read permission",
-        "3.4-3.4.44 3.5-3.5.30 3.6-3.6.11",
+        "3.4-3.4.44 3.5-3.5.30 3.6-3.6.11 3.7-3.7.0-beta.0",
         shows.codes(Code.TXN_PREV_KV_WITHOUT_PERMISSION),
         preconditions.in_code,
         cases=("auth.txn_prev_kv_denied",),
@@ -55,7 +64,7 @@ KNOWN_BUGS: Final = (
         "any user can list a lease's keys",
         "3.4-3.4.26 3.5-3.5.9",
         shows.codes(Code.LEASE_KEYS_DISCLOSED, Code.NEW_LEASE_KEY_DISCLOSED),
-        preconditions.in_code,
+        preconditions.names(sent.listing_keys_of_a_lease),
     ),
     KnownBug(
         "keys of a lease",
@@ -67,38 +76,42 @@ KNOWN_BUGS: Final = (
     KnownBug(
         "etcd#21694",
         "MemberUpdate turns a learner into a voter",
-        "3.5-3.5.31 3.6-3.6.12",
-        shows.with_call("Cluster/MemberUpdate", Code.LEARNER_BECAME_VOTER_BY_ITSELF),
-        preconditions.in_code,
+        "3.4-3.5.31 3.6-3.6.12 3.7-3.7.0-beta.0",
+        shows.codes(Code.LEARNER_BECAME_VOTER_BY_ITSELF),
+        preconditions.names(sent.member_update),
     ),
     KnownBug(
         "etcd#15096",
         "a learner that never started can be promoted",
         "3.4-3.4.24 3.5-3.5.7",
         shows.codes(Code.PROMOTED_LEARNER_THAT_NEVER_STARTED),
-        preconditions.in_code,
+        preconditions.promoted_before_the_leader_knew,
     ),
     KnownBug(
         "etcd#16490",
         "the JSON gateway does not offer HashKV",
         "3.4-3.5.10",
-        shows.with_call("Maintenance/HashKV", Code.NOT_OFFERED_BY_GATEWAY),
-        preconditions.in_code,
+        shows.codes(Code.NOT_OFFERED_BY_GATEWAY),
+        preconditions.names(sent.hash_of_keys),
         cases=("gateway.maintenance_hash",),
     ),
     KnownBug(
         "etcd#20693",
         "a watch from a negative revision is cancelled as compacted, or makes others lose events",
-        "3.4-3.5.24 3.6-3.6.6",
+        "3.4-3.4.38 3.5-3.5.24 3.6-3.6.6 3.7-3.7.0-beta.0",
         shows.codes(Code.NEGATIVE_REVISION_COMPACTED, Code.LOST_EVENT_BESIDE_NEGATIVE_REVISION),
         preconditions.in_code,
     ),
     KnownBug(
         "etcd#20757",
         "with authentication on, only the leader can promote a learner",
-        "3.4-3.5.28 3.6-3.6.6",
-        shows.with_call("Cluster/MemberPromote", Code.NEVER_ANSWERED),
-        preconditions.in_code,
+        "3.4-3.5.28 3.6-3.6.6 3.7-3.7.0-beta.0",
+        shows.codes(Code.NEVER_ANSWERED),
+        preconditions.all_of(
+            preconditions.names(sent.promotion),
+            preconditions.at_a_follower,
+            preconditions.after(sent.with_authentication),
+        ),
     ),
     KnownBug(
         "etcd#18089",
@@ -109,17 +122,17 @@ KNOWN_BUGS: Final = (
     ),
     KnownBug(
         "etcd#19179",
-        "a watch from the revision at which the store was compacted can still miss a delete",
+        "a watch from the revision at which the store was compacted misses a delete after a restart",
         "3.4.34-3.4.36 3.5.16-3.5.18",  # earlier releases lose it anyway
         shows.codes(Code.LOST_DELETE_AT_COMPACTION),
-        preconditions.in_code,
+        preconditions.rebuilt_its_index,
     ),
     KnownBug(
         "etcd#15619",
         "a permission on an empty range is accepted",
         "3.4-3.4.25 3.5-3.5.8",
         shows.codes(Code.PERMISSION_FOR_NO_KEY),
-        preconditions.in_code,
+        preconditions.names(sent.grant_of_a_permission),
         cases=("auth.refuses_a_permission_over_an_empty_range",),
     ),
     KnownBug(
@@ -127,21 +140,21 @@ KNOWN_BUGS: Final = (
         "a member crashes if its database is remapped while watchers catch up",
         "3.5-3.5.2",
         shows.log(r"syncWatchers|kvsToEvents"),
-        preconditions.in_code,
+        preconditions.was_watched,
     ),
     KnownBug(
         "etcd#15220",
         "a progress notification overtakes events",
         "3.4-3.4.25 3.5-3.5.8",
         shows.codes(Code.PROGRESS_OVERTOOK_EVENT, Code.PROGRESS_WENT_BACK),
-        preconditions.in_code,
+        preconditions.progress_was_requested,
     ),
     KnownBug(
         "etcd#20221",
         "a watch from a future revision gets older events or notifications",
-        "3.4-3.4.38 3.5-3.5.22 3.6-3.6.2",
+        "3.4-3.4.38 3.5-3.5.22 3.6-3.6.2 3.7-3.7.0-beta.0",
         shows.codes(Code.PROGRESS_BEFORE_START, Code.EVENT_BEFORE_START),
-        preconditions.in_code,
+        preconditions.began_in_the_future,
     ),
     KnownBug(
         "progress before a new watch",
@@ -189,15 +202,15 @@ KNOWN_BUGS: Final = (
         "etcd#13527",
         "a replaced leader with a stalled disk still claims to lead",
         "3.4-",
-        shows.stayed_leader("stalled-disk", "slow-disk"),
-        preconditions.in_code,
+        shows.codes(Code.REPLACED_LEADER_DID_NOT_STEP_DOWN),
+        preconditions.leader_had("stalled-disk", "slow-disk"),
     ),
     KnownBug(
         "etcd#22326",
         "blocked log output hangs a member, and a replaced leader still claims to lead",
         "3.5-",
-        shows.stayed_leader("unread-log"),
-        preconditions.in_code,
+        shows.codes(Code.REPLACED_LEADER_DID_NOT_STEP_DOWN),
+        preconditions.leader_had("unread-log"),
     ),
     KnownBug(
         "etcd#22140",
@@ -240,29 +253,29 @@ KNOWN_BUGS: Final = (
         "cancelling a read-only txn crashes the member",
         "3.5-3.5.5",
         shows.log(r"unexpected error during txn.*doSerialize"),
-        preconditions.in_code,
+        preconditions.sent_to_the_member(sent.unfinished_read_only_txn),
     ),
     KnownBug(
         "etcd#14891",
         "logging a cancelled read-only txn as slow crashes the member",
         "3.4-3.4.23 3.5.5-3.5.7",
         shows.log(r"nil pointer.*warnOfExpensiveReadOnlyTxnRequest"),
-        preconditions.in_code,
+        preconditions.sent_to_the_member(sent.unfinished_read_only_txn),
     ),
     KnownBug(
         "etcd#22376",
         "compacting at a txn that puts a key after an open-ended delete loses the value",
         "3.5.16-",
         shows.log(r"range failed to find revision pair"),
-        preconditions.in_code,
+        preconditions.all_of(preconditions.after(sent.put_into_an_open_delete), preconditions.compacted),
         asks=asks.changes_a_key_twice,
     ),
     KnownBug(
         "etcd#16380",
         "nested transactions can put and delete the same key",
         "3.4-",
-        shows.inner_txns_change_a_key_twice,
-        preconditions.in_code,
+        shows.codes(*CHANGED_TWICE),
+        preconditions.changed_a_key_twice(sent.delete_in_a_later_txn),
         asks=asks.changes_a_key_twice,
         cases=("txn.refuses_to_delete_what_an_earlier_nested_txn_puts",),
     ),
@@ -270,23 +283,22 @@ KNOWN_BUGS: Final = (
         "etcd#22395",
         "a txn that deletes an open-ended range and puts a key in it crashes members",
         "3.4-",
-        lambda finding, operations: (
-            shows.open_delete_of_a_put_key(finding, operations)
-            or finding.has(Code.KEY_CHANGED_TWICE_IN_REVISION)
-            or shows.log(r"txn\.(put|txn|Txn|executeTxn)\b|applyTxn|during txn with writes")(
-                finding, operations
-            )
+        shows.either(
+            shows.codes(*CHANGED_TWICE),
+            shows.log(r"txn\.(put|txn|Txn|executeTxn)\b|applyTxn|during txn with writes"),
         ),
-        preconditions.in_code,
+        preconditions.changed_a_key_twice(sent.put_into_an_open_delete),
         asks=asks.changes_a_key_twice,
         cases=("txn.refuses_to_put_what_is_deleted_from_a_key_on",),
     ),
     KnownBug(
         "txn refused for its reads",
         "a txn denied for its reads is applied by the other members, which diverge",
-        "3.4-3.7",
-        shows.refused_for_a_read("etcdserver: permission denied"),
-        preconditions.in_code,
+        "3.4-3.7.0-rc.0",
+        shows.refused_txn_applied("etcdserver: permission denied"),
+        preconditions.all_of(
+            preconditions.names(sent.txn_with_a_range), preconditions.applied_without_its_caller
+        ),
         asks=asks.writes_and_reads,
         of_users=True,
         spoils=True,
@@ -294,9 +306,11 @@ KNOWN_BUGS: Final = (
     KnownBug(
         "etcd#18667",
         "a txn rejected for the revision it reads is applied by the other members, which diverge",
-        "3.4-3.7",
-        shows.refused_for_a_read(c.COMPACTED.message, c.FUTURE_REVISION.message),
-        preconditions.in_code,
+        "3.4-3.7.0-rc.0",
+        shows.refused_txn_applied(c.COMPACTED.message, c.FUTURE_REVISION.message),
+        preconditions.all_of(
+            preconditions.names(sent.txn_with_a_range), preconditions.applied_without_its_caller
+        ),
         asks=asks.writes_and_reads_the_past,
         spoils=True,
     ),
@@ -304,29 +318,31 @@ KNOWN_BUGS: Final = (
         "compare-only txn",
         "a txn without operations reads stale state",
         "3.4-",
-        shows.only_compares,
-        preconditions.in_code,
+        shows.codes(Code.STALE_RESPONSE),
+        preconditions.all_of(preconditions.ends_with(sent.txn_without_operations), preconditions.may_lag),
     ),
     KnownBug(
         "etcd#21966",
         "Status crashes a removed member",
         "3.4-",
         shows.log(r"IsLocalMemberLearner"),
-        preconditions.in_code,
+        preconditions.members_changed,
     ),
     KnownBug(
         "users read during a snapshot",
         "with authentication on, a member panics when it looks up a user while it installs a snapshot",
         "3.5-",
         shows.log(r"nil pointer.*UnsafeRange < (schema\.unsafeGet|auth\.get)(User|Role)"),
-        preconditions.in_code,
+        preconditions.all_of(
+            preconditions.after(sent.with_authentication), preconditions.crashed_after_a_snapshot
+        ),
     ),
     KnownBug(
         "update of a removed member",
         "replaying the update of a removed member crashes a member at startup",
-        "3.5-3.5.17 3.6-3.6.1",  # 3.5.36 has a guard; the releases between were not looked at
+        "3.5-3.5.31 3.6-3.6.1 3.7-3.7.0-beta.0",
         shows.log(r"UpdateRaftAttributes"),
-        preconditions.in_code,
+        preconditions.updated_a_removed_member,
     ),
     KnownBug(
         "refused update",
@@ -345,7 +361,7 @@ KNOWN_BUGS: Final = (
         "MemberUpdate with empty or invalid peer URLs crashes members",
         "3.4-",
         shows.log(r"MemberUpdate|UpdatePeer|newURLs|failed to .*URL"),
-        preconditions.in_code,
+        preconditions.after(sent.invalid_peer_urls),
         asks=asks.takes_urls_away,
     ),
     KnownBug(
@@ -353,7 +369,7 @@ KNOWN_BUGS: Final = (
         "a user or role name above 32,768 bytes crashes every member",
         "3.4-",
         shows.log(r"key too large"),
-        preconditions.in_code,
+        preconditions.after(sent.name_too_long),
         asks=asks.names_too_long,
     ),
     KnownBug(
@@ -361,23 +377,23 @@ KNOWN_BUGS: Final = (
         "an unknown Alarm action crashes the member",
         "3.4-",
         shows.log(r"maintenanceServer\)\.Alarm|nil pointer.*AlarmResponse\)\.Size"),
-        preconditions.in_code,
+        preconditions.sent_to_the_member(sent.unknown_alarm_action),
         asks=asks.unknown_alarm_action,
     ),
     KnownBug(
         "alarm without a name",
         "activating an unknown alarm type crashes every member",
-        "3.4-3.6",
+        "3.4-3.6.0-rc.0",
         shows.log(r"unimplemented alarm activation"),
-        preconditions.in_code,
+        preconditions.after(sent.unknown_alarm),
         asks=asks.unknown_alarm,
     ),
     KnownBug(
         "alarm NONE",
         "raising the alarm NONE for member 0 crashes every member",
-        "3.4-3.5",
+        "3.4-3.5.0-rc.1",
         shows.log(r"key required"),
-        preconditions.in_code,
+        preconditions.after(sent.alarm_none),
         asks=asks.raises_no_alarm,
     ),
     KnownBug(
@@ -385,7 +401,7 @@ KNOWN_BUGS: Final = (
         "an unknown alarm type in the log crashes members during a downgrade",
         "3.6-",
         shows.log(r"could not visit EnumNumber"),
-        preconditions.in_code,
+        preconditions.after(sent.unknown_alarm),
         asks=asks.unknown_alarm,
     ),
     KnownBug(
@@ -428,7 +444,7 @@ KNOWN_BUGS: Final = (
         "Hash reports an old revision while its member installs a snapshot",
         "3.5-",
         shows.codes(Code.REVISION_WENT_BACK),
-        preconditions.of_a_hash,
+        preconditions.all_of(preconditions.of_a_hash, preconditions.got_a_snapshot),
     ),
     KnownBug(
         "compaction at 0",
@@ -442,16 +458,16 @@ KNOWN_BUGS: Final = (
         "etcd#13554",
         "sort options are not checked, and an unknown sort target crashes the member",
         "3.4-3.6",
-        lambda finding, _operations: finding.due == (c.INVALID_SORT.message, "no error"),
-        preconditions.in_code,
+        shows.invalid_request_served,
+        preconditions.invalid_sort_option,
         cases=("errors.range_with_an_unknown_order", "errors.range_with_an_unknown_sort_target"),
     ),
     KnownBug(
         "etcd#13086",
         "granting a role no permission at all crashes the member",
-        "3.4-3.4.25",
+        "3.4-3.4.25 3.5-3.5.0-rc.1",
         shows.log(r"nil pointer.*authStore\)\.RoleGrantPermission"),
-        preconditions.in_code,
+        preconditions.after(sent.missing_permission),
         asks=lambda rpc, request: rpc == "Auth/RoleGrantPermission" and not request.HasField("perm"),
         cases=("auth.refuses_a_missing_permission",),
     ),
@@ -470,7 +486,7 @@ KNOWN_BUGS: Final = (
     KnownBug(
         "CVE-2026-33413",
         "any user may compact, move the leader and raise alarms",
-        "3.4-3.4.42 3.5-3.5.28 3.6-3.6.9",
+        "3.4-3.4.42 3.5-3.5.28 3.6-3.6.9 3.7-3.7.0-beta.0",
         cases=tuple(f"auth.only_root_may_{what}" for what in ("compact", "move_the_leader", "raise_alarms")),
     ),
     KnownBug(
@@ -478,7 +494,7 @@ KNOWN_BUGS: Final = (
         "Lock succeeds for a contender whose lease has expired",
         "3.4-3.5",
         shows.lock_without_its_key,
-        preconditions.in_code,
+        preconditions.had_to_wait,
         cases=("lock.a_contender_whose_lease_is_revoked_gets_an_error",),
     ),
     KEEPS_ABANDONED_KEY,
@@ -495,21 +511,21 @@ KNOWN_BUGS: Final = (
         "Lock and Campaign fail with `invalid auth token` for the outdated token of an earlier caller",
         "3.4-",
         shows.inner_watch_refused,
-        preconditions.in_code,
+        preconditions.another_caller_came_first,
     ),
     KnownBug(
         "etcd#20426",
         "with ETCD_VERIFY, a leader panics when it sends a snapshot of a database that is ahead of it",
         "3.6-",
         shows.log(r"verifySnapshotIndex < \S+createMergedSnapshotMessage"),
-        preconditions.in_code,
+        preconditions.database_ahead_of_snapshot,
     ),
     KnownBug(
         "compaction before the start",
         "a member panics if it takes longer to start than its --auto-compaction-retention",
         "3.5-",
         shows.log(r"nil pointer.*processInternalRaftRequestOnce < \S+Compact < v3compactor"),
-        preconditions.in_code,
+        preconditions.crashed_before_it_served,
     ),
     KnownBug(
         "etcd#13589",
@@ -522,7 +538,90 @@ KNOWN_BUGS: Final = (
         "a member crashes if it receives a snapshot before it has installed the one before",
         "3.4-",
         shows.log(r"failed to open snapshot backend"),
-        preconditions.in_code,
+        preconditions.crashed_with_two_snapshots,
+    ),
+    # These are only named: a run that meets one stays invalid.
+    KnownBug(
+        "etcd#13766",
+        "a member that crashes under load can skip a write, and diverges",
+        "3.5-3.5.3",
+        shows.codes(*LOST_WRITES, *DIVERGED),
+        preconditions.restarted,
+        counts=True,
+    ),
+    KnownBug(
+        "etcd#14370",
+        "a single member acknowledges a write before it is on the disk, and loses it in a crash",
+        "3.4-3.4.21 3.5-3.5.5",
+        shows.codes(*LOST_WRITES),
+        preconditions.all_of(preconditions.single_member, preconditions.restarted),
+        counts=True,
+    ),
+    KnownBug(
+        "etcd#14571",
+        "a member keeps its old permissions after it installs a snapshot",
+        "3.4.20-3.4.22 3.5.5-3.5.6",
+        shows.codes(Code.FALSE_PERMISSION_DENIED, Code.SERVED_WITHOUT_PERMISSION, *DIVERGED),
+        preconditions.all_of(preconditions.after(sent.with_authentication), preconditions.got_a_snapshot),
+        counts=True,
+    ),
+    KnownBug(
+        "etcd#14685",
+        "a member that crashes in a defragmentation applies writes twice",
+        "3.5-3.5.6",
+        shows.codes(*APPLIED_TWICE, *DIVERGED),
+        preconditions.crashed_in_a_defragmentation,
+        counts=True,
+    ),
+    KnownBug(
+        "etcd#15271",
+        "a watch goes back in time after its member installs a snapshot",
+        "3.4-3.4.25 3.5-3.5.8",
+        shows.codes(Code.EVENT_SENT_TWICE, Code.EVENTS_OUT_OF_ORDER, Code.NEEDLESS_COMPACTION_NOTICE),
+        preconditions.got_a_snapshot,
+        counts=True,
+    ),
+    KnownBug(
+        "etcd#17529",
+        "a watch whose stream is full loses compacted events without a notice",
+        "3.4-3.4.31 3.5-3.5.13",
+        shows.codes(Code.SILENT_SKIP_OVER_COMPACTION, Code.LOST_WATCH_EVENT),
+        preconditions.compacted_past_the_event,
+        counts=True,
+    ),
+    KnownBug(
+        "etcd#17780",
+        "a member that crashes in a compaction can lower its revision",
+        "3.4-3.4.32 3.5-3.5.14",
+        shows.codes(*LOST_REVISIONS, *DIVERGED),
+        preconditions.crashed_in_a_compaction,
+        counts=True,
+    ),
+    KnownBug(
+        "etcd#20271",
+        "a defragmentation during the installation of a snapshot corrupts the database",
+        "3.4-3.4.38 3.5-3.5.23 3.6-3.6.5 3.7-3.7.0-beta.0",
+        shows.either(shows.codes(*DIVERGED), shows.log(r"(?i)page expected to be|defrag")),
+        preconditions.defragmented_beside_a_snapshot,
+        counts=True,
+    ),
+    KnownBug(
+        "etcd#20418",
+        "a linearizable read is stale after a member was paused",
+        "3.4.20-3.4.42 3.5-3.5.28 3.6-3.6.9 3.7-3.7.0-beta.0",
+        shows.codes(Code.STALE_RESPONSE, Code.STALE_READ),
+        preconditions.paused,
+        counts=True,
+    ),
+    KnownBug(
+        "etcd#22386",
+        "under NOSPACE, any user can delete keys, revoke leases, and change users and roles",
+        "3.4-3.5.36",
+        shows.codes(Code.SERVED_WITHOUT_PERMISSION),
+        preconditions.all_of(
+            preconditions.ends_with(sent.change), preconditions.after(sent.raising_no_space)
+        ),
+        counts=True,
     ),
     *ODDITIES,
     # These stand last: they explain nearly any finding, and make the run unknown.

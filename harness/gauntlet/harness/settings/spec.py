@@ -19,6 +19,8 @@ NEWEST: Final = {"3.4": "3.4.23", "3.5": "3.5.36", "3.6": "3.6.17", "3.7": "3.7.
 _PROXIES: Final = ("grpc", "gateway")
 _PROXY: Final = re.compile(r"proxy:(?:(grpc|gateway)(?:@([^:,]+))?:)?")
 _VERSION: Final = re.compile(r"v?([0-9]+)(?:\.([0-9]+))?(?:\.([0-9]+))?(?:[-+][\w.+-]*)?")
+_STAGES: Final = ("alpha", "beta", "rc")
+_PRE_RELEASE: Final = re.compile(rf"-({'|'.join(_STAGES)})\.?([0-9]+)")
 _ENDPOINT: Final = re.compile(r"(?:(https?)://)?((?:[\w.-]+|\[[\w:.%]+\]):([0-9]{1,5}))/?")
 
 
@@ -41,6 +43,15 @@ class Version(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.major}.{self.minor}.{self.patch}"
+
+
+def release_order(text: str) -> tuple[int, ...]:
+    """Returns a key that sorts `3.7.0-alpha.0` before `3.7.0-rc.0`, and that before `3.7.0`. Other suffixes
+    are ignored. ValueError if the text is no version."""
+    stage, number = len(_STAGES), 0
+    if found := _PRE_RELEASE.search(text):
+        stage, number = _STAGES.index(found[1]), int(found[2])
+    return (*Version.parse(text), stage, number)
 
 
 class Kind(StrEnum):

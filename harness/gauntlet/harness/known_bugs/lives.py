@@ -1,0 +1,60 @@
+"""What etcd's log says that a member did between each start and its end."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+_STARTED: Final = '"starting an etcd server"'
+_INFORMATION: Final = '"level":"info"'
+_CRASHED: Final = ('"level":"panic"', '"level":"fatal"', "panic: ", "fatal error: ")
+
+
+@dataclass(slots=True)
+class Life:
+    """One process of a member. Nothing that it logs after a crash counts."""
+
+    has_served: bool = False
+    has_crashed: bool = False
+    snapshots_received: int = 0
+    snapshots_installed: int = 0
+
+    def read(self, line: str) -> None:
+        if self.has_crashed:
+            return
+        if any(sign in line for sign in _CRASHED):
+            self.has_crashed = True
+        elif '"applied incoming Raft snapshot"' in line:
+            self.snapshots_received += 1
+        elif '"applied snapshot"' in line:
+            self.snapshots_installed += 1
+        elif '"ready to serve client requests"' in line:
+            self.has_served = True
+
+
+class Lives:
+    """Reads each member's log once, when a precondition first needs it. folder: has `MEMBER.log`."""
+
+    def __init__(self, folder: Path | None = None) -> None:
+        self._folder = folder
+        self._by_member: dict[str, list[Life]] = {}
+
+    def of(self, member: str) -> list[Life]:
+        """Empty if the log does not tell: there is none, or its level or format hides these lines."""
+        if member not in self._by_member:
+            self._by_member[member] = self._read(member)
+        return self._by_member[member]
+
+    def _read(self, member: str) -> list[Life]:
+        if self._folder is None or not (log := self._folder / f"{member}.log").is_file():
+            return []
+        lives = [Life(has_served=True)]  # the log of a long run's epoch begins while its member runs
+        is_verbose = False
+        with log.open(encoding="utf-8", errors="replace") as lines:
+            for line in lines:
+                is_verbose = is_verbose or _INFORMATION in line
+                if _STARTED in line:
+                    lives.append(Life())
+                lives[-1].read(line)
+        return lives if is_verbose else []
