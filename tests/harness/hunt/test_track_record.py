@@ -54,9 +54,10 @@ def test_a_symptom_counts_for_the_bug_whose_fix_ends_it(release, nodes, fixed, b
 def test_its_fixes_are_those_of_the_known_bugs():
     assert len(SCRIPT["BUGS"]) == 16
     for bug in SCRIPT["BUGS"]:
-        if (known := BY_REFERENCE.get(f"etcd#{bug.number}")) and bug.fix:
+        if bug.fix:
+            known = BY_REFERENCE[f"etcd#{bug.number}"]
             assert [*map(known.affects, (*bug.hunted, *bug.fix))] == [True] * (len(bug.hunted) + 1) + [False]
-            assert bug.labels == (known.reference,)
+            assert known.counts or bug.labels == (known.reference,)
 
 
 def test_a_hunt_gets_ten_minutes_and_no_hints(tmp_path, monkeypatch):

@@ -29,6 +29,7 @@ def test_a_bug_belongs_to_versions() -> None:
     assert older - old == {
         "CVE-2026-33343",
         "CVE-2026-33413",
+        "etcd#20418",
         "etcd#21681",
         "etcd#21694",
         "etcd#22140",
@@ -121,11 +122,12 @@ def test_two_ways_to_change_a_key_twice() -> None:
     ],
 )
 def test_panics_are_told_apart_by_where_they_began(said: str, reference: str) -> None:
-    found = recognise(affecting(["3.7.4"]))(
-        Finding("logs", Code.CRASH_IN_LOG, "", [{"message": said, "frames": []}]), []
-    )
-    assert (found or "").startswith(reference)
+    crash = Finding("logs", Code.CRASH_IN_LOG, "", [{"message": said, "frames": []}])
+    alike = (bug for bug in affecting(["3.7.4"]) if bug.shows and not bug.spoils and bug.shows(crash, []))
+    found = next((bug.reference for bug in alike), "")
+    assert found.startswith(reference)
     assert bool(found) == bool(reference)
+    assert recognise(affecting(["3.7.4"]))(crash, []) is None  # no text is enough
 
 
 def test_a_strict_run_avoids_only_the_bugs_that_it_is_told() -> None:
@@ -180,9 +182,9 @@ def test_a_bug_that_needs_a_fault_excuses_no_finding_without_it(effect, start, e
     ],
 )
 def test_only_a_waiters_watch_can_have_another_token(rpc, prefix, known):
-    refused = run_of(call(rpc, 1, {"name": "a"}, error=f"{prefix}etcdserver: invalid auth token")).history
+    run = run_of(waiter(0, 0.5), call(rpc, 1, {"name": "a"}, error=f"{prefix}etcdserver: invalid auth token"))
     finding = Finding("tokens", Code.TOKEN_REFUSED_THEN_ACCEPTED, "")
-    assert bool(recognise(affecting(["3.7.4"]))(finding, refused)) is known
+    assert bool(recognise(affecting(["3.7.4"]), run)(finding, run.history[1:])) is known
 
 
 def waiter(at, took, **more):
@@ -246,7 +248,8 @@ def test_a_log_that_was_cut_explains_only_what_lost_entries_can(code, at, known)
 @pytest.mark.parametrize(("version", "bug"), [("3.5.15", "etcd#18089"), ("3.5.16", "etcd#19179")])
 def test_a_delete_that_is_lost_at_the_compaction_is_one_bug_or_another(version: str, bug: str) -> None:
     lost = Finding("reliable", Code.LOST_DELETE_AT_COMPACTION, "")
-    assert recognise(affecting([version]))(lost, []) == bug
+    run = Run(faults=[fault("restart", "m1", 0, 1)])
+    assert recognise(affecting([version]), run)(lost, []) == bug
 
 
 @pytest.mark.parametrize(

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.known_bugs.matching import affecting, failing
+from gauntlet.harness.known_bugs.table import BY_REFERENCE
 from gauntlet.harness.records import earlier
-from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.spec import TargetSpec, Version
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.tools.find import etcd_version
 from support.needs import need
@@ -61,3 +62,34 @@ def test_runs_and_conformance_know_the_same_bugs(version):
 
 def test_a_newer_etcd_inherits_the_unfixed_bugs():
     assert affecting(["3.8.0-alpha.0"]) == affecting(["3.7.4"])
+
+
+@pytest.mark.parametrize(
+    ("reference", "version", "fixed_in"),
+    [
+        ("etcd#18667", "3.7.0-alpha.0", "3.7.0-rc.0"),
+        ("etcd#18667", "3.7.0-beta.0", "3.7.0-rc.0"),
+        ("etcd#18667", "3.7.0-rc.0", None),
+        ("etcd#18667", "3.7.0", None),
+        ("etcd#20221", "3.6.0-rc.5", "3.6.2"),
+        ("etcd#20221", "3.6.2-vendor.1", None),
+        ("etcd#20221", "v3.7.0-alpha.0", "3.7.0-beta.0"),
+        ("etcd#13554", "3.6.0-alpha.0", None),
+        ("etcd#22209", "3.7.0-beta.0", ""),
+        ("update of a removed member", "3.5.30", "3.5.31"),
+        ("update of a removed member", "3.5.31", None),
+        ("etcd#20693", "3.4.38", None),
+        ("etcd#22386", "3.5.35", "3.5.36"),
+        ("etcd#22386", "3.5.36", None),
+    ],
+)
+def test_which_release_fixes_a_bug(reference, version, fixed_in):
+    assert BY_REFERENCE[reference].fixed_in(version) == fixed_in
+
+
+def test_the_spans_of_every_bug_are_in_order():
+    for bug in BY_REFERENCE.values():
+        spans = [span.partition("-") for span in bug.versions.split()]
+        bounds = [Version.parse(bound) for first, _, fixed in spans for bound in (first, fixed) if bound]
+        assert bounds == sorted(bounds), bug.reference
+        assert all(fixed for _, _, fixed in (spans if bug.counts else spans[:-1])), bug.reference

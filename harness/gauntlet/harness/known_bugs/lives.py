@@ -17,6 +17,7 @@ class Life:
 
     has_served: bool = False
     has_crashed: bool = False
+    resumed_a_compaction: bool = False
     snapshots_received: int = 0
     snapshots_installed: int = 0
 
@@ -29,6 +30,8 @@ class Life:
             self.snapshots_received += 1
         elif '"applied snapshot"' in line:
             self.snapshots_installed += 1
+        elif '"resume scheduled compaction"' in line:
+            self.resumed_a_compaction = True
         elif '"ready to serve client requests"' in line:
             self.has_served = True
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import takewhile
 from typing import Any, Final
 
@@ -23,7 +23,7 @@ from porcupine.history import Operation
 
 LAG: Final = 2 * SECOND  # by which a leader that serves may be behind in applying entries
 AFTERMATH: Final = 10 * SECOND  # in which a revocation that a stalled leader proposed arrives
-UNSAVED: Final = 10 * SECOND  # for which the end of a compaction or a defragmentation may not be on the disk
+UNSAVED: Final = 10 * SECOND  # after a defragmentation, in which an idle member may not save its index
 _OF_TWO_VERSIONS: Final = (
     Code.TERM_WENT_BACK,
     *(
@@ -279,34 +279,38 @@ def defragmented_beside_a_snapshot(occasion: Occasion) -> bool:
     return any(life.snapshots_received for member in members for life in occasion.lives.of(member))
 
 
-# ---- crashes ----
-
-
-def _crashed_after(occasion: Occasion, requests: Iterable[Operation], at_its_member: bool) -> bool:
-    """Was a member stopped during one of these requests, or soon after it?"""
-    run = occasion.run
-    for request in requests:
-        restarts = environment(run).restarts(str(request.tags.get("member")) if at_its_member else ANY)
-        if restarts.touches(request.call_time_ns, (request.return_time_ns or request.call_time_ns) + UNSAVED):
-            return True
-    return False
+# ---- crashes and stalls ----
 
 
 def crashed_in_a_defragmentation(occasion: Occasion) -> bool:
-    return _crashed_after(occasion, sent.matching(occasion.run, sent.defragmentation), at_its_member=True)
+    """Or so soon after it that the member may have committed nothing since."""
+    around = environment(occasion.run)
+    return any(
+        around.restarts(str(request.tags.get("member"))).touches(
+            request.call_time_ns, (request.return_time_ns or request.call_time_ns) + UNSAVED
+        )
+        for request in sent.matching(occasion.run, sent.defragmentation)
+    )
 
 
 def crashed_in_a_compaction(occasion: Occasion) -> bool:
-    """Every member carries a compaction out, whichever was asked."""
-    if occasion.run.others_compact:
-        return restarted(occasion)
-    return _crashed_after(occasion, sent.matching(occasion.run, sent.compaction), at_its_member=False)
+    """The member says so when it starts again."""
+    lives = (life for member in _members(occasion.run) for life in occasion.lives.of(member))
+    return restarted(occasion) and any(life.resumed_a_compaction for life in lives)
 
 
-def paused(occasion: Occasion) -> bool:
-    """A member had stood still shortly before."""
+@once
+def _members(run: Run) -> set[str]:
+    return {header.member for header in run.headers}
+
+
+def read_during_a_pause(occasion: Occasion) -> bool:
+    """The read came while a member stood still, or as it woke. It takes several members."""
+    read = _last_operation(occasion)
+    if read is None or sent.change(read) or _is_single(occasion.run):
+        return False
     stood_still = environment(occasion.run).windows({Effect.PAUSE, Effect.STALL})
-    return stood_still.touches(occasion.finding.at_ns - AFTERMATH, _until(occasion))
+    return stood_still.touches(read.call_time_ns - LAG, read.return_time_ns or NEVER)
 
 
 def leader_had(*faults: str) -> Precondition:

@@ -609,8 +609,8 @@ KNOWN_BUGS: Final = (
         "etcd#20418",
         "a linearizable read is stale after a member was paused",
         "3.4.20-3.4.42 3.5-3.5.28 3.6-3.6.9 3.7-3.7.0-beta.0",
-        shows.codes(Code.STALE_RESPONSE, Code.STALE_READ),
-        preconditions.paused,
+        shows.codes(Code.STALE_RESPONSE),
+        preconditions.read_during_a_pause,
         counts=True,
     ),
     KnownBug(
