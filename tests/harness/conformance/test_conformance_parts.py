@@ -98,8 +98,9 @@ def test_known_bugs_belong_to_cases_and_name_an_issue() -> None:
         for name in bug.cases:
             assert name in names
             assert bug.url
-            for first, fixed in (span.split("-") for span in bug.versions.split()):
-                assert (failing(name, [first]), failing(name, [fixed])) == (bug, None)
+            for first, fixed in (span.split("-", 1) for span in bug.versions.split()):
+                earliest = f"{first}.0-alpha.0" if first.count(".") == 1 else first
+                assert (failing(name, [earliest]), failing(name, [fixed])) == (bug, None)
 
 
 # ---- expectations ----
