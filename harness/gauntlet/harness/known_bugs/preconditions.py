@@ -147,6 +147,8 @@ def compacted(occasion: Occasion) -> bool:
 @once
 def _is_single(run: Run) -> bool:
     """Is the cluster known to have had only one member?"""
+    if run.facts is not None and len(run.facts.members) > 1:
+        return False
     return run.direct and _began_alone(run) and not _members_changed(run)
 
 
