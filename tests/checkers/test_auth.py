@@ -28,6 +28,13 @@ def turned_down(password: str) -> Line:
 
 
 ANN = auth("UserAdd", 0, name="ann", password="one")
+SET_UP = [
+    auth("UserAdd", 0, name="root"),
+    auth("RoleAdd", 0, name="reader"),
+    auth("UserGrantRole", 0.1, user="root", role="root"),
+    auth("AuthEnable", 0.7),
+    ANN,
+]
 READER = auth("UserGrantRole", 0.2, user="ann", role="reader")
 READ = of_ann(call("KV/Range", 2, {"key": "a"}, answer(1)))
 REFUSED = of_ann(call("KV/Range", 2, {"key": "a"}, error="etcdserver: permission denied"))
@@ -47,7 +54,7 @@ WATCH = [
     )
 ]
 KEYS = of_ann(call("Lease/LeaseTimeToLive", 2, {"ID": 7, "keys": True}, answer(2, ID=7, TTL=5, keys=["a"])))
-OFF_AND_ON = [auth("AuthDisable", 0.4), auth("AuthEnable", 0.7)]
+OFF_AND_ON = [auth("AuthDisable", 0.4) | {"member": "m2"}, auth("AuthEnable", 0.7) | {"member": "m2"}]
 STALE_READ = of_ann(call("KV/Range", 2, {"key": "a", "serializable": True}, answer(1)))
 
 WRONG = {
@@ -146,14 +153,14 @@ def test_a_lease_is_revoked_only_by_who_may_write_its_keys(kind: str, verdict: V
 @pytest.mark.parametrize(("later", "verdict"), [(1, Verdict.INVALID), (2, Verdict.VALID)])
 def test_an_invalid_token_stays_invalid(later: int, verdict: Verdict) -> None:
     early = of_ann(call("KV/Range", 1, {"key": "a"}, error="etcdserver: invalid auth token"))
-    run = run_of(READER, allow(0.5), {**early, "token": 1}, {**READ, "token": later})
+    run = run_of(SET_UP, READER, allow(0.5), {**early, "token": 1}, {**READ, "token": later})
     run.direct = True
     assert by_name("auth")(run).verdict is verdict
 
 
 def test_a_token_that_was_refused_as_the_time_of_a_call_ran_out_may_be_taken_later() -> None:
     early = of_ann(call("KV/Range", 1, {"key": "a"}, error="etcdserver: invalid auth token"))
-    run = run_of(READER, allow(0.5), {**early, "token": 1, "hurried": True}, {**READ, "token": 1})
+    run = run_of(SET_UP, READER, allow(0.5), {**early, "token": 1, "hurried": True}, {**READ, "token": 1})
     run.direct = True
     assert by_name("auth")(run).verdict is Verdict.VALID
 

@@ -7,10 +7,11 @@ from hashlib import sha256
 from typing import Any
 
 import pytest
-from gauntlet.checkers.cluster.members import NOT_READY, URLS_TAKEN
+from gauntlet.checkers.cluster.refusals import URLS_TAKEN
 from gauntlet.checkers.facts import Facts, MemberFacts
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.registry import by_name
+from gauntlet.checkers.timeline.members import NOT_READY
 from porcupine.search import Verdict
 from support.history_lines import SECOND, Line, answer, call, kv, message, run_of, stream, watcher
 
@@ -219,8 +220,8 @@ RIGHT = {
     "a member that may have been removed": [
         call("Cluster/MemberAdd", 0, {}, answer(0, member=VOTER, members=[ONE, VOTER])),
         call("Cluster/MemberRemove", 0.5, {"ID": 2}),
-        members("MemberList", 1, ONE, linearizable=True),
-        members("MemberList", 2, ONE, VOTER, linearizable=True),
+        members("MemberList", 1, ONE, VOTER, linearizable=True),
+        members("MemberList", 2, ONE, linearizable=True),
     ],
     "a member that was added without an answer": [
         members("MemberList", 0, ONE, linearizable=True),
@@ -234,7 +235,7 @@ RIGHT = {
     ],
     "a member's own list of the past": [
         members("MemberRemove", 0, ONE, ID=2),
-        members("MemberList", 1, ONE, VOTER),
+        members("MemberList", 1, ONE, VOTER) | {"member": "m2"},
         hashed(1, 7, 5),
     ],
 }
@@ -280,7 +281,8 @@ def test_who_starts_anew_may_have_forgotten_the_last_revisions() -> None:
 
 @pytest.mark.parametrize(("restart", "after"), [(0.5, ""), (2, " after a refusal and a restart"), (4, "")])
 def test_a_wrong_list_says_whether_a_refused_update_was_read_again(restart: float, after: str) -> None:
-    run = of([ADDED, NOT_MOVED, BEFORE | {"call_ns": 3 * SECOND, "return_ns": 3 * SECOND}])
+    added = ADDED | {"response": answer(0, member=LEARNER, members=[HERE, LEARNER])}
+    run = of([added, NOT_MOVED, BEFORE | {"call_ns": 3 * SECOND, "return_ns": 3 * SECOND}])
     run.faults = [{"restarts": True, "start_ns": int(restart * SECOND), "end_ns": int(restart * SECOND)}]
     assert by_name("cluster")(run).details["labels"] == {f"not told of a member{after}": 1}
 

@@ -32,7 +32,7 @@ def failed(rpc, request, error):
 @pytest.mark.parametrize(
     ("rpc", "request_", "error", "before", "options"),
     [
-        ("KV/Put", PUT, errors.PERMISSION_DENIED, call("Auth/AuthEnable", 1, {}), {}),
+        ("KV/Put", PUT, errors.USER_EMPTY, call("Auth/AuthEnable", 1, {}), {}),
         ("KV/Put", PUT, errors.PERMISSION_DENIED, [], {"direct": False}),
         ("KV/Put", PUT, errors.NO_SPACE, [], {"flags": ["--quota-backend-bytes=300000"]}),
         ("KV/Put", PUT, errors.CORRUPT, [], {"flags": None}),

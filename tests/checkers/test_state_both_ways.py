@@ -121,7 +121,11 @@ def permission(time, is_given, took=0.1):
     return call("Auth/RoleRevokePermission", time, {"role": "r", "key": "a"}, answer(1), took=took)
 
 
-HAS_ROLE = call("Auth/UserGrantRole", 0, {"user": "ann", "role": "r"}, answer(1))
+HAS_ROLE = [
+    call("Auth/UserAdd", 0, {"name": "ann"}, answer(1)),
+    call("Auth/RoleAdd", 0, {"name": "r"}, answer(1)),
+    call("Auth/UserGrantRole", 0, {"user": "ann", "role": "r"}, answer(1)),
+]
 REMOVAL = call("Cluster/MemberRemove", 4, {"ID": 2}, answer(0))
 
 

@@ -8,11 +8,11 @@ from porcupine.search import Verdict
 from support.history_lines import Line, answer, call, kv, run_of, watcher
 
 EVERYTHING = {"key": "\0", "range_end": "\0", "start_revision": 2}
-WRITTEN = [(0.0, answer(1, created=True)), (0.3, answer(2, events=[{"kv": kv("a/1", "x", 2, 2, 1)}]))]
+WRITTEN = [(0.0, answer(1, created=True)), (0.3, answer(2, events=[{"kv": kv("a/1", "x", 2, 2, 1, 1)}]))]
 
 
 def verdict(leader: Line) -> Verdict:
-    proclaim = call("Election/Proclaim", 0.1, {"leader": leader, "value": "x"}, answer(2))
+    proclaim = call("Election/Proclaim", 0.1, {"leader": leader | {"lease": 1}, "value": "x"}, answer(2))
     read = call("KV/Range", 0.5, {"key": "b"}, answer(2))
     return by_name("etcd")(run_of(proclaim, read, watcher(EVERYTHING, *WRITTEN))).verdict
 

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import json
-import re
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterator
 from functools import cached_property
-from typing import Any, Final, cast
+from itertools import chain
+from typing import Any, Final
 
-from gauntlet.checkers.auth.check import ROOT, USER, Rights
+from gauntlet.checkers.auth.check import is_judged_here
+from gauntlet.checkers.auth.refusals import caller_refusals, store_refusals
+from gauntlet.checkers.auth.rights import rights_of
+from gauntlet.checkers.cluster.refusals import may_be_a_learner, member_refusals
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.environment.effects import Effect
@@ -19,10 +22,10 @@ from gauntlet.checkers.etcd.requests import puts
 from gauntlet.checkers.model.requests import txn_size
 from gauntlet.checkers.run import Failure, Fields, Run
 from gauntlet.checkers.timeline.alarms import alarms_of
-from gauntlet.checkers.timeline.applied import applied
+from gauntlet.checkers.timeline.attempts import Attempt, may_get
 from gauntlet.checkers.timeline.errors import Errors, too_deep
 from gauntlet.checkers.timeline.known import known_store
-from gauntlet.checkers.timeline.presence import NEVER, Presence
+from gauntlet.checkers.timeline.members import members_of
 from gauntlet.checkers.timeline.restarts import Restarts
 from porcupine.history import Operation
 
@@ -89,25 +92,17 @@ class Conditions:
     @cached_property
     def listed(self) -> list[tuple[Operation, Fields]]:
         """Every member of every list of members."""
-        return [
-            (each, member)
-            for each in self.run.history
-            if each.is_ok and isinstance(each.call, c.Other) and each.call.rpc.startswith("Cluster/")
-            for member in cast(Fields, each.response).get("members", ())
-        ]
+        listings = members_of(self.run).listings
+        return [(listing.operation, member) for listing in listings for member in listing.members.values()]
 
     @cached_property
     def first_seen(self) -> dict[int, int]:
         """By member ID: when a header or a list first had it."""
-        seen = [(each.return_time_ns or NEVER, member.get("ID", 0)) for each, member in self.listed]
-        seen += [(each.back, each.member_id) for each in self.run.headers]
-        return {number: at for at, number in sorted(seen, reverse=True)}
+        return members_of(self.run).first_seen
 
     def learner(self, member: int, back: int) -> bool:
         """May it have joined as a learner? A voter never becomes one."""
-        return self.requested(
-            "Cluster/MemberAdd", self.first_seen[member] if member else back, isLearner=True
-        )
+        return self.requested("Cluster/MemberAdd", self.first_seen.get(member, back), isLearner=True)
 
     def restarted(self, member: int, since: int, until: int) -> bool:
         return not self.run.private or bool(self.restarts.between(member, since, until))
@@ -162,52 +157,32 @@ class Conditions:
         return self._raised("CORRUPT", failure)
 
     def _raised(self, alarm: str, failure: Failure) -> bool:
-        since = applied(self.run).since(failure.member, failure.called, failure.back)
-        return alarms_of(self.run).any_possible(alarm, since, failure.back)
+        window = Attempt.of_failure(failure).local_window(self.run)
+        return alarms_of(self.run).any_raised(alarm, window).is_possible
 
-    # ---- users ----
+    # ---- users and members ----
 
-    @cached_property
-    def _rights(self) -> Rights:
-        return Rights(self.run.history)
+    def may_use_auth(self, failure: Failure) -> bool:
+        """Returns whether authentication may have been on, as far as the member knew."""
+        window = Attempt.of_failure(failure).local_window(self.run)
+        return not self.run.private or rights_of(self.run).is_enabled(window).is_possible
 
-    def auth(self, failure: Failure) -> bool:
-        return "user" in failure.tags or self.requested("Auth/AuthEnable", failure.back)
-
-    def stale_identity(self, failure: Failure) -> bool:
-        """A certificate names a user even with authentication off, at the revision of the users and roles."""
-        certified = self._settings.certificates
-        changes = [rpc for rpc in self._requests if re.match("Auth/(User|Role)(?!Get|List)", rpc)]
-        return self.auth(failure) or (certified and any(self.requested(rpc, failure.back) for rpc in changes))
-
-    def denied(self, failure: Failure) -> bool:
-        """root may use every key. The rights of other users are for the check `auth`."""
-        times = failure.called, failure.back
-        root = failure.tags.get("user") == ROOT and failure.tags.get("token")
-        if not (root and isinstance(failure.call, c.REQUESTS)) or c.is_serializable(failure.call):
-            return self.auth(failure)
-        behind = self.interrupted(failure.member, *times)
-        return (
-            bool(behind)
-            or self.requested("Auth/AuthDisable", failure.back)
-            or not self._rights.certain(ROOT, None, *times)
-        )
-
-    def _named(self, kind: str, failure: Failure) -> Presence:
-        name = failure.request.get(kind, failure.request.get("name", ""))
-        if kind != USER and failure.rpc.startswith("Auth/User"):  # `name` is the user's
-            name = failure.request.get(kind, "")
-        return self._rights.names.get((kind, name), Presence())
-
-    def exists(self, kind: str, failure: Failure) -> bool:
-        """May the user or role that the request names have existed?"""
-        return not self.run.alone or self._named(kind, failure).possible(failure.called, failure.back)
-
-    def absent(self, kind: str, failure: Failure) -> bool:
-        """May it have been missing? Or the caller, whose name can also come from a certificate."""
-        root = failure.tags.get("user") == ROOT and failure.tags.get("token")
-        surely_root = root and not self.requested("Auth/AuthDisable", failure.back)
-        if kind == USER and self.auth(failure) and not surely_root:
+    def by_rights(self, error: str, failure: Failure) -> bool:
+        """Returns whether the users, roles and tokens of that time can have given the error."""
+        run, attempt = self.run, Attempt.of_failure(failure)
+        if not run.private:
             return True
-        there = self.run.alone and self._named(kind, failure).certain(failure.called, failure.back)
-        return failure.rpc.startswith("Auth/") and not there
+        # A lock or an election waits on a watch stream that may have been opened with another caller's token.
+        is_of_a_watch = failure.rpc.startswith(("Lock/", "Election/")) and failure.message.startswith(
+            "rpc error: "
+        )
+        if is_of_a_watch or is_judged_here(attempt, error):
+            return self.may_use_auth(failure)
+        return may_get(error, chain(caller_refusals(run, attempt), store_refusals(run, attempt)))
+
+    def by_members(self, error: str, failure: Failure) -> bool:
+        """Returns whether the members of that time can have given the error."""
+        return not self.run.private or may_get(error, member_refusals(self.run, Attempt.of_failure(failure)))
+
+    def as_a_learner(self, failure: Failure) -> bool:
+        return not self.run.private or may_be_a_learner(self.run, Attempt.of_failure(failure))

@@ -1,7 +1,8 @@
 """Every error, every end of a stream and every cancellation of a watch needs a cause.
 
 1. An error in etcd's words (`CAUSES`) comes only from the RPCs that have it, and only if its cause may have
-   held. The model decides that for the errors that it knows (`timeline.errors`).
+   held during the call: for keys and leases by `timeline.errors`, for users, roles and tokens by
+   `auth.refusals`, and for members by `cluster.refusals`.
 2. A time-out, a lost connection, a missing leader and overload can come at any moment on a slow machine. A
    store may also say that it does not offer something (`messages`). None of these is a violation here; see
    `silence`. Those that a member sent count as excused, unless an election is what they report.
@@ -18,7 +19,8 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from gauntlet.checkers.auth.check import ROLE, USER
+from gauntlet.checkers.auth import refusals as auth
+from gauntlet.checkers.cluster import refusals as members
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
@@ -27,6 +29,7 @@ from gauntlet.checkers.model.requests import invalid_watch
 from gauntlet.checkers.responses.conditions import Conditions
 from gauntlet.checkers.run import WATCH_CANCELLED, WATCH_REFUSED, Failure
 from gauntlet.checkers.service import messages
+from gauntlet.checkers.timeline.members import NOT_A_LEARNER
 
 Cause = tuple[str, Callable[[Conditions, Failure], bool], str]
 """A pattern for the RPCs that have the error; whether its cause may have held; the words for when not."""
@@ -34,11 +37,20 @@ Cause = tuple[str, Callable[[Conditions, Failure], bool], str]
 _PUTS: Final = "KV/(Put|Txn)"
 _PAST: Final = "KV/(Range|Txn|Compact)|Maintenance/HashKV"
 _OF_LEASES: Final = f"{_PUTS}|Lease/Lease(Revoke|KeepAlive|TimeToLive)"
+_CHANGES_OF_MEMBERS: Final = "Cluster/Member(?!List)"
 _AUTH_OFF: Final = "authentication was off"
 
 
 def _only(rpcs: str, *messages: str) -> dict[str, Cause]:
     return dict.fromkeys(messages, (rpcs, lambda _conditions, _failure: True, ""))
+
+
+def _by_rights(error: str, rpcs: str, otherwise: str) -> dict[str, Cause]:
+    return {error: (rpcs, lambda conditions, failure: conditions.by_rights(error, failure), otherwise)}
+
+
+def _by_members(error: str, rpcs: str, otherwise: str) -> dict[str, Cause]:
+    return {error: (rpcs, lambda conditions, failure: conditions.by_members(error, failure), otherwise)}
 
 
 def _modelled(error: c.Refused, rpcs: str, otherwise: str) -> tuple[str, Cause]:
@@ -72,35 +84,41 @@ CAUSES: Final[Mapping[str, Cause]] = {
     ),
     "corrupt cluster": ("", Conditions.corrupt, "no client had raised the alarm, or it was disarmed"),
     "server stopped": ("", lambda x, f: bool(x.stopped(f.member, f.called, f.back)), "it was not stopped"),
-    "rpc not supported for learner": (
+    members.NOT_FOR_LEARNERS: (
         "",
-        lambda x, f: x.requested("Cluster/MemberAdd", f.back, isLearner=True),
-        "no learner had been added",
+        Conditions.as_a_learner,
+        "it was a voter, or a learner serves that request",
     ),
-    "permission denied": ("", Conditions.denied, f"{_AUTH_OFF} or the user was root"),
-    "invalid auth token": ("", Conditions.auth, _AUTH_OFF),
-    "revision of auth store is old": ("", Conditions.stale_identity, _AUTH_OFF),
-    "user name is empty": ("", lambda x, f: x.auth(f) or f.rpc.startswith("Auth/User"), _AUTH_OFF),
-    "authentication is not enabled": (
-        "",
-        lambda x, f: x.auth(f) or f.rpc.startswith("Auth/"),
-        "none was used",
+    **_by_rights(auth.DENIED, "", f"{_AUTH_OFF}, or the caller had the right or no token"),
+    **_by_rights(
+        auth.INVALID_TOKEN, "", "the call had no token, or one from this member that nothing had ended"
     ),
-    "user name already exists": ("Auth/UserAdd", lambda x, f: x.exists(USER, f), "there was no such user"),
-    "role name already exists": ("Auth/RoleAdd", lambda x, f: x.exists(ROLE, f), "there was no such role"),
-    "user name not found": ("", lambda x, f: x.absent(USER, f), "no user was missing"),
-    "role name not found": ("Auth/", lambda x, f: x.absent(ROLE, f), "the role existed"),
-    **_only("Auth/AuthEnable", "root user does not exist", "root user does not have root role"),
-    **_only("Auth/Authenticate", "authentication failed, invalid user ID or password"),
-    **_only("Auth/", "role name is empty", "permission not given", "invalid auth management"),
-    **_only("Auth/", "role is not granted to the user", "permission is not granted to the role"),
-    **_only(
-        "Cluster/Member(?!List)",
-        *("member ID already exist", "Peer URLs already exists", "given member URLs are invalid"),
-        *("member not found", "too many learner members in cluster", "can only promote a learner member"),
-        "re-configuration failed due to not enough started members",
+    **_by_rights(auth.OLD_REVISION, "", f"{_AUTH_OFF}, or no user or role had changed since the login"),
+    **_by_rights(auth.NO_USER_NAME, "", f"{_AUTH_OFF}, or the call had a token"),
+    **_by_rights(auth.NO_USER, "", "no user was missing"),
+    **_by_rights(auth.NOT_ENABLED, "Auth/Authenticate", "authentication was on"),
+    **_by_rights(auth.LOGIN_FAILED, "Auth/Authenticate", _AUTH_OFF),
+    **_by_rights(auth.USER_EXISTS, "Auth/UserAdd", "there was no such user"),
+    **_by_rights(auth.ROLE_EXISTS, "Auth/RoleAdd", "there was no such role"),
+    **_by_rights(auth.NO_ROLE, "Auth/", "no role was missing"),
+    **_by_rights(auth.NO_ROLE_NAME, "Auth/RoleAdd", "the request has a name"),
+    **_by_rights(auth.NO_ROOT_USER, "Auth/AuthEnable", "that user existed"),
+    **_by_rights(auth.NO_ROOT_ROLE, "Auth/AuthEnable", "root had that role, or did not exist"),
+    **_by_rights(auth.NO_PERMISSION, "Auth/RoleGrantPermission", "the request has a permission"),
+    **_by_rights(auth.INVALID_MANAGEMENT, "Auth/", "the request is valid, and leaves root its rights"),
+    **_by_rights(auth.ROLE_NOT_GRANTED, "Auth/UserRevokeRole", "the user had the role, or did not exist"),
+    **_by_rights(
+        auth.PERMISSION_NOT_GRANTED, "Auth/RoleRevokePermission", "the role had it, or did not exist"
     ),
-    **_only("Maintenance/MoveLeader", "bad leader transferee"),
+    **_by_members(members.ID_TAKEN, "Cluster/MemberAdd", "no member had been added with these peer URLs"),
+    **_by_members(members.URLS_TAKEN, "Cluster/Member(Add|Update)", "no other member had one of them"),
+    **_by_members(members.INVALID_URLS, "Cluster/Member(Add|Update)", "the URLs are valid"),
+    **_by_members(members.NO_MEMBER, _CHANGES_OF_MEMBERS, "no member was missing"),
+    **_by_members(members.TOO_MANY_LEARNERS, "Cluster/MemberAdd", "it did not add a learner above the limit"),
+    **_by_members(NOT_A_LEARNER, "Cluster/MemberPromote", "that member was a learner, or did not exist"),
+    **_by_members(members.TOO_FEW_STARTED, _CHANGES_OF_MEMBERS, "every voter had started"),
+    **_by_members(members.BAD_TRANSFEREE, "Maintenance/MoveLeader", "that member was a voter"),
+    # A downgrade also begins and ends by the members' versions, which the history does not have.
     **_only(
         "Maintenance/Downgrade",
         *("wrong downgrade target version format", "invalid downgrade target version"),
@@ -156,7 +174,14 @@ def _explain(conditions: Conditions, failure: Failure) -> _Explained:
     if (failure.code, failure.message) == ("NOT_FOUND", "Not Found"):
         return _Explained()  # a JSON gateway does not offer the call
     if text in CAUSES:
-        return _Explained(_ruled_out(CAUSES[text], conditions, failure))
+        why = _ruled_out(CAUSES[text], conditions, failure)
+        if (
+            why
+            and failure.rpc.startswith("Cluster/")
+            and members.may_have_diverged(conditions.run, failure.back)
+        ):
+            return _Explained(excuse=members.DIVERGED)
+        return _Explained(why)
     if (failure.rpc, failure.code) == ("Election/Observe", "OK"):
         return _Explained(is_response=False)  # etcd ends it like this whatever went wrong
     if messages.is_transient(failure):
@@ -199,7 +224,7 @@ def _in_other_words(conditions: Conditions, failure: Failure) -> _Explained:
     if not conditions.run.private:
         return _Explained(excuse="other clients")
     if failure.code in ("PERMISSION_DENIED", "UNAUTHENTICATED") or failure.message.startswith("auth: "):
-        return _Explained("" if conditions.auth(failure) else _AUTH_OFF)
+        return _Explained("" if conditions.may_use_auth(failure) else _AUTH_OFF)
     if failure.code != "OK" and not all(
         _ruled_out(each, conditions, failure) for each in OF_REQUESTS.values()
     ):

@@ -157,16 +157,14 @@ def _leader_keys(conditions: Conditions) -> Wrong:
 
 
 def _members(conditions: Conditions) -> Wrong:
-    """A member publishes its name and client URLs when it starts. Its peer URLs change by MemberUpdate."""
+    """A member publishes its name and client URLs when it starts."""
     run = conditions.run
     restarts = environment(run).windows({Effect.RESTART})
-    updates = (each.call for each in run.history if isinstance(each.call, c.Other))
-    updated = {each.request.get("ID", 0) for each in updates if each.rpc == "Cluster/MemberUpdate"}
     last: dict[tuple[int, str], tuple[Any, int]] = {}
     for operation, member in conditions.listed if run.private else ():
         number = member.get("ID", 0)
-        for name in ("name", "clientURLs", "peerURLs"):
-            if not (number and member.get(name)) or (name == "peerURLs" and number in updated):
+        for name in ("name", "clientURLs"):
+            if not (number and member.get(name)):
                 continue
             value = member[name] if name == "name" else sorted(member[name])
             before, since = last.get((number, name), (value, 0))

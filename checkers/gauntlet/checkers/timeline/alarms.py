@@ -1,4 +1,4 @@
-"""Which alarms can have been raised when, by the requests that raise and disarm them."""
+"""Which alarms can have been raised when, by the requests that raise, disarm and list them."""
 
 from __future__ import annotations
 
@@ -10,12 +10,14 @@ from typing import Any, Final
 from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import puts
-from gauntlet.checkers.run import PROCESS, REBUILD, Run, once
-from gauntlet.checkers.timeline.presence import Presence, moment
+from gauntlet.checkers.run import Fields, Run, once
+from gauntlet.checkers.timeline.presence import AT_ANY_TIME, Fact, Setting, Truth, Window, moment
 
 Alarm = tuple[int, str]  # the ID of a member, and NOSPACE or CORRUPT
+ALARM: Final = "Maintenance/Alarm"
 ALL_ALARMS: Final = "NONE"
 PAGES: Final = 32768  # bytes by which a put grows the database, at most, besides its own
+ALLOCATED_AHEAD: Final = 32 << 20  # bytes: twice the AllocSize by which bbolt grows its file
 
 
 def alarm_of(message: Mapping[str, Any]) -> Alarm:
@@ -23,42 +25,53 @@ def alarm_of(message: Mapping[str, Any]) -> Alarm:
     return message.get("memberID", 0), message.get("alarm", ALL_ALARMS)
 
 
+def alarms_in(response: Fields) -> set[Alarm]:
+    return set(map(alarm_of, response.get("alarms", ())))
+
+
+def asks_for(request: Fields, alarm: Alarm) -> bool:
+    """Returns whether the response to this request lists the alarm if it is raised."""
+    if request.get("action", "GET") == "GET":
+        return alarm_of(request)[1] in (ALL_ALARMS, alarm[1])
+    return alarm_of(request) == alarm
+
+
 class Alarms:
+    """`raised` has every alarm that a request or a response names. `requested`: those that clients raised.
+    `disarmed`: when they asked to disarm which."""
+
     def __init__(self, run: Run) -> None:
         self._run = run
-        self.requested: dict[Alarm, Presence] = defaultdict(Presence)
+        changes: dict[Alarm, list[Setting]] = defaultdict(list)
         for operation in run.history:
             call = operation.call
-            if not (isinstance(call, c.Other) and call.rpc == "Maintenance/Alarm"):
-                continue
-            action, alarm = call.request.get("action"), alarm_of(call.request)
-            if alarm[1] == ALL_ALARMS or not (operation.is_ok or operation.is_unknown):
-                continue
-            if action == "ACTIVATE":
-                self.requested[alarm].given.append(moment(operation))
-            elif action == "DEACTIVATE":
-                self.requested[alarm].taken.append(moment(operation))
-        self._restores = [
-            operation.call_time_ns
-            for operation in run.objects
-            if (operation.tags.get("object"), operation.tags.get("key")) == (PROCESS, REBUILD)
+            if isinstance(call, c.Other) and call.rpc == ALARM and (operation.is_ok or operation.is_unknown):
+                action, alarm = call.request.get("action"), alarm_of(call.request)
+                if action in ("ACTIVATE", "DEACTIVATE") and alarm[1] != ALL_ALARMS:
+                    changes[alarm].append((moment(operation), action == "ACTIVATE"))
+        self.requested = {alarm for alarm, own in changes.items() if any(is_raised for _, is_raised in own)}
+        self.disarmed = [
+            (alarm, at) for alarm, own in changes.items() for at, is_raised in own if not is_raised
         ]
+        responses = [
+            (moment(operation), request, alarms_in(got)) for operation, request, got in run.answered(ALARM)
+        ]
+        self.raised: dict[Alarm, Fact] = {}
+        for alarm in dict.fromkeys([*changes, *(alarm for *_, listed in responses for alarm in listed)]):
+            if self._needs_no_request(alarm[1]):
+                changes[alarm].append((AT_ANY_TIME, True))
+            shown = [
+                (at, alarm in listed)
+                for at, request, listed in responses
+                if request.get("action", "GET") == "GET" and asks_for(request, alarm)
+            ]
+            self.raised[alarm] = Fact(False, changes[alarm], shown if run.direct else ())
 
-    def possible(self, alarm: Alarm, call: int, back: int) -> bool:
-        """Returns whether the alarm can have been raised at some moment from `call` to `back`."""
-        if self._needs_no_request(alarm[1]):
-            return True
-        presence = self.requested.get(alarm, Presence())
-        was_raised = presence.possible(0, back)
-        # A restore brings back the alarms of its snapshot.
-        is_restored = was_raised and any(restore <= back for restore in self._restores)
-        return is_restored or presence.possible(call, back)
-
-    def any_possible(self, kind: str, call: int, back: int) -> bool:
-        """Returns whether any member may have had an alarm of this kind between `call` and `back`. It does
-        not matter which member, because an alarm restricts the whole cluster."""
-        alarms = [alarm for alarm in self.requested if alarm[1] == kind] or [(0, kind)]
-        return any(self.possible(alarm, call, back) for alarm in alarms)
+    def any_raised(self, kind: str, window: Window) -> Truth:
+        """Returns whether any member had an alarm of this kind. It does not matter which member, because an
+        alarm restricts the whole cluster."""
+        named = Truth.any(fact.holds(window) for alarm, fact in self.raised.items() if alarm[1] == kind)
+        return named | Truth.at_most(self._needs_no_request(kind))
 
     def _needs_no_request(self, kind: str) -> bool:
         """Returns whether members, or clients outside the history, may have raised such an alarm."""
@@ -68,9 +81,10 @@ class Alarms:
 
     @cached_property
     def _may_be_full(self) -> bool:
+        """A page may be half empty, and has a copy while it is rewritten: so four times what was written."""
         run = self._run
         written = (len(put.key) + len(put.value) for operation in run.history for put in puts(operation.call))
-        at_most = (32 << 20) + sum(4 * size + PAGES for size in written) + 4 * sum(run.omitted.values())
+        at_most = ALLOCATED_AHEAD + sum(4 * size + PAGES for size in written) + 4 * sum(run.omitted.values())
         return at_most > environment(run).settings.quota_bytes
 
 

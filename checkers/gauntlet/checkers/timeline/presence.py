@@ -1,67 +1,188 @@
-"""Whether something was there at a time, for certain or possibly, by the calls that gave and took it.
+"""Which values a fact of the replicated state can have had during a call.
 
-A call takes effect between its call and its return, or later when it had no answer.
+A fact is whatever requests set outside the keys: whether an alarm is raised, a member's peer URLs, a user's
+password. Every list, success and error that depends on one is checked against these rules.
+
+1. A change takes effect between its call and its return. One without a response may do so at any later time,
+   or never.
+2. A value is gone once a change that began after it took effect has been acknowledged.
+3. A linearizable response that shows one value ends all others in the same way. One that shows an impossible
+   value is a violation, and ends nothing.
+4. A member that decides alone may be behind. Its window begins at what it has shown (`applied.py`).
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from bisect import bisect_right
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Iterable
+from enum import Enum
+from itertools import accumulate
+from typing import Any, Final, NamedTuple
 
 from porcupine.history import Operation
 
 NEVER: Final = 1 << 62
+NOBODY: Final = -NEVER
+UNKNOWN: Final = object()
+"""A value that stands for any, such as the one from before the history began."""
 
 
 class Moment(NamedTuple):
-    """When something took effect: between `call` and `back`."""
+    """When something took effect: between `call` and `back`. `acknowledged_by` is the ID of the call."""
 
     call: int
     back: int
-    sure: bool
+    acknowledged_by: int = NOBODY
+
+    @property
+    def sure(self) -> bool:
+        return self.acknowledged_by != NOBODY
 
 
-BEGINNING: Final = Moment(-1, -1, True)
+BEGINNING: Final = Moment(-1, -1)
+AT_ANY_TIME: Final = Moment(-1, NEVER)
 
 
 def moment(operation: Operation) -> Moment:
-    back = operation.return_time_ns if operation.is_ok else None
-    return Moment(operation.call_time_ns, NEVER if back is None else back, operation.is_ok)
+    if not operation.is_ok:
+        return Moment(operation.call_time_ns, NEVER)
+    back = operation.return_time_ns
+    return Moment(operation.call_time_ns, NEVER if back is None else back, operation.id)
 
 
-@dataclass(slots=True)
-class Presence:
-    """One thing, as it came and went."""
+class Window(NamedTuple):
+    """The time in which a member looked at a fact, in ns. `own` is the change that the request itself makes
+    afterwards, which does not count."""
 
-    given: list[Moment] = field(default_factory=list)
-    taken: list[Moment] = field(default_factory=list)
-    replaced: list[Moment] = field(default_factory=list)  # taken by another one that came in its place
+    start: int
+    end: int
+    own: Moment | None = None
 
-    def possible(self, call: int, back: int, *, kept: bool = False) -> bool:
-        """Could it have been there at some moment from `call` to `back`? kept: if nothing ever took its
-        place. For a member that may be behind, `call` is what `Applied.since` gives."""
-        gone = self.taken if kept else [*self.taken, *self.replaced]
-        return any(
-            given.call <= back
-            and not any(taken.sure and taken.call >= given.back and taken.back < call for taken in gone)
-            for given in self.given
-        )
 
-    def spans(self) -> list[tuple[int, int]]:
-        """From when to when it was there for certain, once for each time that it was given."""
-        gone = [*self.taken, *self.replaced]
-        return [
-            (given.back, min((taken.call for taken in gone if taken.back >= given.call), default=NEVER))
-            for given in self.given
-            if given.sure
-        ]
+class Truth(Enum):
+    """Whether something held in a window: at no moment, perhaps, or all the time."""
 
-    def certain(self, call: int, back: int) -> bool:
-        """Was it there all the time from `call` to `back`?"""
-        gone = [*self.taken, *self.replaced]
-        return any(
-            given.sure
-            and given.back < call
-            and not any(taken.call <= back and taken.back >= given.call for taken in gone)
-            for given in self.given
-        )
+    NO = 0
+    MAYBE = 1
+    YES = 2
+
+    @classmethod
+    def of(cls, holds: object) -> Truth:
+        return cls.YES if holds else cls.NO
+
+    @classmethod
+    def at_most(cls, is_possible: object) -> Truth:
+        """For what can be ruled out, and never be proved."""
+        return cls.MAYBE if is_possible else cls.NO
+
+    @classmethod
+    def any(cls, truths: Iterable[Truth]) -> Truth:
+        return cls(max((truth.value for truth in truths), default=0))
+
+    @property
+    def is_possible(self) -> bool:
+        return self is not Truth.NO
+
+    @property
+    def is_certain(self) -> bool:
+        return self is Truth.YES
+
+    def __and__(self, other: Truth) -> Truth:
+        return self if self.value < other.value else other
+
+    def __or__(self, other: Truth) -> Truth:
+        return self if self.value > other.value else other
+
+    def __invert__(self) -> Truth:
+        return Truth(2 - self.value)
+
+
+Setting = tuple[Moment, Hashable]
+"""A value, and when it was set or shown."""
+
+
+class _Horizon(NamedTuple):
+    """Values from before `time` are gone, and the one that was `shown` then only from before `earlier`."""
+
+    time: int
+    shown: Hashable
+    earlier: int
+
+    def of(self, value: Hashable) -> int:
+        return self.earlier if value == self.shown else self.time
+
+    def after(self, time: int, shown: Hashable) -> _Horizon:
+        if shown == self.shown:
+            return self._replace(time=max(time, self.time))
+        if time > self.time:
+            return _Horizon(time, shown, self.time)
+        return self._replace(earlier=max(time, self.earlier))
+
+
+_CHANGED: Final = object()  # in place of a value that was shown: a change ends them all
+_NO_HORIZON: Final = _Horizon(BEGINNING.back - 1, _CHANGED, BEGINNING.back - 1)
+
+
+class Fact:
+    """One fact over time. A query takes logarithmic time for each of its values."""
+
+    def __init__(
+        self, initial: Hashable, changes: Iterable[Setting] = (), shown: Iterable[Setting] = ()
+    ) -> None:
+        """`shown`: the values in linearizable responses."""
+        self._changes: dict[Hashable, list[Moment]] = defaultdict(list, {initial: [BEGINNING]})
+        events: list[tuple[Moment, Hashable]] = []
+        for at, value in sorted(changes, key=lambda change: change[0]):
+            self._changes[value].append(_lasting(at))
+            if at.sure:
+                events.append((_lasting(at), _CHANGED))
+        self._calls = {value: [at.call for at in times] for value, times in self._changes.items()}
+        self._latest = {
+            value: list(accumulate((at.back for at in times), max)) for value, times in self._changes.items()
+        }
+        self._values = dict.fromkeys(self._changes)
+        self._returns, self._horizons = [BEGINNING.back - 1], [_NO_HORIZON]
+        events += ((_lasting(at), value) for at, value in shown)
+        for at, value in sorted(events, key=lambda event: event[0].back):
+            if value is not _CHANGED:
+                if not self.can_be(value, Window(at.call, at.back)):
+                    continue
+                self._values[value] = None
+            self._returns.append(at.back)
+            self._horizons.append(self._horizons[-1].after(at.call, value))
+
+    def can_be(self, value: Hashable, window: Window) -> bool:
+        """Returns whether the fact can have had this value at some moment of the window."""
+        horizon = self._horizons[max(bisect_right(self._returns, window.start) - 1, 0)].of(value)
+        return self._is_set_after(horizon, value, window) or self._is_set_after(horizon, UNKNOWN, window)
+
+    def _is_set_after(self, horizon: int, value: Hashable, window: Window) -> bool:
+        count = bisect_right(self._calls.get(value, ()), window.end)
+        own = window.own and _lasting(window.own)
+        while count and self._latest[value][count - 1] > horizon:
+            if own is None or self._latest[value][count - 1] != own.back:
+                return True
+            count -= 1
+            if (at := self._changes[value][count]) != own and at.back > horizon:
+                return True
+        return False
+
+    def holds(self, window: Window, test: Callable[[Any], object] = bool) -> Truth:
+        """Returns whether the value passed the test during the window."""
+        results = set()
+        for value in self._values:
+            if self.can_be(value, window):
+                if value is UNKNOWN:
+                    return Truth.MAYBE
+                results.add(bool(test(value)))
+        return Truth.of(results.pop()) if len(results) == 1 else Truth.MAYBE
+
+    def was_ever_set(self, value: Hashable) -> bool:
+        """Returns whether any request may have given it this value, or it began with it."""
+        return value in self._changes
+
+
+def _lasting(at: Moment) -> Moment:
+    """A simulated call can take no time at all, and must not end its own value."""
+    return at if at.back > at.call else at._replace(back=at.call + 1)

@@ -12,11 +12,12 @@ from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.etcd.requests import RecipeKeys, deletes, puts
+from gauntlet.checkers.etcd.requests import deletes, puts
 from gauntlet.checkers.model.compare import same_changes
 from gauntlet.checkers.model.state import Change
 from gauntlet.checkers.run import Run, once
 from gauntlet.checkers.timeline.known import Known, known_store
+from gauntlet.checkers.timeline.recipes import RecipeWrites
 from porcupine.history import Operation
 
 
@@ -41,13 +42,13 @@ class Writers:
         self._by_key: dict[bytes, list[_Alike]] = defaultdict(list)
         self._wide: list[_Alike] = []
         self._index([operation for operation in run.history if is_indeterminate_write(operation)])
-        of_recipes = RecipeKeys(operation.call for operation in run.history)
+        recipes = RecipeWrites(run, known)
         # Reports of etcd's robustness tests do not record which lease a key has.
         granted = any(isinstance(operation.call, c.Grant) for operation in run.history)
         self.expiries: dict[int, int] = {}
         candidates: dict[int, list[_Alike]] = {}
         for revision, changes in store.changes.items():
-            if revision in claimed or all(key in of_recipes for key, _ in changes):
+            if revision in claimed or recipes.explain(revision, changes):
                 continue
             able = self._able(revision, changes)
             previous = [None if kv else store.get(key, revision - 1) for key, kv in changes]

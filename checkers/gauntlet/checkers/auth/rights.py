@@ -1,0 +1,233 @@
+"""Users, roles, permissions and passwords over time, and whether authentication is on.
+
+Each is a `Fact`. A new or deleted user has no roles; a new or deleted role has no permissions, and nobody has
+it. Where the history begins on a cluster in use, a fact is unknown until it is set or listed.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Hashable, Iterable
+from typing import Final, cast
+
+from gauntlet.checkers.auth.permissions import (
+    READ,
+    WRITE,
+    Needed,
+    Range,
+    is_covered,
+    kinds_of,
+    range_of,
+    span_of,
+)
+from gauntlet.checkers.environment.windows import Span, Windows
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.run import Fields, Run, once
+from gauntlet.checkers.timeline.presence import UNKNOWN, Fact, Moment, Setting, Truth, Window, moment
+
+ROOT: Final = "root"
+USER, ROLE = "user", "role"
+LOGIN: Final = "Auth/Authenticate"
+BCRYPT_READS: Final = 72  # characters of a password, at the most
+ANY_TYPE: Final = "a permission"  # beside READ and WRITE: the role has one for that range
+UNNAMED_RANGE: Final[Range] = (b"", b"\0\0")  # stands for those that the history does not name
+
+# A fact is one item of a group. A group is what one list shows, such as (_ROLES, "ann").
+_NAMES, _ROLES, _PERMISSIONS, _LOGINS, _SWITCH = "names", "roles", "permissions", "logins", "switch"
+_Group = tuple[str, str]
+_ENABLED: Final[_Group] = (_SWITCH, "")
+ENABLED: Final = "authentication"  # the only item of that group
+
+
+class Rights:
+    def __init__(self, run: Run) -> None:
+        self._run = run
+        self._changes: dict[_Group, dict[Hashable, list[Setting]]] = defaultdict(lambda: defaultdict(list))
+        self._emptied: dict[_Group, list[Moment]] = defaultdict(list)
+        self._withdrawn: dict[Hashable, list[Moment]] = defaultdict(list)  # by role: from all users
+        self._lists: dict[_Group, list[tuple[Moment, set[Hashable]]]] = defaultdict(list)
+        self._replaced: dict[tuple[_Group, Hashable], list[Moment]] = defaultdict(list)
+        self._facts: dict[tuple[_Group, Hashable, bool], Fact] = {}
+        self._granted: set[_Group] = set()
+        self.grants: set[tuple[str, str]] = set()
+        """Each user and role of a UserGrantRole that may have taken effect."""
+        changes = []
+        for operation in run.history:
+            call = operation.call
+            if not (isinstance(call, c.Other) and call.rpc.startswith("Auth/")):
+                continue
+            at = moment(operation)
+            if operation.is_ok and (listed := list_in(call, cast(Fields, operation.response))):
+                self._note_list(*listed, at)
+            elif operation.is_ok and call.rpc == LOGIN:
+                self._note_list(_ENABLED, {ENABLED}, at)
+            elif (operation.is_ok or operation.is_unknown) and self._note_change(call.rpc, call.request, at):
+                changes.append(Span(at.call, at.back))
+        self.changes = Windows(changes)
+        """When a request may have changed anything."""
+        self.is_switched = bool(self._changes[_ENABLED][ENABLED])
+        """Whether any request may have turned authentication on or off."""
+
+    def _note_list(self, group: _Group, items: set[Hashable], at: Moment) -> None:
+        for item in items:
+            self._changes[group].setdefault(item, [])
+        if self._run.direct:  # else others may change what it shows
+            self._lists[group].append((at, items))
+
+    def _note_change(self, rpc: str, request: Fields, at: Moment) -> bool:
+        """Returns whether the request changes anything."""
+        name, role = request.get("name", ""), request.get("role", "")
+        match rpc.removeprefix("Auth/"):
+            case "AuthEnable" | "AuthDisable":
+                self._changes[_ENABLED][ENABLED].append((at, rpc == "Auth/AuthEnable"))
+            case "UserAdd":
+                self._changes[_NAMES, USER][name].append((at, True))
+                self._changes[_LOGINS, name]["password"].append((at, _password_of(request)))
+                is_allowed = not request.get("options", {}).get("no_password")
+                self._changes[_LOGINS, name]["allowed"].append((at, is_allowed))
+                if at.sure:
+                    self._emptied[_ROLES, name].append(at)
+            case "UserChangePassword":
+                self._changes[_LOGINS, name]["password"].append((at, _password_of(request)))
+            case "UserDelete":
+                self._changes[_NAMES, USER][name].append((at, False))
+                self._emptied[_ROLES, name].append(at)
+                self._emptied[_LOGINS, name].append(at)
+            case "RoleAdd":
+                self._changes[_NAMES, ROLE][name].append((at, True))
+                if at.sure:
+                    self._emptied[_PERMISSIONS, name].append(at)
+            case "RoleDelete":
+                self._changes[_NAMES, ROLE][role].append((at, False))
+                self._emptied[_PERMISSIONS, role].append(at)
+                self._withdrawn[role].append(at)
+            case "UserGrantRole":
+                self._changes[_ROLES, request.get("user", "")][role].append((at, True))
+                self.grants.add((request.get("user", ""), role))
+                self._granted |= {(_ROLES, request.get("user", "")), (_PERMISSIONS, role)}
+            case "UserRevokeRole":
+                self._changes[_ROLES, name][role].append((at, False))
+            case "RoleGrantPermission":
+                self._note_grant((_PERMISSIONS, name), request.get("perm", {}), at)
+            case "RoleRevokePermission":
+                for kind in (READ, WRITE, ANY_TYPE):
+                    self._changes[_PERMISSIONS, role][kind, range_of(request)].append((at, False))
+            case _:
+                return False
+        return True
+
+    def _note_grant(self, group: _Group, permission: Fields, at: Moment) -> None:
+        """A grant on the same range replaces what was there."""
+        self._granted.add(group)
+        for kind in (READ, WRITE, ANY_TYPE):
+            item = kind, range_of(permission)
+            if kind in (ANY_TYPE, *kinds_of(permission)):
+                self._changes[group][item].append((at, True))
+            else:
+                self._changes[group].setdefault(item, [])
+                self._replaced[group, item].append(at)
+
+    def fact(self, group: _Group, item: Hashable, *, kept: bool = False) -> Fact:
+        """Returns whether the group has the item. `kept`: as if no grant replaced an earlier one."""
+        if (key := (group, item, kept)) not in self._facts:
+            ends = [*self._emptied[group], *(self._withdrawn[item] if group[0] == _ROLES else ())]
+            shown = [(at, item in items) for at, items in self._lists[group]]
+            if kept:
+                shown = []
+            else:
+                ends += self._replaced[group, item]
+            changes = [*self._changes[group].get(item, ()), *((at, False) for at in ends)]
+            self._facts[key] = Fact(False if self._begins_empty(group) else UNKNOWN, changes, shown)
+        return self._facts[key]
+
+    def _begins_empty(self, group: _Group) -> bool:
+        """On a cluster that is not ours, a run grants rights only to users and roles of its own."""
+        is_own = group in self._granted and group[1] != ROOT and not self._run.continued
+        return self._run.alone or is_own
+
+    def items(self, group: _Group) -> Iterable[Hashable]:
+        """Returns all that a request or a list names for the group."""
+        return self._changes[group].keys()
+
+    def is_enabled(self, window: Window) -> Truth:
+        return self.fact(_ENABLED, ENABLED).holds(window)
+
+    def is_enforced(self, window: Window) -> bool:
+        """Returns whether authentication was on all the time, for a client that has logged in."""
+        return not self.is_switched or self.is_enabled(window).is_certain
+
+    def exists(self, kind: str, name: str, window: Window) -> Truth:
+        """`kind` is USER or ROLE."""
+        return self.fact((_NAMES, kind), name).holds(window)
+
+    def has_role(self, user: str, role: str, window: Window) -> Truth:
+        return self.fact((_ROLES, user), role).holds(window)
+
+    def has_permission(self, role: str, keys: Range, window: Window) -> Truth:
+        """Returns whether the role had one of any type for just that range."""
+        return self.fact((_PERMISSIONS, role), (ANY_TYPE, keys)).holds(window)
+
+    def is_password(self, user: str, password: str, window: Window) -> Truth:
+        """etcd stores no hash for a change to an empty password, so that one may never be accepted."""
+        read = password[:BCRYPT_READS]
+        is_right = self.fact((_LOGINS, user), "password").holds(window, lambda value: value == read)
+        is_right &= self.fact((_LOGINS, user), "allowed").holds(window)
+        return is_right if password else is_right & Truth.MAYBE
+
+    def was_password(self, user: str, password: str) -> bool:
+        return self.fact((_LOGINS, user), "password").was_ever_set(password[:BCRYPT_READS])
+
+    def permits(self, user: str, needed: Needed | None, window: Window, *, kept: bool = False) -> Truth:
+        """Returns whether the user had the permission. None stands for what only root may do."""
+        is_root = self.has_role(user, ROOT, window)
+        if needed is None or is_root.is_certain:
+            return is_root
+        held: list[tuple[Truth, Range]] = []
+        for role in cast("Iterable[str]", self.items((_ROLES, user))):
+            has_role, group = self.has_role(user, role, window), (_PERMISSIONS, role)
+            if not has_role.is_possible:
+                continue
+            if self.fact(group, (needed.kind, UNNAMED_RANGE)).holds(window).is_possible:
+                held.append((Truth.MAYBE, (b"", c.FROM_KEY)))
+            for kind, keys in cast("Iterable[tuple[str, Range]]", self.items(group)):
+                if kind == needed.kind:
+                    held.append((has_role & self.fact(group, (kind, keys), kept=kept).holds(window), keys))
+        if is_covered(needed.span, (span_of(*keys) for truth, keys in held if truth.is_certain)):
+            return Truth.YES
+        possible = (span_of(*keys) for truth, keys in held if truth.is_possible)
+        return is_root | Truth.at_most(is_covered(needed.span, possible))
+
+    def possible(self, user: str, needed: Needed | None, call: int, back: int, kept: bool = False) -> bool:
+        """Returns whether the user can have had the permission at some moment from `call` to `back`."""
+        return self.permits(user, needed, Window(call, back), kept=kept).is_possible
+
+
+@once
+def rights_of(run: Run) -> Rights:
+    return Rights(run)
+
+
+def list_in(call: c.Other, response: Fields) -> tuple[_Group, set[Hashable]] | None:
+    """Returns the group that the response lists, and its items; None if it is no list. The role root has a
+    fixed permission."""
+    match call.rpc:
+        case "Auth/AuthStatus":
+            return _ENABLED, {ENABLED} if response.get("enabled") else set()
+        case "Auth/UserList":
+            return (_NAMES, USER), set(response.get("users", ()))
+        case "Auth/RoleList":
+            return (_NAMES, ROLE), set(response.get("roles", ()))
+        case "Auth/UserGet":
+            return (_ROLES, call.request.get("name", "")), set(response.get("roles", ()))
+        case "Auth/RoleGet" if call.request.get("role") != ROOT:
+            return (_PERMISSIONS, call.request.get("role", "")), {
+                (kind, range_of(permission))
+                for permission in response.get("perm", ())
+                for kind in (ANY_TYPE, *kinds_of(permission))
+            }
+    return None
+
+
+def _password_of(request: Fields) -> Hashable:
+    """Any password may be the one that came hashed."""
+    return UNKNOWN if request.get("hashedPassword") else request.get("password", "")[:BCRYPT_READS]

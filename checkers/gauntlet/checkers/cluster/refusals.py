@@ -1,0 +1,176 @@
+"""The errors that the members of a cluster give a request, as etcd's `ValidateConfigurationChange` and the
+tests before it decide them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final
+
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import Effect
+from gauntlet.checkers.environment.limits import learner_limits
+from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.run import Run, error_of
+from gauntlet.checkers.timeline.applied import NOTHING, applied
+from gauntlet.checkers.timeline.attempts import Attempt, Refusals
+from gauntlet.checkers.timeline.members import (
+    ADD,
+    NOT_A_LEARNER,
+    PROMOTE,
+    REMOVE,
+    UPDATE,
+    Member,
+    Members,
+    members_of,
+    urls_of,
+)
+from gauntlet.checkers.timeline.presence import NEVER, Truth, Window
+
+MOVE_LEADER: Final = "Maintenance/MoveLeader"
+INVALID_URLS: Final = "given member URLs are invalid"
+TOO_FEW_STARTED: Final = "re-configuration failed due to not enough started members"
+ID_TAKEN: Final = "member ID already exist"
+NO_MEMBER: Final = "member not found"
+URLS_TAKEN: Final = "Peer URLs already exists"  # a refusal that comes after the change was written to the log
+TOO_MANY_LEARNERS: Final = "too many learner members in cluster"
+BAD_TRANSFEREE: Final = "bad leader transferee"
+NOT_FOR_LEARNERS: Final = "rpc not supported for learner"
+DIVERGED: Final = "a restart after a refused update"  # the excuse for `may_have_diverged`
+
+_PLAIN_URL: Final = re.compile(r"https?://[a-z0-9.-]+:[0-9]+")  # etcd accepts it, and stores it unchanged
+
+
+def member_refusals(run: Run, attempt: Attempt) -> Refusals:
+    """Yields the errors of a change of members, or of MoveLeader."""
+    members, window, request = members_of(run), attempt.window, attempt.request
+    if attempt.rpc in (ADD, UPDATE):
+        yield INVALID_URLS, Truth.at_most(not _are_plain(attempt))
+    if attempt.rpc in (REMOVE, PROMOTE) or (attempt.rpc == ADD and not request.get("isLearner")):
+        yield TOO_FEW_STARTED, Truth.at_most(_may_lack_started_voters(run, attempt))
+    if attempt.rpc == ADD:
+        is_repeated = Truth.at_most(_may_repeat_an_id(run, attempt))
+        yield NO_MEMBER, is_repeated
+        yield ID_TAKEN, is_repeated
+        yield URLS_TAKEN, _urls_taken(members, attempt)
+        yield TOO_MANY_LEARNERS, Truth.of(request.get("isLearner")) & _has_all_learners(run, window)
+    elif attempt.rpc in (REMOVE, UPDATE):
+        yield NO_MEMBER, ~members[request.get("ID", 0)].is_present.holds(window)
+        if attempt.rpc == UPDATE:
+            yield URLS_TAKEN, _urls_taken(members, attempt)
+    elif attempt.rpc == PROMOTE:
+        member, window = members[request.get("ID", 0)], _window_of_any_leader(run, window)
+        yield NO_MEMBER, ~member.is_present.holds(window)
+        yield NOT_A_LEARNER, ~member.is_learner.holds(window)
+    elif attempt.rpc == MOVE_LEADER:
+        member, window = members[request.get("targetID", 0)], attempt.local_window(run)
+        yield BAD_TRANSFEREE, ~_is_voter(member, window)
+
+
+def may_be_a_learner(run: Run, attempt: Attempt) -> bool:
+    """Returns whether the member may have refused the request as a learner. A learner serves Status and
+    serializable ranges, and nothing else (`isRPCSupportedForLearner`). So a member that has shown how far it
+    is has also shown that it is a voter."""
+    is_serializable = attempt.rpc == "KV/Range" and c.is_serializable(attempt.call)
+    if is_serializable or attempt.rpc == "Maintenance/Status":
+        return False
+    members, window = members_of(run), attempt.local_window(run)
+    if window.start != NOTHING:
+        return False
+    requests = (
+        operation
+        for operation, request in members.requests[ADD]
+        if request.get("isLearner") and (operation.is_ok or operation.is_unknown)
+    )
+    joined = min((operation.call_time_ns for operation in requests), default=NEVER)
+    if not run.alone or joined > window.end:
+        return not run.alone
+    # A member that responded before the first learner was added is none, as long as it keeps its name.
+    is_older = attempt.member in members.names_before(joined) and applied(run).is_one_process
+    return (
+        not is_older or bool(members.rebuilds) or applied(run).may_be_replaced(attempt.member, 0, window.end)
+    )
+
+
+def may_have_diverged(run: Run, time: int) -> bool:
+    """Returns whether a member may have read a refused update from its log again by then. etcd 3.7 then
+    applies it. The lists of members report that, and the errors that follow from it are excused."""
+    refusals = (
+        operation.call_time_ns
+        for operation, _ in members_of(run).requests[UPDATE]
+        if URLS_TAKEN in str(error_of(operation).get("message"))
+    )
+    refused = min(refusals, default=NEVER)
+    return refused < time and environment(run).windows({Effect.RESTART}).touches(refused, time)
+
+
+def _are_plain(attempt: Attempt) -> bool:
+    urls = attempt.request.get("peerURLs", ())
+    return bool(urls) and all(map(_PLAIN_URL.fullmatch, urls))
+
+
+def _is_voter(member: Member, window: Window) -> Truth:
+    return member.is_present.holds(window) & ~member.is_learner.holds(window)
+
+
+def _everybody(members: Members) -> Iterator[Member]:
+    yield from members.by_id.values()
+    yield members.unnamed
+
+
+def _may_lack_started_voters(run: Run, attempt: Attempt) -> bool:
+    """etcd counts the voters that have published a name. It takes one that has not, or none that is left."""
+    members, window = members_of(run), attempt.local_window(run)
+    removed = members[attempt.request.get("ID", 0)] if attempt.rpc == REMOVE else None
+    voters = [(member, _is_voter(member, window)) for member in _everybody(members) if member is not removed]
+    if not any(is_voter.is_certain for _, is_voter in voters):
+        return True
+    return any((is_voter & ~member.is_started.holds(window)).is_possible for member, is_voter in voters)
+
+
+def _may_repeat_an_id(run: Run, attempt: Attempt) -> bool:
+    """etcd computes an ID from the peer URLs and the current second (`computeMemberID`)."""
+    return not (run.alone and _are_plain(attempt)) or any(
+        (operation.is_ok or operation.is_unknown)
+        and operation.call_time_ns <= attempt.window.end
+        and urls_of(request) == urls_of(attempt.request)
+        for operation, request in members_of(run).requests[ADD]
+    )
+
+
+def _urls_taken(members: Members, attempt: Attempt) -> Truth:
+    """Returns whether another member had one of the request's peer URLs. etcd compares them as text, so only
+    plain ones are certainly equal."""
+    if not _are_plain(attempt):
+        return Truth.MAYBE
+    urls, window = urls_of(attempt.request), attempt.window
+    updated = members[attempt.request.get("ID", 0)] if attempt.rpc == UPDATE else None
+    is_taken = Truth.any(
+        member.is_present.holds(window) & member.peer_urls.holds(window, urls.intersection)
+        for member in _everybody(members)
+        if member is not updated
+    )
+    return is_taken & Truth.MAYBE if urls & members.respelled_urls else is_taken
+
+
+def _has_all_learners(run: Run, window: Window) -> Truth:
+    members = members_of(run)
+    fewest, most = learner_limits(run)
+    learners = [
+        member.is_present.holds(window) & member.is_learner.holds(window) for member in _everybody(members)
+    ]
+    if sum(is_learner.is_certain for is_learner in learners) >= most:
+        return Truth.YES
+    return Truth.at_most(sum(is_learner.is_possible for is_learner in learners) >= fewest)
+
+
+def _window_of_any_leader(run: Run, window: Window) -> Window:
+    """A promotion is forwarded to a member that claims to lead, which tests it alone first."""
+    members, since = members_of(run), window.start
+    if members.unnamed.is_present.holds(window).is_possible:
+        return window._replace(start=NOTHING)
+    for number, member in members.by_id.items():
+        if _is_voter(member, window).is_possible:
+            for name in members.names_of(number) or [""]:
+                since = min(since, applied(run).since(name, window.start, window.end))
+    return window._replace(start=since)
