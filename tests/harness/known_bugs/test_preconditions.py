@@ -518,7 +518,7 @@ MAINTENANCE = {
     ),
     "hash without keys": Case(
         "cluster",
-        [hashed(1, 7, 3, revision=3), hashed(2, 8, 3, revision=3)],
+        [compact(0.8, 3, 3), hashed(1, 7, 3, revision=3), hashed(2, 8, 3, revision=3)],
         [seen_by_a_watcher({"type": "DELETE", "kv": {"key": "a", "mod_revision": 3}})],
         [seen_by_a_watcher({"kv": A2})],
     ),
