@@ -8,11 +8,14 @@ import asyncio
 from typing import NamedTuple
 
 from gauntlet.api.messages import authpb, services
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.checkers.run import PROCESS
 from gauntlet.harness.engine.prepare import SHORT_SIMULATED_LOG
 from gauntlet.reference import backend
 from gauntlet.reference.server import database, storage
 from gauntlet.reference.server.methods import Api
 from gauntlet.workloads.client import PATHS, put
+from gauntlet.workloads.membership import cluster
 from gauntlet.workloads.workload import Workload, step
 
 KEY, LEASE, NAME = b"/gauntlet/forgetful/key", 7, "ann"
@@ -33,6 +36,7 @@ PUT = call("KV/Put", key=KEY, value=b"1")
 GRANT = call("Lease/LeaseGrant", ID=LEASE, TTL=600)
 ALARM = call("Maintenance/Alarm", action="ACTIVATE", memberID=1, alarm="NOSPACE")
 ADD_MEMBER = call("Cluster/MemberAdd", peerURLs=["http://127.0.0.1:1"], isLearner=True)
+JOIN = call("Cluster/MemberAdd")  # a learner that starts
 ADD_USER = call("Auth/UserAdd", name=NAME, password="one")
 ADD_ROLE = call("Auth/RoleAdd", name=NAME)
 GRANT_ROLE = call("Auth/UserGrantRole", user=NAME, role=NAME)
@@ -45,6 +49,7 @@ CHANGES = {
     "delete": [PUT, call("KV/DeleteRange", key=KEY)],
     "compaction": [PUT, PUT, PUT, call("KV/Compact", revision=4, physical=True)],
     "grant of a lease": [GRANT],
+    "key of a lease": [GRANT, call("KV/Put", key=KEY, value=b"1", lease=LEASE)],
     "revocation of a lease": [GRANT, call("Lease/LeaseRevoke", ID=LEASE)],
     "alarm": [ALARM],
     "disarming": [ALARM, call("Maintenance/Alarm", action="DEACTIVATE", memberID=1, alarm="NOSPACE")],
@@ -53,6 +58,7 @@ CHANGES = {
         ADD_MEMBER,
         call("Cluster/MemberUpdate", ID=LEARNER, peerURLs=["http://127.0.0.1:2"]),
     ],
+    "promotion": [JOIN, call("Cluster/MemberPromote", ID=LEARNER)],
     "removal of a member": [ADD_MEMBER, call("Cluster/MemberRemove", ID=LEARNER)],
     "new user": [ADD_USER],
     "new password": [ADD_USER, call("Auth/UserChangePassword", name=NAME, password="two")],
@@ -80,6 +86,7 @@ class Forgetful(Workload):
     checks = ("etcd", "watch", "lease")
     needs = ("KV/Range",)
     mixes = False
+    spares = 1
     makes_users = needs_auth = True
     change = "put"
     around_the_change = staticmethod(lambda: None)
@@ -97,7 +104,18 @@ class Forgetful(Workload):
         await self.make(change)
         self.around_the_change()
 
+    async def add_a_running_learner(self):
+        spare = self.place.spares[0]
+        added = await self.etcd.call(JOIN.rpc, pb.MemberAddRequest(peerURLs=[spare.peer_url], isLearner=True))
+        async with self.etcd.operation(PROCESS, spare.peer_url, "start"):
+            await spare.join(cluster(added.members, spare))
+        await asyncio.sleep(1.0)  # it is promoted only once it has caught up
+        self.learner = added.member.ID
+
     async def make(self, wanted):
+        if wanted == JOIN:
+            await self.add_a_running_learner()
+            return
         fields = (
             {**wanted.fields, "ID": self.learner} if wanted.fields.get("ID") == LEARNER else wanted.fields
         )
@@ -127,7 +145,7 @@ def forget(monkeypatch):
 
     def load_and_forget(reader):
         loaded = load(reader)
-        before, after = views or ({}, {})
+        before, after = views if len(views) == 2 else ({}, {})
         for bucket, key in sorted(before.keys() | after.keys()):
             old, new = before.get((bucket, key)), after.get((bucket, key))
             if old == new or key in POSITION or loaded.get(bucket, key) != new:

@@ -698,6 +698,7 @@ class Play:
         is_intact = self._may_make_trials and hashes is not None and hashes.equal
         if is_ours and is_intact and self._observed.compacted and not self._ends_briefly:
             self.phase("compacting the store")
+            self._recorder.end_calls()
             services, space = await self._connect_services("space"), Space(self._direct, self.prepared.prefix)
             self.members.trials.extend(await self._make_trials(services, [space.service()]))
 

@@ -95,6 +95,7 @@ class Recorder:
         self.now_and_then: Callable[[], None] = lambda: None
         self.taps: list[Callable[[Mapping[str, Any]], None]] = []
         self._due = 0.0
+        self._takes_calls = True
         self._clock = clock
         self._numbers = itertools.count()
         self._relayed = relayed
@@ -118,7 +119,13 @@ class Recorder:
     def number(self) -> int:
         return next(self._numbers)
 
+    def end_calls(self) -> None:
+        """Leaves out every later unary call: the store is about to be changed behind the history's back."""
+        self._takes_calls = False
+
     def write(self, line: Mapping[str, Any]) -> None:
+        if "outcome" in line and not self._takes_calls:
+            return
         self._store(line := self._without_secrets(line))
         for tap in self.taps:
             tap(line)

@@ -1,0 +1,129 @@
+"""What only the audit shows, because it uses a member's state. In simulated time."""
+
+import json
+
+import pytest
+from gauntlet.api import errors
+from gauntlet.harness.engine.audit import Audit
+from gauntlet.harness.testing import Plan, Settings, run_once
+from gauntlet.reference.apply import StateMachine
+from gauntlet.reference.auth.store import AuthStore
+from gauntlet.reference.mvcc.compaction import CompactionJob
+from gauntlet.reference.services.kv import KvService
+from mutants.every_call import keep_refusing
+from mutants.forgetful import KEY, Forgetful
+
+WORKLOAD = "mutants.forgetful:Forgetful"
+
+
+@pytest.fixture
+def run(tmp_path):
+    def run(workload, **changes):
+        plan = Plan("simulated", workload=workload, faults="none", duration=2.0, rate=30, clients=2, seed=1)
+        return run_once(Settings(plan.changed(changes)), tmp_path)
+
+    return run
+
+
+def members_json(result):
+    return json.loads((result.directory.path / "members.json").read_text())
+
+
+def trials(result):
+    return members_json(result)["trials"]
+
+
+def test_a_compaction_has_to_free_space(run, monkeypatch):
+    def compacted():
+        return run("register", nodes=1, faults="compact", duration=3)
+
+    healthy = compacted()
+    healthy.check()
+    assert trials(healthy)[-1]["service"] == "compaction that frees space"
+    advance = CompactionJob._advance
+
+    def one_batch(self, limit):
+        advance(self, limit)
+        self._start = self._end
+
+    monkeypatch.setattr(CompactionJob, "_advance", one_batch)
+    result = compacted()
+    assert result.verdict == "invalid"
+    assert "KiB of deleted keys are still in use" in result.record.explanation["headline"]
+
+
+def test_a_right_that_only_a_cache_still_has(run, monkeypatch):
+    delete_role = AuthStore.delete_role
+
+    def keep_the_rights(self, name):
+        rights = {user: self._rights_of(user) for user in self.users()}
+        delete_role(self, name)
+        self._rights.update(rights)
+
+    monkeypatch.setattr(AuthStore, "delete_role", keep_the_rights)
+    monkeypatch.setattr(Forgetful, "change", "deletion of a role")
+    result = run(WORKLOAD, nodes=1, clients=1, unattended=True)
+    assert result.verdict == "invalid"
+    assert result.diagnosis.finding["code"] == "served-without-permission"
+    assert KEY.decode() in result.diagnosis.finding["text"]
+
+
+def test_a_follower_that_has_lost_the_keys_of_its_leases(run, monkeypatch):
+    """The leader responds to every question about a lease, so only its revocation shows that."""
+    open_store = StateMachine.open
+
+    def without_attachments(self, store):
+        store.leases_at_start.clear()
+        open_store(self, store)
+
+    monkeypatch.setattr(StateMachine, "open", without_attachments)
+    monkeypatch.setattr(Forgetful, "change", "key of a lease")
+    monkeypatch.setattr("gauntlet.harness.engine.audit.has_own_classes", lambda _plan: False)
+    result = run(WORKLOAD, clients=1, unattended=True, episodes=("restart,at=follower",))
+    assert result.verdict == "invalid"
+    assert result.diagnosis.member == members_json(result)["episodes"][0]["member"]
+
+
+def test_an_alarm_that_the_workload_leaves_is_disarmed_and_no_excuse(run, monkeypatch):
+    monkeypatch.setattr(Forgetful, "change", "alarm")
+    healthy = run(WORKLOAD, nodes=1, clients=1, unattended=True)
+    healthy.check()
+    assert all(trial["served"] for trial in trials(healthy))
+
+    put = KvService.put
+
+    def refuse_for_ever(self, context, request, reply):
+        self.was_full = getattr(self, "was_full", False) or bool(self.node.machine.alarms.up)
+        if self.was_full:
+            reply(errors.NO_SPACE)
+        else:
+            put(self, context, request, reply)
+
+    monkeypatch.setattr(KvService, "put", refuse_for_ever)
+    result = run(WORKLOAD, nodes=1, clients=1, unattended=True)
+    assert result.verdict == "invalid"
+    assert "database space exceeded" in trials(result)[-1]["error"]
+
+
+def test_an_episode_whose_audit_keeps_failing_ends_the_run_before_a_restart_can_cure_it(run, monkeypatch):
+    keep_refusing(monkeypatch, "Cluster/MemberList", errors.REQUEST_TOO_MANY_REQUESTS)
+    restarts = tuple(f"restart,at={role}" for role in ("leader", "follower", "other") * 4)
+    result = run("kv", episodes=restarts)
+    played = members_json(result)["episodes"]
+    assert [episode["member"] for episode in played].index("m2") == len(played) - 1
+    assert result.verdict == "invalid"
+    assert result.record.explanation["headline"].startswith("m2 served no list of members")
+
+
+def test_a_member_that_outlives_a_failing_disk_is_read_before_it_is_restarted(run, monkeypatch):
+    glance, looked_at = Audit.glance, []
+
+    async def noting(self, member):
+        await glance(self, member)
+        looked_at.append(member)
+
+    monkeypatch.setattr(Audit, "glance", noting)
+    result = run(WORKLOAD, clients=1, unattended=True, episodes=("failing-disk,at=follower",))
+    assert result.verdict != "invalid"
+    (fault,) = result.directory.faults()
+    assert looked_at == fault["targets"]
