@@ -64,7 +64,7 @@ BUGS = (
     Bug(14370, "a single member loses a write in a crash",
         (OLD,), ("3.5.4", "3.5.5"), (LOST,), ("--nodes 1",)),
     Bug(14571, "permissions are stale after a snapshot",
-        (AUTH,), ("3.5.5", "3.5.6"), (*RIGHTS, LOST, Code.MEMBERS_DIFFER), ("--workload auth",)),
+        (AUTH,), ("3.5.5", "3.5.6"), (*RIGHTS, *Harm, Code.MEMBERS_DIFFER), ("--workload auth",)),
     Bug(14685, "a crash in a defragmentation applies writes twice",
         (AUTH,), ("3.5.5", "3.5.6"), (REPEATED,)),
     Bug(15220, "a progress notification overtakes events",

@@ -90,6 +90,19 @@ def test_without_a_restart_a_member_that_is_ahead_is_not_said_to_repeat_writes()
     assert (found.member, found.harm, found.last_fault) == ("m2", Harm.AHEAD, None)
 
 
+def test_without_hashes_a_member_that_stays_ahead_of_two_others_is_blamed():
+    found = diagnosis_of([*ran_ahead("m2", "m1"), get("m2", 8, "c", 5), get("m3", 9, "c", 4)])
+    assert (found.member, found.harm) == ("m2", Harm.AHEAD)
+
+
+def test_a_forgotten_alarm_is_the_first_damage_of_a_member_that_then_runs_ahead():
+    lines = [put("m1", 1, "a", 2), get("m2", 5, "a", 2), put("m2", 6, "b", 3), get("m1", 7, "a", 2)]
+    run = own_run(lines, [kill("m2", 4)])
+    alarm = Finding("alarms", "alarm is not listed", "No alarm.", operations=[2], at_ns=5 * SECOND)
+    found = diagnose(run, [judge_one("etcd", run), failed("cluster", alarm)], final_hashes("m2"))
+    assert found.finding["headline"].startswith("m2 holds other data after a crash: alarm is not listed")
+
+
 def test_a_healthy_newcomer_is_not_blamed_for_a_member_that_repeats_writes():
     events = [
         {"kv": kv("k", value, revision, 2, revision - 1)} for revision, value in enumerate("abb", start=2)

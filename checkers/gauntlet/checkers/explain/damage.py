@@ -11,9 +11,9 @@ The damaged member is, in this order:
 
 1. one that steps back behind itself across its restart;
 2. the one that a majority outvotes at the first comparison of hashes that fails;
-3. of the two in the first step back, the one ahead if it was restarted last, and either just before or with a
-   repeated write; otherwise the one behind. A step back may be a stale read, so this needs a sign that it
-   lasts;
+3. of the two in the first step back, the one ahead if it stays ahead of a third member too, or if it was
+   restarted last, either just before or with a repeated write; otherwise the one behind. A step back may be a
+   stale read, so this needs a sign that it lasts;
 4. the only member, if it applied a write twice.
 """
 
@@ -41,6 +41,7 @@ from porcupine.history import Operation
 Hashes = Mapping[str, Fields]  # by member: `hash` and `compact_revision`, or an `error`
 
 _OF_THE_STORE: Final = ("etcd", "cluster", "hashes")  # checks
+_BESIDE_KEYS: Final = ("alarms", "members", "learners")  # guarantees of the check `cluster`
 _DIFFERENT: Final = (Code.HASH_MISMATCH.id, Code.MEMBERS_DIFFER.id)
 _REUSED: Final = (Code.REVISION_REUSED.id, Code.TWO_WRITES_WITH_ONE_REVISION.id)
 _UNREQUESTED: Final = (Code.REVISION_WITHOUT_WRITE.id, Code.UNREQUESTED_WRITE.id)
@@ -102,7 +103,10 @@ def first_damage(
     step = next((step for step in steps if member in step.members), None)
     repeat = _repeated_write(run, findings, member, step.at_ns if step else NEVER, accuser)
     against = majority if member in odd else []
-    if step and member_of(step.behind) == member and (odd or _lasts(run, findings, step)):
+    lasts = step is not None and (bool(odd) or _lasts(run, findings, step))
+    if step and lasts and (forgotten := _forgotten_state(run, findings, member, step, accuser)):
+        return Damage(member, Harm.CHANGED, against, forgotten, min(forgotten["at_ns"], step.at_ns))
+    if step and member_of(step.behind) == member and lasts:
         return Damage(member, Harm.LOST, against, _as_finding(step, member, findings), step.at_ns)
     if repeat and (step or not odd):
         return Damage(member, Harm.REPEATED, against, *repeat)
@@ -135,6 +139,10 @@ def _damaged_member(
         return ""
     step = steps[0]
     ahead, behind = step.members
+    still_ahead = (later.members for later in steps if later.ahead.call_time_ns > step.at_ns)
+    left_behind = {other for member, other in still_ahead if member == ahead}
+    if left_behind - {behind} and all(member_of(later.behind) != ahead for later in steps):
+        return ahead
 
     def restarted_at(member: str) -> int:
         starts = (fault["start_ns"] for fault in restarts_of(run.faults, member))
@@ -152,6 +160,28 @@ def _was_just_restarted(run: Run, member: str, at_ns: int) -> bool:
     return any(fault["start_ns"] <= at_ns <= end_of(fault) + LOOK_BACK for fault in restarts)
 
 
+def _forgotten_state(
+    run: Run, findings: Sequence[Explanation], member: str, step: _StepBack, accuser: Accuser
+) -> Explanation | None:
+    """Returns the first finding that the member has other rights, alarms, members or leases than the rest, if
+    that came first. It then refuses other writes than they do, and its revisions part from theirs later."""
+    starts = (fault["start_ns"] for fault in restarts_of(run.faults, member))
+    restarted = max((start for start in starts if start <= step.at_ns), default=0)
+    own = step.behind if member_of(step.behind) == member else step.ahead
+    earlier = (
+        operation for operation in _linearizable(run) if restarted < _returned(operation) < _returned(own)
+    )
+    if not any(member_of(operation) == member for operation in earlier):
+        return None  # its revision was wrong at once
+    for finding in findings:
+        at_ns = finding.get("at_ns") or 0
+        is_beside_keys = finding["check"] == "auth" or finding.get("guarantee") in _BESIDE_KEYS
+        is_early_lease = finding["check"] == "lease" and at_ns < step.at_ns  # later ones follow from the keys
+        if (is_beside_keys or is_early_lease) and restarted < at_ns and accuser.accused(finding) == member:
+            return finding
+    return None
+
+
 # ---- revisions ----
 
 
@@ -163,9 +193,9 @@ def _returned(operation: Operation) -> int:
     return operation.return_time_ns or 0
 
 
-def _steps_back(run: Run) -> Iterator[_StepBack]:
-    """Yields them in the order in which they returned."""
-    responses = [
+def _linearizable(run: Run) -> list[Operation]:
+    """Returns the reads and writes whose response has the revision of the whole cluster."""
+    return [
         operation
         for operation in run.history
         if operation.is_ok
@@ -173,7 +203,11 @@ def _steps_back(run: Run) -> Iterator[_StepBack]:
         and not c.is_serializable(operation.call)
         and _revision(operation)
     ]
-    responses.sort(key=_returned)
+
+
+def _steps_back(run: Run) -> Iterator[_StepBack]:
+    """Yields them in the order in which they returned."""
+    responses = sorted(_linearizable(run), key=_returned)
     highest = list(accumulate(responses, lambda one, other: max(one, other, key=_revision)))
     for operation in responses:
         earlier = bisect_left(responses, operation.call_time_ns, key=_returned)

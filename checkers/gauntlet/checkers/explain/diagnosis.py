@@ -88,8 +88,7 @@ def diagnose(
         found = _at_member(run, damage.finding, damage.member, damage.at_ns, snapshots(damage.member))
         found = replace(found, harm=damage.harm, against=list(damage.against))
         found.finding["damage"] = found.damage
-        sentence = found.finding["headline"].removeprefix(f"{found.finding['label']}: ")
-        found.finding["headline"] = f"{found.damage}: {sentence}"
+        found.finding["headline"] = f"{found.damage}: {found.finding['headline']}"
     else:
         first = _first_finding(failed)
         member = _blamed(run, first, findings, accuser)
