@@ -193,6 +193,11 @@ def test_the_leader_is_responsible_for_a_renewal_that_another_member_has_forward
     assert diagnose(run, [failed("lease", finding)]).member == "m2"
 
 
+@pytest.mark.parametrize("findings", [3, ["a text"], [{"key": "k"}]])
+def test_what_a_users_check_calls_findings_is_left_alone(findings):
+    assert diagnose(own_run([]), [CheckResult("mine", Verdict.INVALID, "no", {"findings": findings})]) is None
+
+
 def test_the_earliest_finding_comes_first_and_later_ones_are_its_symptoms():
     run = own_run([put("m1", 1, "a", 2), get("m3", 6, "a", 2)])
     late = Finding("serves", "does not serve", "Late.", operations=[0, 1], at_ns=20 * SECOND)

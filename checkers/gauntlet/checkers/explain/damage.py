@@ -193,6 +193,10 @@ def _returned(operation: Operation) -> int:
     return operation.return_time_ns or 0
 
 
+def _higher(one: Operation, other: Operation) -> Operation:
+    return max(one, other, key=_revision)
+
+
 def _linearizable(run: Run) -> list[Operation]:
     """Returns the reads and writes whose response has the revision of the whole cluster."""
     return [
@@ -208,7 +212,7 @@ def _linearizable(run: Run) -> list[Operation]:
 def _steps_back(run: Run) -> Iterator[_StepBack]:
     """Yields them in the order in which they returned."""
     responses = sorted(_linearizable(run), key=_returned)
-    highest = list(accumulate(responses, lambda one, other: max(one, other, key=_revision)))
+    highest = list(accumulate(responses, _higher))
     for operation in responses:
         earlier = bisect_left(responses, operation.call_time_ns, key=_returned)
         if earlier and _revision(operation) < _revision(highest[earlier - 1]):

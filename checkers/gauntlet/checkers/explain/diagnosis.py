@@ -75,7 +75,7 @@ def diagnose(
 ) -> Diagnosis | None:
     """Returns None if no check has a finding. hashes: of the members at the end of the run. snapshots: gives
     the times at which a member installed one, in ns."""
-    failed = [check for check in checks if check.verdict is not Verdict.VALID and check.findings]
+    failed = [check for check in checks if check.verdict is not Verdict.VALID and _has_findings(check)]
     if not failed:
         return None
     hashes = hashes or {}
@@ -103,6 +103,16 @@ def diagnose_finding(run: Run, finding: Explanation, members: Iterable[str] = ()
     found = _at_member(run, finding, _blamed(run, finding, [], accuser), _time(finding, accuser), ())
     _name_member(found)
     return found
+
+
+def _has_findings(check: CheckResult) -> bool:
+    """A user's own check may keep anything under that name in its details."""
+    findings = check.findings
+    return isinstance(findings, list) and bool(findings) and all(map(_is_explanation, findings))
+
+
+def _is_explanation(finding: object) -> bool:
+    return isinstance(finding, dict) and "label" in finding and "text" in finding
 
 
 def _time(finding: Explanation, accuser: Accuser) -> int:

@@ -217,7 +217,7 @@ def _campaigns(operations: Sequence[Operation], unseen: Container[int], shown: S
     found = {}
     for first, *others in contenders.values():
         campaign: Any = first.call
-        leader = first.response.get("leader", {}) if isinstance(first.response, dict) else {}
+        leader: Any = first.response.get("leader", {}) if isinstance(first.response, dict) else {}
         revision, returned = leader.get("rev", 0), first.return_time_ns or NEVER
         is_alone = all(other.call_time_ns > returned for other in others)
         if is_alone and revision in unseen and shown.reached(first.call_time_ns) < revision:

@@ -57,9 +57,10 @@ class Outcome:
     episodes: tuple[Played, ...] = ()  # those that began
     suspects: tuple[str, ...] = ()  # the names of the faults of a command's run, the likeliest cause first
     stopped_command: bool = False  # a copy still ran when the duration was over
+    headline: str = ""  # of an invalid run whose diagnosis blames a member
 
     def __str__(self) -> str:
-        said = self.failed or "; ".join(self.reasons) or self.verdict.value
+        said = self.failed or self.headline or "; ".join(self.reasons) or self.verdict.value
         return f"seed {self.plan.seed}: {said}"
 
     def gone(self) -> Self:
@@ -162,6 +163,7 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
         stopped_command=any(
             end.ending is Ending.STOPPED and end.process in plan.copy_names for end in members.exits
         ),
+        headline=result.headline if diagnosis and diagnosis.member else "",
     )
 
 
