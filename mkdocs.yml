@@ -108,6 +108,7 @@ nav:
       - Workloads: reference/workloads.md
       - Faults: reference/faults.md
       - Guarantees: reference/guarantees.md
+      - Allowances: reference/allowances.md
       - Transaction checks: reference/transactions.md
       - Applications: reference/applications.md
       - Recording an application: reference/recording.md

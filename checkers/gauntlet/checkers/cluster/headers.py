@@ -81,6 +81,7 @@ class _Synced:
 
 
 def judge_progress(run: Run, tally: Tally) -> None:
+    """Follows each member through its headers."""
     terms = _Highest(run, lambda _header: 0)  # `responses.raft` bounds the term after a restart
     revisions = _Highest(run, _Synced(run).before)
     statuses = {operation.id: status for operation, _, status in run.answered("Maintenance/Status")}

@@ -1,6 +1,7 @@
 """What etcd promises about a lease, checked against the evidence.
 
-Source: etcd's lease package (release 3.7). With `r` a renewal (a grant or an answered keep-alive):
+Source: etcd's API guarantees, the failure modes of its operations guide, and where they are silent its lease
+package (release 3.7). With `r` a renewal (a grant or an answered keep-alive):
 
 1. lives: a lease is not gone before its TTL after the last renewal. The TTL counts from a moment between
    call and return, so it is wrong only to be gone before r.call + TTL, if nobody revoked it.

@@ -160,7 +160,7 @@ def state_errors(state: State, call: c.Call, in_txn: bool = False) -> Iterator[c
     if isinstance(call, c.Range):
         if call.revision > state.revision:
             yield c.FUTURE_REVISION
-        # A negative revision means the newest, but a txn compares it with the compaction first.
+        # A negative revision means the newest, but a txn compares it with the compaction (`checkRange`).
         if call.revision < state.compacted and (call.revision > 0 or (in_txn and call.revision < 0)):
             yield c.COMPACTED
     elif isinstance(call, c.Put):

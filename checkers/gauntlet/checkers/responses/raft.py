@@ -1,7 +1,7 @@
 """Terms, log indexes and roles in headers and statuses.
 
-etcd reports the term of the last entry that it applied, and other stores their current term. These rules hold
-for both.
+etcd reports the term of the last entry that it applied ("the raft term when the request was applied",
+rpc.proto), and other stores their current term. These rules hold for both.
 
 1. While a member runs, its commit index and its applied index do not go back, and what it has applied is
    committed. (The check `cluster` has this rule for terms.)

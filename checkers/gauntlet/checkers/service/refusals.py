@@ -41,9 +41,9 @@ class _Kind(NamedTuple):
 
 
 class Refusals:
-    """operations: all, in the order of their calls. outside: those outside faults; no other refusal counts.
-    on_purpose: does the workload grant permissions itself? Then it asks for denials, which the check `auth`
-    judges."""
+    """operations: all, in the order of their calls. outside: the workload's outside faults; no other refusal
+    counts. on_purpose: does the workload grant permissions itself? Then it asks for denials, which the check
+    `auth` judges."""
 
     def __init__(
         self, operations: Iterable[Operation], outside: Iterable[Operation], on_purpose: bool

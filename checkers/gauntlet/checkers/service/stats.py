@@ -108,7 +108,8 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
             text = f"{error.get('code')}: {error.get('message')}"
             errors[text] = errors.get(text, 0) + 1
     on_purpose = _grants_permissions(run.load, run.history)
-    refusals = Refusals(own, outside, on_purpose)
+    of_load = [operation for operation in outside if not run.load or operation.client in run.load.clients]
+    refusals = Refusals(own, of_load, on_purpose)
     lasting = refusals.lasting()
     clear, faulty = _availability(outside, lasting), _availability(inside)
     seen = observed_writes(run)
@@ -140,7 +141,7 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
     if verdict is Verdict.VALID and run.knows_members and (refusing := refusals.of_one_member()):
         verdict, summary = Verdict.UNKNOWN, refusing
     lacking = run.load and run.load.missing
-    chances = sum(not run.load or each.client in run.load.clients for each in outside)
+    chances = len(of_load)
     idle = (
         verdict is Verdict.UNKNOWN
         and (run.continued or run.end_ns < UNLIMITED)

@@ -242,7 +242,7 @@ class SingleWatcher:
         return None
 
     def _no_prev(self, delivery: Delivery, event: Event) -> None:
-        """Only a compaction up to the event excuses a missing previous value."""
+        """Only a compaction up to the event excuses a missing previous value (rpc.proto, `prev_kv`)."""
         compactions = self.context.compactions
         if compactions is None:
             self.tally.doubt("prev_kv", "values are missing, and the compaction revision is unknown")
