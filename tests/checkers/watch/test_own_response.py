@@ -42,18 +42,17 @@ def test_without_a_response_every_watcher_has_a_vote():
     assert ([change.key for change in known.store.changes[3]], known.disputed) == ([b"b", b"a"], [3])
 
 
-def test_a_campaign_tells_what_a_revision_did_that_no_watcher_saw():
+def test_an_election_tells_what_revisions_did_that_no_watcher_saw():
     leader = {"name": "e", "key": "e/7", "rev": 3, "lease": 7}
     run = run_of(
         watcher(ALL, (0.1, answer(1, created=True)), (1.5, answer(2, events=[PUT_A]))),
         call("KV/Put", 1, {"key": "a", "value": "1"}),
         call("Lease/LeaseGrant", 2, {"ID": 7, "TTL": 60}, answer(2, ID=7, TTL=60)),
         call("Election/Campaign", 3, {"name": "e", "lease": 7, "value": "v"}, answer(3, leader=leader)),
-        call("Lease/LeaseRevoke", 4, {"ID": 7}, answer(4)),
-        call("KV/Put", 5, {"key": "b", "value": "2"}, answer(5)),
+        call("Election/Proclaim", 3.5, {"leader": leader, "value": "w"}, answer(4)),
+        call("Lease/LeaseRevoke", 4, {"ID": 7}, answer(5)),
+        call("KV/Put", 5, {"key": "b", "value": "2"}, answer(6)),
     )
     assert judge_one("etcd", run).verdict is Verdict.VALID
-    assert [(key, kv is None) for at in (3, 4) for key, kv in known_store(run).store.changes[at]] == [
-        (b"e/7", False),
-        (b"e/7", True),
-    ]
+    changes = [change for revision in (3, 4, 5) for change in known_store(run).store.changes[revision]]
+    assert [(key, kv and kv.value) for key, kv in changes] == [(b"e/7", b"v"), (b"e/7", b"w"), (b"e/7", None)]

@@ -58,18 +58,18 @@ class LastFault:
         """As in "a crash during a compaction"."""
         if self.name in _BY_FAULT:
             return f"a {_BY_FAULT[self.name]}"
-        return _BY_NAME.get(self.name, f"the fault {self.name}") + self._activity_words()
+        return _BY_NAME.get(self.name, f"the fault {self.name}") + self._activity_words(" that followed")
 
     def __str__(self) -> str:
-        doing = "" if self.name in _BY_FAULT else self._activity_words()
+        doing = "" if self.name in _BY_FAULT else self._activity_words(", soon after")
         held = f", held in {self.held_in}" if self.held_in else ""
         return f"{self.words} at {seconds(self.start_ns)}{doing}{held}"
 
-    def _activity_words(self) -> str:
+    def _activity_words(self, afterwards: str) -> str:
         then = f" and a {Activity.SNAPSHOT_RECOVERY}" if self.then_snapshot else ""
         if self.activity is None:
             return then
-        return f" {'during' if self.during else 'that followed'} a {self.activity}{then}"
+        return f"{' during' if self.during else afterwards} a {self.activity}{then}"
 
 
 def restarts_of(faults: Sequence[Fields], member: str) -> list[Fields]:

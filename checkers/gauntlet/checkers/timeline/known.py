@@ -109,12 +109,14 @@ class Known:
         glimpses = _glimpses(watchers, told)
         excused = partial(_excused, Tally((), run.known, refine=run.refine))
         unseen = set(range(self.store.last + 1, last + 1)).difference(told, answered) if self.watched else ()
-        campaigns = _campaigns(operations, unseen, self.shown) if unseen and scope == EVERYTHING else {}
+        elections: dict[int, Operation] = {}
+        if unseen and scope == EVERYTHING:
+            elections = _campaigns(operations, unseen, self.shown) | _proclamations(operations, unseen)
         self.inference = Inference(
-            [*operations, *campaigns.values()] if campaigns else operations,
+            [*operations, *elections.values()] if elections else operations,
             self.store,
             told,
-            answered | campaigns if campaigns else answered,
+            answered | elections if elections else answered,
             self.shown,
             last,
             glimpses,
@@ -224,6 +226,20 @@ def _campaigns(operations: Sequence[Operation], unseen: Container[int], shown: S
             value = c.data(campaign.request.get("value", ""))
             put = c.Put(c.data(leader["key"]), value, leader.get("lease", 0))
             found[revision] = replace(first, call=put, response=c.PutAnswer(revision))
+    return found
+
+
+def _proclamations(operations: Sequence[Operation], unseen: Container[int]) -> dict[int, Operation]:
+    """Returns as puts those that took one of these revisions. Their response has the header of their txn."""
+    found = {}
+    for operation in operations:
+        call, response = operation.call, operation.response
+        if is_recipe(call) and call.rpc == "Election/Proclaim" and isinstance(response, dict):
+            leader, revision = call.request.get("leader", {}), response.get("header", {}).get("revision", 0)
+            if revision in unseen and "key" in leader:
+                value = c.data(call.request.get("value", ""))
+                put = c.Put(c.data(leader["key"]), value, leader.get("lease", 0))
+                found[revision] = replace(operation, call=put, response=c.PutAnswer(revision))
     return found
 
 
