@@ -159,8 +159,10 @@ def _has_its_change(operation: Operation, call: Other, response: Any, tally: Tal
         done = member is not None and set(member.get("peerURLs", ())) == set(call.request.get("peerURLs", ()))
     elif change == "Promote":
         done = member is not None and not member.get("isLearner")
+    elif change == "Add":
+        done = member is not None and member.get("isLearner") == response.get("member", {}).get("isLearner")
     else:
-        done = change == "List" or member is not None
+        done = True
     tally.saw("members")
     if not done:
         text = f"{who(operation)} returned a list that lacks its own {change.lower()} of {number:x}"
