@@ -35,6 +35,7 @@ from gauntlet.harness.analysis.member_logs import (
 from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
 from gauntlet.harness.analysis.undecided import why_undecided
 from gauntlet.harness.analysis.unexamined import reservations
+from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
@@ -397,15 +398,19 @@ def _known(plan: Plan, facts: Facts, faults: list[FaultRecord], logs: Path, run:
         if skipped_a_lost_snapshot(logs / f"{member}.log")
     ]
 
+    lives = Lives(logs)
+
     def bugs_of(*releases: str) -> Known:
-        return recognise([bug for bug in affecting(releases) if bug not in unasked], run, cuts, renames)
+        bugs = [bug for bug in affecting(releases) if bug not in unasked]
+        return recognise(bugs, run, cuts, renames, lives)
 
     of_etcd = bugs_of(*versions)
 
     def known(finding: Finding, operations: Sequence[Operation]) -> str | None:
         return finding.code if finding.code in plan.known else of_etcd(finding, operations)
 
-    return Lookalikes(known, {version: bugs_of(version) for version in facts.unidentified_versions})
+    unidentified = {version: bugs_of(version) for version in facts.unidentified_versions}
+    return Lookalikes(known, unidentified, versions, run, lives)
 
 
 def _new_terms(run: Run) -> list[int]:

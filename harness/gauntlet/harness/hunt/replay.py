@@ -109,7 +109,7 @@ class Bench:
         self.plan = plan
         self.folder = folder
         self._command = target.command
-        self._known = recognise(affecting(target.etcd_versions))
+        self._bugs = affecting(target.etcd_versions)
         self._tries = 0
 
     @asynccontextmanager
@@ -137,7 +137,7 @@ class Bench:
             await _send(sent, endpoint, lines)
             gone = child.returncode is not None
             run = read(map(json.dumps, lines.written))
-            run.known = self._known
+            run.known = recognise(self._bugs, run)
             results = [apply(check_logs.given(folder) if check in MEMBER_CHECKS else find(check), run)]
         rpcs = {line["id"]: line["rpc"] for line in lines.written}
         if symptom not in symptoms(results, rpcs):

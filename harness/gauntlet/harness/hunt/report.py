@@ -49,7 +49,7 @@ def write_report(finding: Finding, folder: Path) -> None:
     if example.directory is not None:
         directory = RunDirectory(example.directory)
         about, diagnosis = _explanation(directory, finding.symptom)
-        told = _circumstances(directory, finding, diagnosis)
+        told = [*_circumstances(directory, finding, diagnosis), *_hints(directory)]
         programs = directory.read_plan()["versions"]
         write_page(directory.path)
     script = folder / SCRIPT
@@ -68,6 +68,12 @@ def _circumstances(run: RunDirectory, finding: Finding, diagnosis: Diagnosis) ->
     lines = list(read_lines(run.history_file))
     version = plan.spec.releases[0] if len(plan.spec.releases) == 1 else ""
     return [*circumstances(run, diagnosis, lines, version)]
+
+
+def _hints(run: RunDirectory) -> Iterator[str]:
+    """Such as the release that fixes a known bug which the run's findings match."""
+    for hint in run.read_results().get("hints", ()):
+        yield from ("", f"**Hint:** {as_text(hint)}.")
 
 
 def _explanation(directory: RunDirectory, symptom: Symptom) -> tuple[Explanation, Diagnosis]:
