@@ -109,6 +109,7 @@ nav:
       - Faults: reference/faults.md
       - Guarantees: reference/guarantees.md
       - Allowances: reference/allowances.md
+      - The audit: reference/audit.md
       - Transaction checks: reference/transactions.md
       - Applications: reference/applications.md
       - Recording an application: reference/recording.md

@@ -122,7 +122,6 @@ class Forgetful(Workload):
         response = await self.etcd.call(wanted.rpc, services[PATHS[wanted.rpc]].request(**fields))
         if wanted == ADD_MEMBER:
             self.learner = response.member.ID
-        await asyncio.sleep(0.01)  # calls that touch in time count as concurrent
 
     @step(1)
     async def read(self):

@@ -8,6 +8,7 @@ from gauntlet.harness.engine.audit import Audit
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.apply import StateMachine
 from gauntlet.reference.auth.store import AuthStore
+from gauntlet.reference.backend import AUTH_ROLES
 from gauntlet.reference.mvcc.compaction import CompactionJob
 from gauntlet.reference.services.kv import KvService
 from mutants.every_call import keep_refusing
@@ -127,3 +128,22 @@ def test_a_member_that_outlives_a_failing_disk_is_read_before_it_is_restarted(ru
     assert result.verdict != "invalid"
     (fault,) = result.directory.faults()
     assert looked_at == fault["targets"]
+
+
+@pytest.mark.gauntlet(target="simulated", auth=True)
+def test_a_scenario_is_audited_for_the_roles_that_its_test_has_made(gauntlet_cluster, monkeypatch):
+    recover = AuthStore.recover
+
+    def without_the_role(self, backend):
+        backend.delete(AUTH_ROLES, b"reader")
+        recover(self, backend)
+
+    def add_a_role_and_restart():
+        with gauntlet_cluster.scenario() as cluster:
+            cluster.client().call("Auth/RoleAdd", name="reader")
+            with cluster.fault("restart", "m2"):
+                pass
+
+    monkeypatch.setattr(AuthStore, "recover", without_the_role)
+    with pytest.raises(AssertionError, match="m2"):
+        add_a_role_and_restart()

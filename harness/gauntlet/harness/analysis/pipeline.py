@@ -200,8 +200,6 @@ def judge(
     )
     beside = (*BESIDE, *(name for each in cluster.faults for name in each.checks))
     beside += Sizes.checks * bool(plan.episodes and not plan.profile)
-    if not (plan.scripted or plan.relayed or plan.profile):
-        beside += ("auth",)  # the audit reads the users that any workload has made
     absent = {
         "logs": not facts.managed,
         "guard": cluster.members.guard is None,
@@ -217,6 +215,8 @@ def judge(
     with gc_paused():  # the history is millions of objects, and no garbage
         run = read_run(directory, strict)
         limit(run, CHECK_SECONDS + PER_OPERATION * len(run.history))
+        if not (run.processes or run.undecoded or plan.profile):
+            beside += ("auth",)  # the audit reads the users that a workload or a test has made
         for name in dict.fromkeys((*asked, *beside, *always)):
             tell(f"checking: {name}")
             try:

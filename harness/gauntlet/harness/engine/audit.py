@@ -230,7 +230,7 @@ class Audit:
         for member in services.at if self._is_whole else ():
             failing = list(self._observed.failing[member])
             tried = {service.name: service for rpc in failing for service in services.of_rpc(rpc)}
-            for rpc in failing if self._may_administer and not self._has_other_clients else ():
+            for rpc in failing if self._may_administer else ():
                 if known := HARMLESS.get(rpc):
                     ask = partial(_with_rpc, known.ask, rpc)
                     tried[rpc] = self._optional(services, f"{rpc} request", ask, known.takes)
@@ -238,9 +238,9 @@ class Audit:
 
     @property
     def _has_users(self) -> bool:
-        """Whether the run has changed users or roles that it may read. An application's are left alone."""
+        """Whether the run has changed users or roles that it may read."""
         may_read = self._means.clients.is_root or not self._means.run.target.user
-        return self._observed.has_auth_changes and may_read and not self._has_other_clients
+        return self._observed.has_auth_changes and may_read
 
     def _optional(
         self, services: Services, name: str, ask: Callable[[Client], Awaitable[None]], takes: float = 0.0

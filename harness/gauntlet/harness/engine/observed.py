@@ -76,7 +76,7 @@ class Observed:
         elif "error" in line or ("ended" in line and (line["ended"]["code"] != "OK" or rpc in _ENDLESS)):
             failing[rpc] = None
         if line.get("outcome") in ("ok", "unknown"):
-            self._note_change(rpc, line["request"], line["outcome"] == "ok")
+            self._note_change(rpc, line["request"], line["outcome"] == "ok", "process" in line)
 
     def ranges_of(self, user: str) -> list[Range]:
         """Returns the ranges that the user's present or former roles were given or lost, the oldest first."""
@@ -90,7 +90,7 @@ class Observed:
             return self._was_root_restricted
         return self.has_auth_changes
 
-    def _note_change(self, rpc: str, request: Line, is_acknowledged: bool) -> None:
+    def _note_change(self, rpc: str, request: Line, is_acknowledged: bool, is_relayed: bool) -> None:
         if rpc == "KV/Put" and request.get("lease"):
             self.leases.add(request["lease"])
         elif rpc == "Lease/LeaseRevoke":
@@ -102,6 +102,8 @@ class Observed:
         elif rpc.startswith("Auth/") and not rpc.endswith(("Get", "List", "Status", "Authenticate")):
             self.has_auth_changes = True
             self._note_auth_change(rpc.removeprefix("Auth/"), request)
+            if is_relayed:  # nobody else is to log in with an application's passwords
+                self.passwords.pop(request.get("name", ""), None)
 
     def _note_auth_change(self, call: str, request: Line) -> None:
         name, role = request.get("name", ""), request.get("role", "")
