@@ -70,7 +70,7 @@ class Listings:
             if number in listed:
                 self.tally.saw("listed")
                 for each in line.lease.revokes:
-                    if each.call > line.grants[0].back and self._applied(each.operation, listing):
+                    if each.call >= line.grants[0].back and self._applied(each.operation, listing):
                         text = (
                             f"Lease {number:x} is listed by {words(listing)} after {words(each.operation)}."
                         )

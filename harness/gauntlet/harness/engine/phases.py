@@ -33,7 +33,8 @@ from gauntlet.harness.engine.aftermath import (
     until_leases_end,
 )
 from gauntlet.harness.engine.application import Application
-from gauntlet.harness.engine.audit import Audit, Means
+from gauntlet.harness.engine.audit import Audit
+from gauntlet.harness.engine.audit_steps import Steps
 from gauntlet.harness.engine.borders import BACKLOG, Borders, Stage
 from gauntlet.harness.engine.carry import Carry
 from gauntlet.harness.engine.clients import CONNECT_SECONDS, ClientPool
@@ -254,17 +255,12 @@ class Play:
         self._clients = ClientPool(self.plan, target, recorder, guard, self.prepared.profile.lacks)
         self._stack.push_async_callback(self._clients.close)
         self._load = Load(self.prepared, facts, self._clients, guard)
-        means = Means(
-            self.prepared,
-            self._load,
-            self._clients,
-            self._observed,
-            self._scope(),
-            self._connect_services,
-            self._make_trials,
-            recorder.reveal,
+        steps = Steps(
+            self.prepared, self._load, self._clients, self._observed, self._scope(), recorder.reveal
         )
-        self._audit = Audit(means, self.members.trials)
+        self._audit = Audit(
+            self.prepared, steps, self._connect_services, self._make_trials, self.members.trials
+        )
         recorder.taps.append(self._observed.note)
         recorder.listener = self._load.note
         recorder.now_and_then = self._checkpoint
@@ -572,7 +568,9 @@ class Play:
 
     def _after_phase(self, faults: Sequence[Mapping[str, Any]]) -> None:
         self._clients.end_phase()
-        if self._loading and not self.plan.episodes:
+        # An application or a test that has the store to itself may count on every revision being its own.
+        is_alone = (self.plan.scripted or self.plan.relayed) and not self.prepared.workloads
+        if self._loading and not (self.plan.episodes or is_alone):
             self._audit.after_phase(faults)
 
     def _end_load_early(self) -> None:
