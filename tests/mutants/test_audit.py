@@ -79,7 +79,7 @@ def test_a_follower_that_has_lost_the_keys_of_its_leases(run, monkeypatch):
 
     monkeypatch.setattr(StateMachine, "open", without_attachments)
     monkeypatch.setattr(Forgetful, "change", "key of a lease")
-    monkeypatch.setattr("gauntlet.harness.engine.audit.has_own_classes", lambda _plan: False)
+    monkeypatch.setattr("gauntlet.harness.engine.audit_steps.has_own_classes", lambda _plan: False)
     result = run(WORKLOAD, clients=1, unattended=True, episodes=("restart,at=follower",))
     assert result.verdict == "invalid"
     assert result.diagnosis.member == members_json(result)["episodes"][0]["member"]

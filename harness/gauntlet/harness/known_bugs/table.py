@@ -428,7 +428,7 @@ KNOWN_BUGS: Final = (
     KnownBug(
         "lease renewed by members",
         "concurrent membership changes renew all leases",
-        "3.5-",
+        "3.4-",
         shows.codes(Code.TTL_TOO_LONG_AFTER_MEMBER_CHANGE, Code.LEASE_OUTLIVED_TTL_AFTER_MEMBER_CHANGE),
         preconditions.in_code,
     ),
