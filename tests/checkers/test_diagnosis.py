@@ -117,6 +117,20 @@ def test_a_newcomer_that_has_lost_revisions_is_blamed():
     assert (found.member, found.harm) == ("m2", Harm.LOST)
 
 
+def test_a_stale_read_at_a_newcomer_is_not_held_against_the_only_member():
+    found = diagnosis_of(went_back("m2")[:-1], [kill("m1", 4)], {"m1": {"hash": 1}})
+    assert (found.member, found.harm) == ("m2", None)
+
+
+def test_a_member_that_gives_out_its_last_revision_again_has_lost_it():
+    found = diagnosis_of([put("m1", 1, "a", 2), put("m1", 2, "b", 3), put("m1", 7, "c", 3)], [kill("m1", 4)])
+    assert (found.member, found.harm, found.finding["code"]) == ("m1", Harm.LOST, "revision-reused")
+
+
+def test_a_write_that_all_members_have_skipped_is_no_damage_of_one():
+    assert diagnosis_of([put("m1", 1, "a", 2), put("m1", 2, "b", 3), put("m2", 7, "c", 3)]).harm is None
+
+
 def test_the_first_comparison_of_hashes_decides_although_the_damage_spreads():
     lines = [put("m1", 1, "a", 2), put("m1", 2, "b", 3)]
     lines += [hashed("m2", 6, 7), hashed("m1", 6.2, 1), hashed("m3", 6.4, 1)]

@@ -4,7 +4,8 @@ Such a member makes most later responses wrong, and the checks may take its vers
 one, so their findings can accuse any member. Only responses that contradict each other directly count here:
 
 - A *step back* is a linearizable response from a lower revision than one that had returned before it was
-  requested. Either the later member has lost revisions, or the earlier one has made too many.
+  requested, or a write that gets that revision again. Either the later member has lost revisions, or the
+  earlier one has made too many.
 - Hashes of one revision, compacted at the same one, have to be equal.
 
 The damaged member is, in this order:
@@ -110,7 +111,7 @@ def first_damage(
         return Damage(member, Harm.LOST, against, _as_finding(step, member, findings), step.at_ns)
     if repeat and (step or not odd):
         return Damage(member, Harm.REPEATED, against, *repeat)
-    if step and member_of(step.behind) != member:
+    if step and lasts:
         missed_a_refusal = any(has_code(finding, _NOT_REFUSED) for finding in findings)
         repeats = _was_just_restarted(run, member, step.at_ns) and not missed_a_refusal
         harm = Harm.REPEATED if repeats else Harm.AHEAD
@@ -215,7 +216,8 @@ def _steps_back(run: Run) -> Iterator[_StepBack]:
     highest = list(accumulate(responses, _higher))
     for operation in responses:
         earlier = bisect_left(responses, operation.call_time_ns, key=_returned)
-        if earlier and _revision(operation) < _revision(highest[earlier - 1]):
+        stood_at = _revision(operation) - 1 if c.effective(c.answer_of(operation)) else _revision(operation)
+        if earlier and stood_at < _revision(highest[earlier - 1]):
             yield _StepBack(highest[earlier - 1], operation)
 
 
@@ -227,8 +229,12 @@ def _is_across_a_restart(run: Run, step: _StepBack) -> bool:
 
 
 def _lasts(run: Run, findings: Sequence[Explanation], step: _StepBack) -> bool:
-    """Returns whether the findings show that the step back is more than a stale read."""
-    signs = [*_DIFFERENT, *_REUSED]
+    """Returns whether the findings show that the step back is more than a stale read, and more than a write
+    that no member has applied."""
+    signs = [*_DIFFERENT]
+    follows_a_restart = any(_was_just_restarted(run, member, step.at_ns) for member in step.members)
+    if follows_a_restart or _revision(step.behind) < _revision(step.ahead):
+        signs += _REUSED
     if _is_across_a_restart(run, step):
         signs.append(Code.STALE_RESPONSE.id)
     return any(has_code(finding, signs) for finding in findings)
@@ -238,16 +244,17 @@ def _as_finding(step: _StepBack, member: str, findings: Sequence[Explanation]) -
     ahead, behind = step.members
     high, low = _revision(step.ahead), _revision(step.behind)
     after = step.behind.call_time_ns - _returned(step.ahead)
+    went_back = f"{behind} responded from revision {low}"
+    if c.effective(c.answer_of(step.behind)):
+        went_back = f"{behind} gave a write revision {low}"
     if member == behind:
-        brief = f"{behind} responded from revision {low}, {gap(after)} {ahead} had responded from {high}"
+        brief = f"{went_back}, {gap(after)} {ahead} had responded from {high}"
     else:
-        brief = (
-            f"{ahead} responded from revision {high}, {gap(after, 'before')} {behind} responded from {low}"
-        )
-    stale = (finding for finding in findings if has_code(finding, [Code.STALE_RESPONSE.id]))
-    labels = (finding["label"] for finding in stale if step.behind.id in finding["operations"])
-    label = next(labels, Code.STALE_RESPONSE)
-    finding = Finding.of("real_time", label, f"{brief}.", *step, code=Code.STALE_RESPONSE.id, brief=brief)
+        brief = f"{ahead} responded from revision {high}, {gap(after, 'before')} {went_back}"
+    code = Code.REVISION_REUSED if low == high else Code.STALE_RESPONSE
+    alike = (finding for finding in findings if has_code(finding, [code.id]))
+    label = next((finding["label"] for finding in alike if step.behind.id in finding["operations"]), code)
+    finding = Finding.of("real_time", label, f"{brief}.", *step, code=code.id, brief=brief)
     return finding.to_json() | {"check": "etcd", "headline": brief}
 
 

@@ -231,7 +231,7 @@ def _campaigns(operations: Sequence[Operation], unseen: Container[int], shown: S
 
 def _proclamations(operations: Sequence[Operation], unseen: Container[int]) -> dict[int, Operation]:
     """Returns as puts those that took one of these revisions. Their response has the header of their txn."""
-    found = {}
+    found: dict[int, Operation] = {}
     for operation in operations:
         call, response = operation.call, operation.response
         if is_recipe(call) and call.rpc == "Election/Proclaim" and isinstance(response, dict):

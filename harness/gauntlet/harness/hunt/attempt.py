@@ -43,7 +43,7 @@ class Outcome:
     plan: Plan
     verdict: Verdict = Verdict.UNKNOWN
     symptoms: tuple[Symptom, ...] = ()
-    reasons: tuple[str, ...] = ()  # a sentence for every check that did not pass
+    reasons: tuple[str, ...] = ()  # the diagnosis, and a sentence for every check that did not pass
     failed: str = ""
     faults: tuple[str, ...] = ()  # the ids of those that began
     calls: tuple[str, ...] = ()  # the kinds of requests, where there are symptoms
@@ -57,10 +57,9 @@ class Outcome:
     episodes: tuple[Played, ...] = ()  # those that began
     suspects: tuple[str, ...] = ()  # the names of the faults of a command's run, the likeliest cause first
     stopped_command: bool = False  # a copy still ran when the duration was over
-    headline: str = ""  # of an invalid run whose diagnosis blames a member
 
     def __str__(self) -> str:
-        said = self.failed or self.headline or "; ".join(self.reasons) or self.verdict.value
+        said = self.failed or "; ".join(self.reasons) or self.verdict.value
         return f"seed {self.plan.seed}: {said}"
 
     def gone(self) -> Self:
@@ -144,11 +143,12 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
     if result.record.failed_command:
         shown += (Symptom(COMMAND, alike(result.record.failed_command)),)
     stored, members = directory.read_plan(), members_of(directory)
+    headline = [result.headline] if diagnosis and diagnosis.member and result.explanation else []
     return Outcome(
         replace(plan, left_out=stored["left_out"]),
         result.verdict,
         shown,
-        tuple(result.reasons),
+        (*headline, *result.reasons),
         faults=tuple(each.id for each in faults_of(played) if not (each.evidence.refused or each.unplanned)),
         calls=tuple(sorted(set(rpcs.values()))),
         seconds=told.get("seconds", 0.0),
@@ -163,7 +163,6 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
         stopped_command=any(
             end.ending is Ending.STOPPED and end.process in plan.copy_names for end in members.exits
         ),
-        headline=result.headline if diagnosis and diagnosis.member else "",
     )
 
 
