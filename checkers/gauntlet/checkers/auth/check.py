@@ -284,7 +284,7 @@ def _judge_end_of_token(
     run: Run, operation: Operation, attempt: Attempt, window: Window, tally: Tally
 ) -> None:
     """A member that got the end of a token inside a snapshot keeps the token (`authStore.Recover`)."""
-    ends = tokens_of(run).has_ended(attempt, window)
+    ends = tokens_of(run).ended_by(attempt, window)
     if not ends:
         return
     end = next((end for end in ends if end.tags.get("member") == attempt.member), ends[-1])

@@ -8,19 +8,22 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
+from collections.abc import Iterable
 from functools import cached_property
 from itertools import accumulate
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 from gauntlet.checkers.auth.rights import LOGIN
 from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.environment.limits import token_lifetime_ns
+from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.run import Fields, Run, once
 from gauntlet.checkers.timeline.applied import applied
 from gauntlet.checkers.timeline.attempts import Attempt
-from gauntlet.checkers.timeline.presence import NEVER, Fact, Moment, Truth, Window, moment
+from gauntlet.checkers.timeline.presence import NEVER, Moment, Truth, Window, moment
 from porcupine.history import Operation
 
 SHORTEST_DEADLINE: Final = 10_000_000  # ns; a call with a shorter one is recorded as `hurried`
@@ -41,38 +44,44 @@ class Caller(NamedTuple):
 
 
 class Token(NamedTuple):
-    """`member` gave it; that is empty where logins at several members overlapped. `is_live` leaves out the
-    TTL and what a member forgets."""
+    """`member` gave it; that is empty where logins at several members overlapped."""
 
     issued: Moment
     member: str
-    is_live: Fact
+
+
+class _User:
+    """The logins of a user by their IDs, and the requests that may have ended its tokens by their calls."""
+
+    def __init__(self, logins: Iterable[Operation], ends: Iterable[Operation]) -> None:
+        self.logins = sorted(logins, key=attrgetter("id"))
+        self.latest_returns = list(accumulate(map(_returned, self.logins), max))
+        self.ends = sorted(ends, key=attrgetter("call_time_ns"))
+        self.endings = Windows(Span(at.call, at.back) for at in map(moment, self.ends))
 
 
 class Tokens:
     def __init__(self, run: Run) -> None:
         self._run = run
-        self._logins: dict[str, list[Operation]] = defaultdict(list)
-        # By user: the requests that may have ended its tokens. Those under None end everybody's.
-        self._ends: dict[str | None, list[Operation]] = defaultdict(list)
-        self._tokens: dict[tuple[str, int], Token | None] = {}
+        logins: dict[str, list[Operation]] = defaultdict(list)
+        ends: dict[str | None, list[Operation]] = defaultdict(list)  # those under None end everybody's
         for operation in run.history:
             call = operation.call
             if not (isinstance(call, c.Other) and (operation.is_ok or operation.is_unknown)):
                 continue
             if call.rpc == LOGIN and operation.is_ok and operation.call_time_ns >= run.begin_ns:
-                self._logins[call.request.get("name", "")].append(operation)
+                logins[call.request.get("name", "")].append(operation)
             elif call.rpc in ("Auth/UserChangePassword", "Auth/UserDelete"):
-                self._ends[call.request.get("name", "")].append(operation)
+                ends[call.request.get("name", "")].append(operation)
             elif call.rpc == "Auth/AuthDisable":
-                self._ends[None].append(operation)
-        for logins in self._logins.values():
-            logins.sort(key=_returned)
+                ends[None].append(operation)
+        self._users = {name: _User(own, [*ends[name], *ends[None]]) for name, own in logins.items()}
+        self._tokens: dict[tuple[str, int], Token | None] = {}
 
     def of(self, attempt: Attempt) -> Token | None:
         """Returns the token of the call, or None if the history does not have its login."""
         user, number = attempt.tags.get("user", ""), attempt.tags.get("token")
-        if not (user and number and applied(self._run).is_one_process):
+        if not (user in self._users and number and applied(self._run).is_one_process):
             return None
         if (user, number) not in self._tokens:
             self._tokens[user, number] = self._find(user, number)
@@ -82,16 +91,17 @@ class Tokens:
         """Lines and tokens draw their numbers from one counter, and a token gets its own when its login
         returns. So that login has a lower number, and was still open when the call before the token began."""
         ids, calls = self._numbering
-        place, all_logins = bisect_left(ids, number), self._logins[user]
-        first = bisect_left(all_logins, calls[place - 1], key=_returned) if place else len(all_logins)
-        logins = [login for login in all_logins[first:] if login.id < number]
+        place, own = bisect_left(ids, number), self._users[user]
+        if not place:
+            return None
+        first = bisect_left(own.latest_returns, calls[place - 1])
+        earlier = own.logins[first : bisect_left(own.logins, number, key=attrgetter("id"))]
+        logins = [login for login in earlier if _returned(login) >= calls[place - 1]]
         if not logins:
             return None
-        issued = Moment(min(login.call_time_ns for login in logins), _returned(logins[-1]), logins[-1].id)
+        issued = Moment(min(login.call_time_ns for login in logins), max(map(_returned, logins)))
         members = {str(login.tags.get("member", "")) for login in logins}
-        ends = (moment(end) for end in (*self._ends[user], *self._ends[None]))
-        changes = [(issued, True), *((at, False) for at in ends if at.back > issued.call)]
-        return Token(issued, members.pop() if len(members) == 1 else "", Fact(False, changes))
+        return Token(issued, members.pop() if len(members) == 1 else "")
 
     @cached_property
     def _numbering(self) -> tuple[list[int], list[int]]:
@@ -112,7 +122,7 @@ class Tokens:
         return (
             bool(attempt.tags.get("hurried"))
             or end - start >= SHORTEST_DEADLINE
-            or not token.is_live.holds(attempt.window).is_certain
+            or self._users[attempt.tags["user"]].endings.touches(since + 1, end)
             or end - since >= token_lifetime_ns(run)
             or applied(run).may_have_forgotten(token.member, since, end)
             or environment(run).windows({Effect.CLOCK}).touches(since, end)
@@ -120,20 +130,17 @@ class Tokens:
 
     def may_end(self, user: str) -> bool:
         """Returns whether any request may have ended a token of the user."""
-        return bool(self._ends[user] or self._ends[None])
+        return user in self._users and bool(self._users[user].ends)
 
-    def has_ended(self, attempt: Attempt, window: Window) -> list[Operation]:
+    def ended_by(self, attempt: Attempt, window: Window) -> list[Operation]:
         """Returns the acknowledged requests that had ended the call's token before the window."""
-        token = self.of(attempt)
-        if (
-            token is None
-            or token.is_live.holds(window._replace(start=max(window.start, token.issued.back))).is_possible
-        ):
+        if (token := self.of(attempt)) is None:
             return []
-        ends = (*self._ends[attempt.tags["user"]], *self._ends[None])
-        return [
-            end for end in ends if token.issued.back <= end.call_time_ns and moment(end).back <= window.start
+        ends, called = self._users[attempt.tags["user"]].ends, attrgetter("call_time_ns")
+        between = ends[
+            bisect_left(ends, token.issued.back, key=called) : bisect_left(ends, window.start, key=called)
         ]
+        return [end for end in between if moment(end).back <= window.start]
 
 
 def _returned(operation: Operation) -> int:

@@ -64,6 +64,10 @@ def judge_learners(run: Run, tally: Tally) -> None:
                 if silent if start is None else start > back:
                     text = f"{who(operation)} promoted {number:x}, which had never started"
                     fail(tally, "learners", Code.PROMOTED_LEARNER_THAT_NEVER_STARTED, text, operation)
+    for operation, _, status in run.answered("Maintenance/Status"):
+        if status.get("isLearner") and Attempt.of(operation).local_window(run).start != NOTHING:
+            text = f"{who(operation)} called itself a learner, after it had served what only a voter serves"
+            fail(tally, "learners", Code.WRONG_STATUS, text, operation)
 
 
 def _first_start(run: Run, member: Fields, known: Operation) -> int | None:

@@ -31,6 +31,7 @@ from porcupine.history import Operation
 
 SETTLE: Final = 10_000_000_000  # ns for which an undeclared fault may still cause errors
 ENVELOPE: Final = 256  # bytes that a member adds to a request, at most, besides the user's name
+KEYS_OF_A_RECIPE: Final = 7  # how often the txn of `Mutex.tryAcquire` has the lock's name
 LONGEST_NAME: Final = 32768  # bytes: a user or role is a key of the database
 
 _OF_REVISIONS: Final = (c.COMPACTED, c.FUTURE_REVISION)
@@ -60,11 +61,11 @@ class Conditions:
     def stopped(self, member: str, call: int, back: int) -> str:
         """Why the member may have been stopping or starting."""
         windows = self.environment.windows
-        return (
-            windows({Effect.RESTART}, member).cause(call, back)
-            or windows({Effect.UNDECLARED}).cause(call - SETTLE, back)
-            or "the removal of that member" * self._removed(member, back)
-        )
+        cause = windows({Effect.RESTART}, member).cause(call, back)
+        cause = cause or windows({Effect.UNDECLARED}).cause(call - SETTLE, back)
+        if not cause and self._removed(member, back):
+            return "the removal of that member"
+        return cause
 
     def _removed(self, member: str, before: int) -> bool:
         """By the ID that it showed last; by any, if it has shown none."""
@@ -129,6 +130,18 @@ class Conditions:
             error, call, failure.called, failure.back
         )
 
+    def lacks_its_lease(self, failure: Failure) -> bool:
+        """Returns whether the put of a lock or an election may have missed its lease. For a request without
+        one the service grants its own, which the history does not have."""
+        owner = failure.request.get("leader", failure.request)
+        lease = owner.get("lease", 0)
+        key = c.data(owner.get("key", "")) or b"%s/%x" % (c.data(owner.get("name", "")), lease)
+        put = c.Put(key, b"", lease)
+        return not lease or self._errors.possible(c.LEASE_NOT_FOUND, put, failure.called, failure.back)
+
+    def after_a_compaction(self, failure: Failure) -> bool:
+        return known_store(self.run).compactions.at_most(failure.back) > 0
+
     # ---- limits and alarms ----
 
     @cached_property
@@ -145,6 +158,8 @@ class Conditions:
     def too_large(self, failure: Failure) -> bool:
         at_most = len(json.dumps([failure.request, failure.tags.get("user")])) + ENVELOPE
         at_most += self.run.omitted.get(failure.id, 0)
+        if failure.rpc.startswith(("Lock/", "Election/")):
+            at_most *= KEYS_OF_A_RECIPE
         if failure.rpc.startswith("Auth/") and at_most > LONGEST_NAME:
             return True
         return at_most > max(self._settings.request_bytes, self._accepted[failure.member][1])

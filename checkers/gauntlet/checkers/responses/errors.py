@@ -127,6 +127,38 @@ CAUSES: Final[Mapping[str, Cause]] = {
 }
 """By the error's text, without the names of packages before it."""
 
+_WAITS: Final = "Lock/Lock|Election/Campaign"
+OF_RECIPES: Final[Mapping[str, Cause]] = {
+    "key is not provided": (
+        "Lock/Unlock|Election/(Proclaim|Resign)",
+        lambda _conditions, failure: not failure.request.get("leader", failure.request).get("key"),
+        "the request has a key",
+    ),
+    '"leader" field must be provided': (
+        "Election/(Proclaim|Resign)",
+        lambda _conditions, failure: "leader" not in failure.request,
+        "the request has one",
+    ),
+    "too many operations in txn request": (
+        "Lock/Lock",  # whose txn has two in each branch
+        lambda conditions, _failure: conditions.run.models()[0].max_txn_ops < 2,
+        "it is within the limit",
+    ),
+    "requested lease not found": (
+        f"{_WAITS}|Election/Proclaim",
+        Conditions.lacks_its_lease,
+        "its lease existed",
+    ),
+    "required revision has been compacted": (_WAITS, Conditions.after_a_compaction, "nothing was compacted"),
+    **_only(_WAITS, "lost watcher waiting for delete"),
+    **_only("Lock/Lock", "mutex: session is expired"),
+    # The check `election` compares these with the store.
+    **_only("Election/(Campaign|Proclaim)", "election: not leader"),
+    **_only("Election/Leader", "election: no leader"),
+}
+"""What the lock and election services say themselves, or pass on from their own requests (etcd's package
+`concurrency`). These take the place of the same texts in `CAUSES`."""
+
 _TOO_LARGE: Final = re.compile(  # in gRPC's words
     r"((grpc: |SERVER: |CLIENT: )?(received|trying to send|sent) message (after decompression )?)?"
     "larger than max.*",
@@ -167,8 +199,8 @@ def _explain(conditions: Conditions, failure: Failure) -> _Explained:
     if of_a_watch and (failure.request["provoked"] or any(map(invalid_watch, failure.request["pending"]))):
         return _Explained()
     text, of_a_recipe = messages.text_of(failure), failure.rpc.startswith(("Lock/", "Election/"))
-    if of_a_recipe and (text in OF_REQUESTS or messages.is_of_a_recipe(failure)):
-        return _Explained()  # they pass on the errors of their own requests
+    if of_a_recipe and text in OF_RECIPES:
+        return _Explained(_ruled_out(OF_RECIPES[text], conditions, failure))
     if failure.rpc == "KV/Put" and _TOO_LARGE.fullmatch(text) and not failure.call.prev_kv:
         text = "request is too large"
     if (failure.code, failure.message) == ("NOT_FOUND", "Not Found"):
