@@ -251,10 +251,10 @@ def _judge_tokens(run: Run, tally: Tally) -> None:
         is_taken = (operation.is_ok and _reached_its_rights(operation)) or _was_refused(operation)
         if not (is_invalid or (is_taken and isinstance(operation.call, c.REQUESTS))):
             continue
-        if not (is_invalid or shown in refused or tokens.may_end(str(operation.tags.get("user")))):
+        attempt = Attempt.of(operation)
+        if not (is_invalid or shown in refused or tokens.ended_by(attempt, attempt.window)):
             tally.saw("tokens")
             continue
-        attempt = Attempt.of(operation)
         window = attempt.local_window(run)
         if not rights.is_enforced(window):
             continue

@@ -128,10 +128,6 @@ class Tokens:
             or environment(run).windows({Effect.CLOCK}).touches(since, end)
         )
 
-    def may_end(self, user: str) -> bool:
-        """Returns whether any request may have ended a token of the user."""
-        return user in self._users and bool(self._users[user].ends)
-
     def ended_by(self, attempt: Attempt, window: Window) -> list[Operation]:
         """Returns the acknowledged requests that had ended the call's token before the window."""
         if (token := self.of(attempt)) is None:

@@ -49,7 +49,7 @@ def _judge_list(run: Run, operation: Operation, request: Fields, response: Field
             if is_raised.is_certain:
                 text = f"{who(operation)} did not list the alarm {kind} of {member:x}"
                 fail(tally, "alarms", Code.ALARM_NOT_LISTED, text, operation)
-        elif kind == "CORRUPT" and any(environment(run).of({Effect.DAMAGE})):
+        elif kind == "CORRUPT" and environment(run).windows({Effect.DAMAGE}).touches(0, window.end):
             continue
         elif kind == "CORRUPT" and alarm not in alarms.requested:
             text = f"{who(operation)} saw that {member:x} reports its store as corrupt"
