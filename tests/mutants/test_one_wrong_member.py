@@ -35,16 +35,20 @@ def case(name, *values):
 
 
 def refusals():
-    """Each error that some RPCs have goes to each of them. One that any call may get goes to one RPC of each
-    service, in turn, or to all with GAUNTLET_CAMPAIGN=1."""
+    """An error that many RPCs of a service may get goes to one of them, in turn, or to all with
+    GAUNTLET_CAMPAIGN=1. The others, and those that the audit's own requests expect, go to every RPC."""
     for number, error in enumerate(errors.KNOWN):
         text = error.message.rpartition(": ")[2]
         pattern = CAUSES[text][0] if text in CAUSES else ""
         for service in SERVICES:
             rpcs = [rpc for rpc in RPCS if rpc.startswith(f"{service}/") and re.match(pattern, rpc)]
+            is_special = pattern and len(rpcs) <= 3
+            is_expected = service in ("Auth", "Cluster") and text.endswith(
+                ("not found", "is empty", "exists")
+            )
             for rpc in rpcs:
                 is_its_turn = rpc == rpcs[number % len(rpcs)] or os.environ.get("GAUNTLET_CAMPAIGN")
-                if (pattern and len(rpcs) <= 3) or is_its_turn or f"{rpc}: {text}" in IN_CI:
+                if is_special or is_expected or is_its_turn or f"{rpc}: {text}" in IN_CI:
                     yield case(f"{rpc}: {text}", rpc, error)
 
 

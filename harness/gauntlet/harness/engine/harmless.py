@@ -1,6 +1,8 @@
 """For the RPCs of administration, a request that changes nothing and yet shows that a member serves the RPC.
 
-Most name something that does not exist, so the right response is one particular refusal.
+Most name something that does not exist, so the right response is one particular refusal. A member that gives
+that refusal to everything is found by the checks, which know what exists. Where they do not, two requests
+with different refusals are sent.
 """
 
 from __future__ import annotations
@@ -45,6 +47,17 @@ async def _add_an_existing_member(etcd: Client, rpc: str) -> None:
     first = min(members, key=lambda member: (member.isLearner, not member.name))
     request = pb.MemberAddRequest(peerURLs=first.peerURLs, isLearner=True)
     await expect(etcd, rpc, request, errors.PEER_URL_EXIST, errors.TOO_MANY_LEARNERS)
+
+
+async def _promote_no_learner(etcd: Client, rpc: str) -> None:
+    await expect(etcd, rpc, pb.MemberPromoteRequest(ID=NO_MEMBER), errors.MEMBER_NOT_FOUND)
+    itself = (await etcd.call("Maintenance/Status", pb.StatusRequest())).header.member_id
+    await expect(etcd, rpc, pb.MemberPromoteRequest(ID=itself), errors.MEMBER_NOT_LEARNER)
+
+
+async def _validate_no_downgrade(etcd: Client, rpc: str) -> None:
+    await expect(etcd, rpc, pb.DowngradeRequest(version="none"), errors.WRONG_DOWNGRADE_VERSION_FORMAT)
+    await expect(etcd, rpc, pb.DowngradeRequest(version="1.0"), errors.INVALID_DOWNGRADE_TARGET_VERSION)
 
 
 async def _keep_the_leader(etcd: Client, rpc: str) -> None:
@@ -99,15 +112,13 @@ HARMLESS: Final[Mapping[str, Harmless]] = {
     "Cluster/MemberAdd": Harmless(_add_an_existing_member, RECONNECT_SECONDS),
     "Cluster/MemberRemove": _of_no_member(pb.MemberRemoveRequest(ID=NO_MEMBER)),
     "Cluster/MemberUpdate": _of_no_member(pb.MemberUpdateRequest(ID=NO_MEMBER, peerURLs=["http://none:1"])),
-    "Cluster/MemberPromote": _of_no_member(pb.MemberPromoteRequest(ID=NO_MEMBER)),
+    "Cluster/MemberPromote": Harmless(_promote_no_learner, RECONNECT_SECONDS),
     "Maintenance/Hash": _sending(pb.HashRequest(), takes=SCAN_SECONDS),
     "Maintenance/HashKV": _sending(pb.HashKVRequest(), takes=SCAN_SECONDS),
     "Maintenance/Defragment": _sending(pb.DefragmentRequest(), takes=SCAN_SECONDS),
     "Maintenance/Snapshot": Harmless(_begin_a_backup, SCAN_SECONDS),
     "Maintenance/MoveLeader": Harmless(_keep_the_leader),
-    "Maintenance/Downgrade": _sending(
-        pb.DowngradeRequest(version="none"), errors.WRONG_DOWNGRADE_VERSION_FORMAT
-    ),
+    "Maintenance/Downgrade": Harmless(_validate_no_downgrade),
     "Auth/AuthEnable": Harmless(_keep_authentication_on),
     "Auth/UserAdd": _sending(
         pb.AuthUserAddRequest(options=authpb.UserAddOptions(no_password=True)), errors.USER_EMPTY
