@@ -130,7 +130,7 @@ def test_a_member_that_outlives_a_failing_disk_is_read_before_it_is_restarted(ru
     assert looked_at == fault["targets"]
 
 
-@pytest.mark.gauntlet(target="simulated", auth=True)
+@pytest.mark.gauntlet(target="simulated", auth=True, seed=1)
 def test_a_scenario_is_audited_for_the_roles_that_its_test_has_made(gauntlet_cluster, monkeypatch):
     recover = AuthStore.recover
 
@@ -141,6 +141,7 @@ def test_a_scenario_is_audited_for_the_roles_that_its_test_has_made(gauntlet_clu
     def add_a_role_and_restart():
         with gauntlet_cluster.scenario() as cluster:
             cluster.client().call("Auth/RoleAdd", name="reader")
+            cluster.client("m2").get("k")  # so it has the role before it stops, and does not replay that
             with cluster.fault("restart", "m2"):
                 pass
 

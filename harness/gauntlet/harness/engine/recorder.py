@@ -95,6 +95,7 @@ class Recorder:
         self.now_and_then: Callable[[], None] = lambda: None
         self.taps: list[Callable[[Mapping[str, Any]], None]] = []
         self._due = 0.0
+        self._latest = -1  # time that `now` has returned
         self._takes_calls = True
         self._clock = clock
         self._numbers = itertools.count()
@@ -114,7 +115,10 @@ class Recorder:
         self._snapshots: set[int] = set()  # the streams of those that it has from their start
 
     def now(self) -> int:
-        return self._clock.ns()
+        """Never returns the same time twice. No simulated time passes between a response and the next call,
+        and the checks would take calls that touch for concurrent ones."""
+        self._latest = max(self._clock.ns(), self._latest + 1)
+        return self._latest
 
     def number(self) -> int:
         return next(self._numbers)
@@ -173,7 +177,8 @@ class Recorder:
 
     def in_flight(self) -> list[Mapping[str, Any]]:
         """The lines that the calls in flight would get if the run were stopped now."""
-        ended = {"return_ns": self.now(), "error": {"code": "CANCELLED", "message": "the run was stopped"}}
+        now = max(self._clock.ns(), self._latest)  # checkpoints come in real time, and must leave no trace
+        ended = {"return_ns": now, "error": {"code": "CANCELLED", "message": "the run was stopped"}}
         return [self._without_secrets({**line, **ended}) for line in self.pending.values()]
 
     def cut_off(self) -> list[Mapping[str, Any]]:

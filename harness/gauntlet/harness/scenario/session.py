@@ -30,7 +30,6 @@ LEADER: Final = "leader"
 FOLLOWER: Final = "follower"
 WAIT_SECONDS: Final = 30.0
 _LOOK_AGAIN: Final = 0.05
-_MOMENT: Final = 1e-6
 _PATIENT_SECONDS: Final = 10.0
 # Seconds for a leader to confirm a read. One that is cut off uses them up, so a wait begins with few.
 _CONFIRMATION: Final = 3.0
@@ -287,13 +286,7 @@ class Session:
         return f", with {' and '.join(fault.words() for fault in faults)}" if faults else ""
 
     async def _choose(self, member: str) -> str:
-        """Returns the member for a call, after a moment.
-
-        No simulated time passes between two steps. The checks would take a call that begins just when another
-        has returned for a concurrent one, and so accept a stale response.
-        """
-        if self.target.spec.features.virtual_time:
-            await asyncio.sleep(_MOMENT)
+        """Returns the member for a call."""
         return (await self.resolve(member) if member else self.by_health())[0]
 
     async def connect(self, member: str, user: str | None, password: str) -> Client:
