@@ -148,9 +148,11 @@ class Steps:
         await self._guests[member].try_rights()
 
     async def _write(self, replayed: Collection[str], etcd: Client) -> None:
-        newest = start = self._observed.revision
-        if etcd.member in replayed and self._may_administer:
-            start = max(self._oldest, self._observed.compacted, newest - MOST_REPLAYED)
+        observed, start = self._observed, 0  # which is the present
+        newest = observed.revision
+        if etcd.member in replayed and self._may_administer and newest > observed.first_revision:
+            # What came before the run is in no history that the events could be checked against.
+            start = max(observed.first_revision + 1, self._oldest, observed.compacted, newest - MOST_REPLAYED)
         async with watching(etcd) as group:
             await group.add(*self._scope, start_revision=start)
             await group.reach((await etcd.put(self._key, str(newest))).header.revision)

@@ -45,7 +45,9 @@ class Recent(Generic[T]):
 
 class Observed:
     def __init__(self) -> None:
-        self.revision = 1
+        self.first_revision = 0
+        """The one at which the run began."""
+        self.revision = 0
         """The newest one in any response."""
         self.compacted = 0
         """The revision of the newest acknowledged compaction."""
@@ -73,6 +75,7 @@ class Observed:
         if "response" in line:
             failing.pop(rpc, None)
             self.revision = max(self.revision, int(line["response"].get("header", {}).get("revision", 0)))
+            self.first_revision = self.first_revision or self.revision
         elif "error" in line or ("ended" in line and (line["ended"]["code"] != "OK" or rpc in _ENDLESS)):
             failing[rpc] = None
         if line.get("outcome") in ("ok", "unknown"):
