@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from gauntlet.harness.analysis.timed_logs import read_logs
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome, attempt
 from gauntlet.harness.hunt.draw import with_seed
@@ -18,7 +19,6 @@ from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import members_of
-from gauntlet.harness.report.logs import read_logs
 from porcupine.search import Verdict
 from support import tiers
 

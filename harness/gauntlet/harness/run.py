@@ -21,7 +21,8 @@ from typing import Any
 import msgspec
 from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.checkers.explain.story import in_words
-from gauntlet.harness.analysis.pipeline import Tell, quietly
+from gauntlet.harness.analysis.diagnosis import diagnosis_in
+from gauntlet.harness.analysis.pipeline import Tell, judge, quietly
 from gauntlet.harness.application.output import last_lines, log_of
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.engine.prepare import prepare
@@ -34,7 +35,6 @@ from gauntlet.harness.records.rundir import INTERRUPTED, RUNS, TEST_COMMAND, Run
 from gauntlet.harness.records.schema import Results, members_of
 from gauntlet.harness.report import write_report
 from gauntlet.harness.report.data import Log
-from gauntlet.harness.report.diagnosis import diagnosis_in, judge
 from gauntlet.harness.runner.soak import Soak
 from gauntlet.harness.runner.unseen import Watched, note_seen
 from gauntlet.harness.settings.instrumentation import delayed_sites

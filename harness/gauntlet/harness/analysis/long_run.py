@@ -110,6 +110,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         not_undone=members.not_undone,
         weakened=_weakened(every),
         hints=deciding.hints,
+        diagnosis=deciding.diagnosis,
         reservations=reservations(members, [fault for epoch in epochs for fault in epoch.faults]),
     )
 

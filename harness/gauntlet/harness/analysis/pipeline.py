@@ -24,6 +24,7 @@ from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation
 from gauntlet.harness.analysis import long_run
 from gauntlet.harness.analysis.budget import limit
 from gauntlet.harness.analysis.cluster import Cluster
+from gauntlet.harness.analysis.diagnosis import add_diagnosis
 from gauntlet.harness.analysis.hidden_settings import advice_on_settings, weakened_rules
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.member_logs import (
@@ -228,8 +229,11 @@ def judge(
         weakened, hints = weakened_rules(facts, run), _hints(facts, run, checked.values())
         if lend:
             lend(run)
-        run.known, run.derived = None, {}  # which refer to it
-        del run  # or the collector's first act is to walk all of it
+        # Only a diagnosis needs the history again. Otherwise the collector's first act would be to walk it.
+        suspect = run if any(map(_needs_a_diagnosis, checked.values())) else None
+        if suspect is None:
+            run.known, run.derived = None, {}  # which refer to it
+        del run
     # Nobody administers somebody else's cluster, and a fault may have been refused.
     found = [each for each in checked.values() if each.exercised or each.name in (*asked, *always)]
     required = {*judged.subjects} | {*plan.checks, *always} - {"logs", "liveness"}
@@ -277,11 +281,18 @@ def judge(
             results.explanation = of_store
         if results.failed_command:
             results.verdict, results.exit_code, results.undecided = Verdict.INVALID, COMMAND_FAILED, None
+    if suspect is not None and results.verdict is not Verdict.VALID and not missing:
+        add_diagnosis(directory, results, suspect)
     directory.write_results(written := RUN_FORMAT.stamped(to_builtins(results)))
     if not (directory.is_format_1() and directory.certificate_file.exists()):
         certified = (each for each in found if each.name in (*asked, "stats"))
         directory.write_certificate(certificates.lines(certified))
     return written
+
+
+def _needs_a_diagnosis(check: CheckResult) -> bool:
+    is_spoiled = not SPOILS_THE_RUN.isdisjoint(check.known_bugs)
+    return is_spoiled or (check.verdict is not Verdict.VALID and bool(check.findings))
 
 
 def _command_of(plan: Plan, stored: Mapping[str, Any]) -> str:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Self
 
 import msgspec
+from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.engine.blame import in_a_line
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.errors import HarnessError
@@ -28,7 +29,6 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
 from gauntlet.harness.records.runs import RunSummary, summary
 from gauntlet.harness.records.schema import Ending, Played, faults_of, members_of
-from gauntlet.harness.report.diagnosis import judge
 from gauntlet.harness.run import RunResult, record
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
 from gauntlet.harness.tools.launcher import end_with

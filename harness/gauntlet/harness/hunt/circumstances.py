@@ -12,12 +12,12 @@ from typing import Any, Final
 
 from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.checkers.verdict import Explanation
+from gauntlet.harness.analysis.timed_logs import read_logs
 from gauntlet.harness.errors import printable
 from gauntlet.harness.faults.episode import TRAP
 from gauntlet.harness.hunt.damage import Line, window
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import members_of
-from gauntlet.harness.report.logs import read_logs
 from gauntlet.harness.report.markdown import as_code, as_text
 from gauntlet.workloads.client import READS
 

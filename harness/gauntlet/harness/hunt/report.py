@@ -12,8 +12,9 @@ from gauntlet.checkers.explain.diagnosis import Diagnosis, diagnose_finding
 from gauntlet.checkers.explain.story import in_words, tell
 from gauntlet.checkers.run import error_of
 from gauntlet.checkers.verdict import Explanation
+from gauntlet.harness.analysis.diagnosis import DIAGNOSIS, diagnosis_in
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
-from gauntlet.harness.analysis.pipeline import find_check, read_run
+from gauntlet.harness.analysis.pipeline import find_check, judge, read_run
 from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.circumstances import circumstances
@@ -27,7 +28,6 @@ from gauntlet.harness.records.rundir import RunDirectory, read_lines, write_line
 from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.report import write_report as write_page
-from gauntlet.harness.report.diagnosis import DIAGNOSIS, diagnosis_in, judge
 from gauntlet.harness.report.markdown import as_block, as_code, as_text
 from gauntlet.harness.run import RunResult
 from msgspec import to_builtins

@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.errors import counted
@@ -19,7 +20,6 @@ from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.report import write_report
-from gauntlet.harness.report.diagnosis import judge
 from gauntlet.harness.run import default_directory
 from gauntlet.harness.settings.profile import read_profile
 from gauntlet.harness.tools.machine import require_posix

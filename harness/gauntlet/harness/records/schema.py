@@ -350,6 +350,7 @@ class Results(Struct):
     hints: list[str] = []  # what to declare, if a finding comes from something that Gauntlet cannot see
     absent: list[str] = []  # as in `Members`
     reservations: list[str] = []  # of an external cluster: what was not examined, or was wrong besides
+    diagnosis: dict[str, Any] | None = None  # the fields of `checkers.explain.diagnosis.Diagnosis`
 
     @property
     def setup_notes(self) -> list[str]:

@@ -21,11 +21,11 @@ from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.checkers.explain.story import describe, subject
 from gauntlet.checkers.run import Process, Run
 from gauntlet.checkers.verdict import Explanation, first_explanation
+from gauntlet.harness.analysis.diagnosis import diagnosis_in
 from gauntlet.harness.analysis.pipeline import history_of
+from gauntlet.harness.analysis.timed_logs import Logs, read_logs
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import FaultRecord, Members, Results, faults_of, members_of, results_of
-from gauntlet.harness.report.diagnosis import diagnosis_in
-from gauntlet.harness.report.logs import Logs, read_logs
 from porcupine.history import Operation
 
 Record = dict[str, Any]

@@ -10,11 +10,11 @@ from urllib.parse import quote
 
 from gauntlet.checkers.explain.story import what_was_due
 from gauntlet.checkers.guarantees import active
+from gauntlet.harness.analysis.timed_logs import Shown
 from gauntlet.harness.records.rundir import TEST_COMMAND, RunDirectory
 from gauntlet.harness.report.about import drawn
 from gauntlet.harness.report.data import COUNTED_NS, Record, RunFiles, leader_spans
 from gauntlet.harness.report.html import chip, facts, fold, numbers, table, text
-from gauntlet.harness.report.logs import Shown
 from gauntlet.harness.report.timeline import contradicting
 from gauntlet.harness.report.words import lasted, lead, machine_words, moment, seconds
 from msgspec import to_builtins

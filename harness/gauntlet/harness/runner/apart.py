@@ -11,11 +11,10 @@ import os
 import sys
 from pathlib import Path
 
-from gauntlet.harness.analysis.pipeline import planned_checks
+from gauntlet.harness.analysis.pipeline import judge, planned_checks
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import faults_of
 from gauntlet.harness.report import write_report
-from gauntlet.harness.report.diagnosis import judge
 from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.spawn import Child, spawn
 

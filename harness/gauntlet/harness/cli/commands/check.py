@@ -260,9 +260,9 @@ def _diagnose(history: Saved, judged: Judged) -> Diagnosis | None:
     if judged.explanation is None or not history.run.headers:
         return None
     from gauntlet.checkers.explain.diagnosis import diagnose
+    from gauntlet.harness.analysis.diagnosis import diagnose_run
     from gauntlet.harness.analysis.saved import RUN_DIRECTORY
     from gauntlet.harness.records.rundir import RunDirectory
-    from gauntlet.harness.report.diagnosis import diagnose_run
 
     if history.format == RUN_DIRECTORY:
         return diagnose_run(RunDirectory.open(history.path), history.run, judged.checks)
@@ -388,10 +388,10 @@ def _write_html(path: Path, history: Saved, judged: Judged, results: dict[str, A
 
 
 def _page_of(history: Saved, results: dict[str, Any]) -> RunFiles:
+    from gauntlet.harness.analysis.diagnosis import diagnosis_in
     from gauntlet.harness.analysis.saved import FORMATS
     from gauntlet.harness.records.schema import FaultRecord, Results
     from gauntlet.harness.report.data import Log, RunFiles
-    from gauntlet.harness.report.diagnosis import diagnosis_in
     from msgspec import convert
 
     level = ["--isolation", history.run.isolation] if history.run.isolation else []

@@ -1,0 +1,70 @@
+"""The diagnosis of a run that is not valid, from its history, hashes and logs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+from gauntlet.checkers.explain.diagnosis import Diagnosis, diagnose
+from gauntlet.checkers.registry import applied, find
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.analysis.parts import APPLICATION
+from gauntlet.harness.analysis.timed_logs import read_logs
+from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.schema import Results, members_of
+from msgspec import convert, to_builtins
+from porcupine.gc_paused import gc_paused
+from porcupine.search import Verdict
+
+DIAGNOSIS = "diagnosis"  # the key in results.json
+_INSTALLS_SNAPSHOT = b'"msg":"applying snapshot"'  # in etcd's log
+
+
+def diagnosis_in(results: Mapping[str, Any]) -> Diagnosis | None:
+    """Returns None for a run without a finding, and for one that an earlier release has checked."""
+    return convert(results[DIAGNOSIS], Diagnosis) if results.get(DIAGNOSIS) else None
+
+
+def diagnose_run(directory: RunDirectory, run: Run, checks: Sequence[CheckResult]) -> Diagnosis | None:
+    """Returns the diagnosis of these checks, with what the directory has of the members' hashes and logs."""
+    members = members_of(directory)
+
+    def snapshots(member: str) -> list[int]:
+        lines = read_logs(directory.path, members).lines
+        return [line.at_ns for line in lines if line.member == member and _INSTALLS_SNAPSHOT in line.raw]
+
+    hashes = members.hashes.members if members.hashes else {member: {} for member in members.versions}
+    return diagnose(run, checks, hashes, snapshots)
+
+
+def add_diagnosis(directory: RunDirectory, results: Results, run: Run) -> None:
+    """Sets `results.diagnosis` if the store is at fault, and makes the first damage the explanation."""
+    if results.parts and results.parts.blamed in ("application", "command"):
+        return
+    with gc_paused():
+        found = diagnose_run(directory, run, [check for check in results.checks if check.name != APPLICATION])
+        if results.undecided and (damage := _damage_by_known_bug(directory, results, run)):
+            found = damage
+            results.undecided.reason = f"{damage.damage}: {results.undecided.reason}"
+    if found is not None:
+        results.diagnosis = to_builtins(found)
+        if results.verdict is Verdict.INVALID and (results.explanation or found.harm):
+            results.explanation = found.finding
+
+
+def _damage_by_known_bug(directory: RunDirectory, record: Results, run: Run) -> Diagnosis | None:
+    """Of a known bug's findings only the first is stored, so the store is checked again without excuses."""
+    spoiled = [check for check in record.checks if not SPOILS_THE_RUN.isdisjoint(check.known_bugs)]
+    if not spoiled:
+        return None
+    run.known, run.derived = None, {}
+    checks = [applied(find(name), run) for name in ("etcd", "cluster")]
+    for check in spoiled:
+        if check.name == "hashes":
+            first = next(iter(check.known_bugs.values()))
+            checks.append(replace(check, verdict=Verdict.INVALID, explanation=first))
+    found = diagnose_run(directory, run, checks)
+    return found if found and found.harm else None
