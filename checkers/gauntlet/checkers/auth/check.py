@@ -59,7 +59,7 @@ from gauntlet.checkers.timeline.applied import applied
 from gauntlet.checkers.timeline.attempts import Attempt, due_error
 from gauntlet.checkers.timeline.errors import STATE_ERRORS
 from gauntlet.checkers.timeline.known import known_store
-from gauntlet.checkers.timeline.presence import Fact, Window
+from gauntlet.checkers.timeline.presence import UNKNOWN, Fact, Window
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 
@@ -354,11 +354,11 @@ def _judge_list(run: Run, operation: Operation, call: c.Other, tally: Tally) -> 
             )
         elif item not in listed or is_there.is_possible:
             continue
-        elif fact.was_ever_set(True) or not run.alone:
+        elif fact.was_ever_set(True) or fact.was_ever_set(UNKNOWN):
             text = f"{_words(operation)} listed {what}, which had been removed."
             evidence = Listed(Unreplaced(rights.fact(group, item, kept=True)), window.start, window.end)
             tally.accuse("told", Code.REVOKED_PERMISSION_LISTED, text, operation, evidence=evidence)
-        else:
+        elif run.alone:
             text = f"{_words(operation)} lists {what}, which was never added"
             _fail(tally, "told", Code.NEVER_ADDED_LISTED, text, operation)
 

@@ -141,9 +141,13 @@ class Rights:
         return self._facts[key]
 
     def _begins_empty(self, group: _Group) -> bool:
-        """On a cluster that is not ours, a run grants rights only to users and roles of its own."""
-        is_own = group in self._granted and group[1] != ROOT and not self._run.continued
-        return self._run.alone or is_own
+        """On a cluster that is not ours, a run grants rights only to users and roles of its own. A history
+        without facts of its cluster is taken to have every grant, except root's."""
+        if self._run.alone:
+            return True
+        if self._run.continued or group[0] not in (_ROLES, _PERMISSIONS) or group[1] == ROOT:
+            return False
+        return group in self._granted or self._run.facts is None
 
     def items(self, group: _Group) -> Iterable[Hashable]:
         """Returns all that a request or a list names for the group."""
