@@ -8,6 +8,7 @@ from gauntlet.api import errors
 from gauntlet.checkers.facts import Facts, MemberFacts
 from gauntlet.checkers.registry import FAILED, judge_one
 from gauntlet.checkers.timeline.presence import NEVER, UNKNOWN, Fact, Moment, Truth, Window
+from gauntlet.harness.known_bugs.matching import affecting, recognise
 from support.history_lines import answer, call, fault, kv, run_of, watcher
 
 
@@ -60,7 +61,10 @@ def test_a_request_does_not_see_its_own_change_but_one_of_the_same_times():
 def findings(*lines, faults=(), flags=(), checks=("auth", "cluster", "responses"), continued=False):
     run = run_of(*lines)
     run.direct, run.faults, run.flags, run.continued = True, faults, flags, continued
-    run.facts = Facts({"m1": MemberFacts(), "m2": MemberFacts()}, flags=flags)
+    if not flags:  # otherwise they decide
+        run.facts = Facts(
+            dict.fromkeys(("m1", "m2"), MemberFacts(token_seconds=300, max_learners=1)), flags=()
+        )
     results = [judge_one(name, run) for name in checks]
     assert not [result.summary for result in results if FAILED in result.details]
     return [finding for result in results for finding in result.findings]
@@ -127,13 +131,26 @@ CAUGHT_UP = done("Auth/AuthStatus", 3, "m2", {"enabled": True})
         (OFF_AND_ON, "m1", [], True),
         ([NEW_PASSWORD], "m2", [], False),
         ([NEW_PASSWORD, CAUGHT_UP], "m2", [], True),
-        ([NEW_PASSWORD, CAUGHT_UP], "m2", [fault("partition", "m2", 0.5, 2)], False),
+        ([NEW_PASSWORD, CAUGHT_UP], "m2", [fault("partition", "m2", 0.5, 2)], True),
+        ([*OFF_AND_ON, CAUGHT_UP], "m2", [fault("partition", "m2", 0.5, 2)], False),
     ],
 )
 def test_a_token_that_has_ended_serves_no_keys(between, member, faults, is_wrong):
     found = findings(LOGGED_IN, between, done("KV/Put", 5, member, key="a") | AS_ROOT, faults=faults)
     assert [finding["code"] for finding in found] == (["served-without-login"] if is_wrong else [])
     assert all(member in finding["text"] for finding in found)
+
+
+@pytest.mark.parametrize(
+    ("faults", "verdict"), [([fault("partition", "m2", 0.5, 2)], "valid"), ([], "invalid")]
+)
+def test_etcd_keeps_an_ended_token_only_after_a_snapshot(faults, verdict):
+    run = run_of(LOGGED_IN, NEW_PASSWORD, CAUGHT_UP, done("KV/Put", 5, "m2", key="a") | AS_ROOT)
+    run.direct, run.faults, run.flags = True, faults, ()
+    run.known = recognise(affecting(["3.7.4"]), run)
+    result = judge_one("auth", run)
+    assert result.verdict == verdict
+    assert list(result.known_bugs) == (["token outlives a snapshot"] if faults else [])
 
 
 @pytest.mark.parametrize("continued", [False, True])

@@ -7,6 +7,8 @@ from typing import Final
 
 UNLIMITED: Final = 1 << 62
 DEFAULT_QUOTA: Final = 2 << 30  # bytes
+DEFAULT_TOKEN_SECONDS: Final = 300  # of simple and of signed tokens
+DEFAULT_MAX_LEARNERS: Final = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +28,9 @@ class MemberFacts:
     """Whether the member serves the JSON gateway on the port of its gRPC clients."""
     assumed: tuple[str, ...] = ()
     """The names of the fields above whose values are assumptions, because something may hide the setting."""
+    token_seconds: int | None = None
+    """How long a token lives at least. Like `max_learners` it is never assumed, and so unknown by default."""
+    max_learners: int | None = None
 
 
 DEFAULTS: Final = MemberFacts()

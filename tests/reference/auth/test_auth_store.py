@@ -146,3 +146,18 @@ def test_who_may_authenticate() -> None:
     assert "no password user" in refused(store.password_hash, "none").message
     store.disable()
     assert refused(store.authenticate, "root", "abc", 5, 0.0) == errors.AUTH_NOT_ENABLED
+
+
+def test_a_snapshot_ends_the_tokens_of_users_whose_passwords_it_changes() -> None:
+    store, leader = with_root(), with_root()
+    for name in ("same", "changed", "deleted"):
+        for either in (store, leader):
+            either.add_user(pb.AuthUserAddRequest(name=name, hashedPassword=HASH))
+        store.authenticate(name, name, 5, 0.0)
+    other_hash = base64.b64encode(b"$2a$04$other").decode()
+    leader.change_password(pb.AuthUserChangePasswordRequest(name="changed", hashedPassword=other_hash))
+    leader.delete_user("deleted")
+    store.recover(leader._backend)
+    assert [name for name in ("same", "changed", "deleted") if store.tokens.info(f"{name}.5", 1, 0.0)] == [
+        "same"
+    ]

@@ -283,13 +283,16 @@ def _judge_tokens(run: Run, tally: Tally) -> None:
 def _judge_end_of_token(
     run: Run, operation: Operation, attempt: Attempt, window: Window, tally: Tally
 ) -> None:
-    """A member that got the end of a token inside a snapshot keeps the token (`authStore.Recover`)."""
+    """A snapshot cannot tell a member that authentication was off in between, so it keeps its tokens."""
     ends = tokens_of(run).ended_by(attempt, window)
     if not ends:
         return
-    end = next((end for end in ends if end.tags.get("member") == attempt.member), ends[-1])
-    excuse = environment(run).behind(attempt.member, end.call_time_ns, window.end)
-    if excuse and end.tags.get("member") != attempt.member:
+    own = [end for end in ends if end.tags.get("member") == attempt.member]
+    of_the_user = [end for end in ends if cast(c.Other, end.call).rpc != "Auth/AuthDisable"]
+    end = (own or of_the_user or ends)[-1]
+    if not (own or of_the_user) and (
+        excuse := environment(run).behind(attempt.member, end.call_time_ns, window.end)
+    ):
         tally.saw("tokens", excuse=excuse)
         return
     user = attempt.tags["user"]

@@ -17,7 +17,6 @@ from typing import Final, NamedTuple
 from gauntlet.checkers.auth.rights import LOGIN
 from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.environment.effects import Effect
-from gauntlet.checkers.environment.limits import token_lifetime_ns
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.run import Fields, Run, once
@@ -123,7 +122,7 @@ class Tokens:
             bool(attempt.tags.get("hurried"))
             or end - start >= SHORTEST_DEADLINE
             or self._users[attempt.tags["user"]].endings.touches(since + 1, end)
-            or end - since >= token_lifetime_ns(run)
+            or end - since >= environment(run).settings.token_ns
             or applied(run).may_have_forgotten(token.member, since, end)
             or environment(run).windows({Effect.CLOCK}).touches(since, end)
         )

@@ -9,7 +9,6 @@ from typing import Final
 
 from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.environment.effects import Effect
-from gauntlet.checkers.environment.limits import learner_limits
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.run import Run, error_of
 from gauntlet.checkers.timeline.applied import NOTHING, applied
@@ -155,7 +154,7 @@ def _urls_taken(members: Members, attempt: Attempt) -> Truth:
 
 def _has_all_learners(run: Run, window: Window) -> Truth:
     members = members_of(run)
-    fewest, most = learner_limits(run)
+    fewest, most = environment(run).settings.learners
     learners = [
         member.is_present.holds(window) & member.is_learner.holds(window) for member in _everybody(members)
     ]

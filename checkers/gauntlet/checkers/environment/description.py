@@ -14,7 +14,13 @@ from typing import Final
 from gauntlet.checkers.environment.effects import ANY, Cause, Effect, causes_of
 from gauntlet.checkers.environment.leadership import Leadership
 from gauntlet.checkers.environment.windows import Span, Windows
-from gauntlet.checkers.facts import DEFAULT_QUOTA, Facts, MemberFacts
+from gauntlet.checkers.facts import (
+    DEFAULT_MAX_LEARNERS,
+    DEFAULT_QUOTA,
+    DEFAULT_TOKEN_SECONDS,
+    Facts,
+    MemberFacts,
+)
 from gauntlet.checkers.run import CARRIED, UNLIMITED, Run, current_facts
 
 SECOND: Final = 1_000_000_000
@@ -43,6 +49,10 @@ class Settings:
     """May a client's certificate name a user?"""
     gateways: Collection[str]
     """The members that are known to have a JSON gateway."""
+    token_ns: int
+    """For how long a token lives at least. A signed one has its end rounded down to a second."""
+    learners: tuple[int, int]
+    """The least and the greatest number of them that a member can allow."""
 
     @classmethod
     def of(cls, run: Run) -> Settings:
@@ -55,11 +65,13 @@ class Settings:
             facts.may_be_on("corruption_checks"),
             facts.may_be_on("client_cert_auth"),
             {name for name, member in facts.members.items() if member.gateway},
+            (facts.bounds("token_seconds")[0] - 1) * SECOND,
+            facts.bounds("max_learners"),
         )
 
 
 def _facts_from_flags(run: Run) -> Facts:
-    """Returns the boolean settings of a run that was made by hand. Any that a flag mentions is unknown."""
+    """Returns some settings of a run that was made by hand. Any that a flag mentions is unknown."""
     names = {ANY, *(header.member for header in run.headers)}
     if run.flags is None:
         return Facts(dict.fromkeys(names, MemberFacts(corruption_checks=None, client_cert_auth=None)))
@@ -68,6 +80,8 @@ def _facts_from_flags(run: Run) -> Facts:
         corruption_checks=None if re.search("corrupt|hash", flags) else False,
         client_cert_auth=None if re.search("client.cert.auth", flags) else False,
         gateway=None if re.search("grpc.gateway|client.http.urls", flags) else True,
+        token_seconds=None if re.search("ttl", flags) else DEFAULT_TOKEN_SECONDS,
+        max_learners=None if re.search("max.learners", flags) else DEFAULT_MAX_LEARNERS,
     )
     return Facts(dict.fromkeys(names, member))
 

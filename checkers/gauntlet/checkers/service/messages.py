@@ -32,10 +32,6 @@ _OF_A_CONNECTION: Final = (
     r"|Stream removed( \(.*\))?|(stream terminated by |Received )?RST_STREAM with error code:? \w+"
     "|(transport|connection error|error reading from server): .*"
 )
-_OF_RECIPES: Final = re.compile(
-    "election: (no|not) leader|mutex: (session is expired|Locked by another session)"
-    '|lost watcher waiting for delete|"leader" field must be provided'
-)
 _AS_THEY_SAY: Final = frozenset(
     {"UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "RESOURCE_EXHAUSTED", "ABORTED", "UNIMPLEMENTED"}
 )
@@ -78,8 +74,3 @@ def is_of_a_member(failure: Failure) -> bool:
 
 def is_a_lack(failure: Failure) -> bool:
     return failure.code == "UNIMPLEMENTED" or bool(_LACK.fullmatch(text_of(failure)))
-
-
-def is_of_a_recipe(failure: Failure) -> bool:
-    """What the lock and election services say themselves."""
-    return failure.code == "UNKNOWN" and bool(_OF_RECIPES.fullmatch(failure.message))

@@ -1,4 +1,4 @@
-"""Known bugs that do no harm to data: what etcd does although its documentation does not support it."""
+"""Known bugs that leave the data intact: what etcd does although its documentation does not support it."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.lease.check import bounds_of
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
+from gauntlet.harness.known_bugs.preconditions import got_a_snapshot
 from porcupine.history import Operation
 
 ENDLESS_TTL: Final = (
@@ -39,6 +40,14 @@ def _leader_was_changing(occasion: Occasion) -> bool:
     )
 
 
+def _ended_token_served(finding: Finding, operations: Sequence[Operation]) -> bool:
+    """The operations are the request that ended the token, at another member, and the one that was served."""
+    if not (finding.has(Code.SERVED_WITHOUT_LOGIN) and len(operations) == 2):
+        return False
+    end, served = operations
+    return end.tags.get("member") != served.tags.get("member")
+
+
 ODDITIES: Final[tuple[KnownBug, ...]] = (
     KnownBug(
         "etcd#17642",
@@ -54,5 +63,12 @@ ODDITIES: Final[tuple[KnownBug, ...]] = (
         "3.4.32-3.5 3.5.14-",
         _endless_ttl,
         _leader_was_changing,
+    ),
+    KnownBug(
+        "token outlives a snapshot",
+        "a member that learns of a new password from a snapshot still accepts the user's old simple tokens",
+        "3.4-",
+        _ended_token_served,
+        got_a_snapshot,
     ),
 )

@@ -470,8 +470,10 @@ def another_caller_came_first(occasion: Occasion) -> bool:
 
 
 def denied_watch(occasion: Occasion) -> bool:
-    """Of the member's own client, which a restart replaces."""
+    """Of the member's own client, which a restart replaces. It may have been in an earlier epoch."""
     run, member = occasion.run, occasion.finding.part or ""
+    if run.continued and _used_authentication(run):
+        return True
     until = occasion.finding.at_ns or NEVER
     restarts = (each for each in environment(run).of({Effect.RESTART}, member) if each.start < until)
     started = max(
@@ -479,6 +481,11 @@ def denied_watch(occasion: Occasion) -> bool:
     )
     shown = (each.back for each in run.failures if each.member == member and _shows_a_denial(each))
     return any(started < at < until for at in (*shown, *_hidden_denials(run, member)))
+
+
+def _used_authentication(run: Run) -> bool:
+    switched = any("auth" in fault.get("checks", ()) for fault in run.faults)
+    return switched or any("user" in operation.tags for operation in run.history)
 
 
 def _shows_a_denial(failure: Failure) -> bool:

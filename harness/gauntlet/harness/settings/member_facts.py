@@ -11,7 +11,15 @@ from dataclasses import asdict, dataclass, replace
 from itertools import cycle
 from typing import Any, Final
 
-from gauntlet.checkers.facts import DEFAULTS, UNKNOWN, UNLIMITED, Facts, MemberFacts
+from gauntlet.checkers.facts import (
+    DEFAULT_MAX_LEARNERS,
+    DEFAULT_TOKEN_SECONDS,
+    DEFAULTS,
+    UNKNOWN,
+    UNLIMITED,
+    Facts,
+    MemberFacts,
+)
 from gauntlet.harness.settings.member_settings import MemberSettings, read_settings
 from gauntlet.harness.settings.spec import Kind, TargetSpec
 from gauntlet.harness.text.redaction import redact_arguments
@@ -47,7 +55,8 @@ def member_facts(settings: MemberSettings, visibility: Visibility, *, tls: bool)
     """`tls` says whether Gauntlet gave the member certificates, and so made it ask clients for theirs."""
     facts = _typed(settings, visibility.fallback, tls)
     if not visibility.hidden_by:
-        return facts
+        learners = settings.integer("max-learners", DEFAULT_MAX_LEARNERS)
+        return replace(facts, token_seconds=_token_seconds(settings), max_learners=learners)
     given = _typed(settings, UNKNOWN, tls)
     assumed = (name for name, value in asdict(facts).items() if value != getattr(given, name))
     return replace(facts, assumed=tuple(assumed))
@@ -99,6 +108,14 @@ def flags_for_users(
     if tls:
         listed.append("--client-cert-auth")
     return tuple(redact_arguments(listed))
+
+
+def _token_seconds(settings: MemberSettings) -> int | None:
+    """Signed tokens can have a lifetime of their own, which is not read."""
+    if "ttl=" in settings.values.get("auth-token", ""):
+        return None
+    seconds = settings.integer("auth-token-ttl", DEFAULT_TOKEN_SECONDS)
+    return DEFAULT_TOKEN_SECONDS if seconds == 0 else seconds
 
 
 def _typed(settings: MemberSettings, fallback: MemberFacts, tls: bool) -> MemberFacts:

@@ -53,11 +53,20 @@ class AuthStore:
         self.revision = 0
         self.tokens = tokens
         self._rights: dict[str, tuple[bool, UserRanges]] = {}  # whether it has the role root, and its ranges
+        self._backend = backend
         self.recover(backend)
 
     def recover(self, backend: Backend) -> None:
-        """Reads everything again from `backend`."""
+        """Reads everything again from `backend`.
+
+        Unlike etcd, it ends the tokens of users who are gone from a snapshot, or have another password there.
+        """
+        earlier = self._all_users()
         self._backend = backend
+        for user in earlier:
+            present = self.user(user.name.decode())
+            if present is None or present.password != user.password:
+                self.tokens.invalidate_user(user.name.decode())
         self.enabled = backend.get(buckets.AUTH, _ENABLED) == b"\x01"
         self.revision = int.from_bytes(backend.get(buckets.AUTH, _REVISION) or b"", "big")
         if self.enabled:
