@@ -153,6 +153,24 @@ def test_etcd_keeps_an_ended_token_only_after_a_snapshot(faults, verdict):
     assert list(result.known_bugs) == (["token outlives a snapshot"] if faults else [])
 
 
+@pytest.mark.parametrize(
+    ("version", "restarts", "verdict"),
+    [("3.7.4", True, "valid"), ("3.7.4", False, "invalid"), ("3.6.17", True, "invalid")],
+)
+def test_only_etcds_replay_of_a_refused_update_explains_a_wrong_error_about_members(
+    version, restarts, verdict
+):
+    members = [{"ID": number, "peerURLs": [f"http://m:{number}"]} for number in (1, 2)]
+    run = run_of(
+        done("Cluster/MemberList", 0.5, response={"members": members}, linearizable=True),
+        refused("Cluster/MemberUpdate", 1, errors.PEER_URL_EXIST, ID=1, peerURLs=["http://m:2"]),
+        refused("Cluster/MemberUpdate", 9, errors.MEMBER_NOT_FOUND, ID=1, peerURLs=["http://m:3"]),
+    )
+    run.direct, run.flags, run.faults = True, (), [fault("restart", "m1", 2, 3)] if restarts else []
+    run.known = recognise(affecting([version]), run)
+    assert judge_one("responses", run).verdict == verdict
+
+
 @pytest.mark.parametrize("continued", [False, True])
 def test_a_later_epoch_knows_users_from_its_own_lists(continued):
     missing = refused("Auth/UserGet", 2, errors.USER_NOT_FOUND, name="ann")

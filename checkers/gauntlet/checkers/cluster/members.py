@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import Any, cast
 
 from gauntlet.checkers.cluster.evidence import WrongMembers
-from gauntlet.checkers.cluster.refusals import DIVERGED, MOVE_LEADER, may_have_diverged, member_refusals
+from gauntlet.checkers.cluster.refusals import MOVE_LEADER, member_refusals
 from gauntlet.checkers.cluster.refusals import URLS_TAKEN as URLS_TAKEN
 from gauntlet.checkers.cluster.report import error_text, fail, returned_at, who
 from gauntlet.checkers.codes import Code
@@ -102,9 +102,6 @@ def judge_members(run: Run, tally: Tally) -> None:
 def _judge_change(run: Run, operation: Operation, tally: Tally) -> None:
     attempt = Attempt.of(operation)
     due = due_error(member_refusals(run, attempt))
-    if due and may_have_diverged(run, returned_at(operation)):
-        tally.saw("members", excuse=DIVERGED)
-        return
     tally.saw("members")
     if due:
         text = f"{who(operation)} accepted {attempt.rpc} {dict(attempt.request)}, although {due!r} was due"

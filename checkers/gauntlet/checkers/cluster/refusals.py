@@ -8,9 +8,8 @@ from collections.abc import Iterator
 from typing import Final
 
 from gauntlet.checkers.environment.description import environment
-from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.run import Run, error_of
+from gauntlet.checkers.run import Run
 from gauntlet.checkers.timeline.applied import NOTHING, applied
 from gauntlet.checkers.timeline.attempts import Attempt, Refusals
 from gauntlet.checkers.timeline.members import (
@@ -35,7 +34,6 @@ URLS_TAKEN: Final = "Peer URLs already exists"  # a refusal that comes after the
 TOO_MANY_LEARNERS: Final = "too many learner members in cluster"
 BAD_TRANSFEREE: Final = "bad leader transferee"
 NOT_FOR_LEARNERS: Final = "rpc not supported for learner"
-DIVERGED: Final = "a restart after a refused update"  # the excuse for `may_have_diverged`
 
 _PLAIN_URL: Final = re.compile(r"https?://[a-z0-9.-]+:[0-9]+")  # etcd accepts it, and stores it unchanged
 
@@ -89,18 +87,6 @@ def may_be_a_learner(run: Run, attempt: Attempt) -> bool:
     return (
         not is_older or bool(members.rebuilds) or applied(run).may_be_replaced(attempt.member, 0, window.end)
     )
-
-
-def may_have_diverged(run: Run, time: int) -> bool:
-    """Returns whether a member may have read a refused update from its log again by then. etcd 3.7 then
-    applies it. The lists of members report that, and the errors that follow from it are excused."""
-    refusals = (
-        operation.call_time_ns
-        for operation, _ in members_of(run).requests[UPDATE]
-        if URLS_TAKEN in str(error_of(operation).get("message"))
-    )
-    refused = min(refusals, default=NEVER)
-    return refused < time and environment(run).windows({Effect.RESTART}).touches(refused, time)
 
 
 def _are_plain(attempt: Attempt) -> bool:

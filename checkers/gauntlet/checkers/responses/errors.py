@@ -206,14 +206,7 @@ def _explain(conditions: Conditions, failure: Failure) -> _Explained:
     if (failure.code, failure.message) == ("NOT_FOUND", "Not Found"):
         return _Explained()  # a JSON gateway does not offer the call
     if text in CAUSES:
-        why = _ruled_out(CAUSES[text], conditions, failure)
-        if (
-            why
-            and failure.rpc.startswith("Cluster/")
-            and members.may_have_diverged(conditions.run, failure.back)
-        ):
-            return _Explained(excuse=members.DIVERGED)
-        return _Explained(why)
+        return _Explained(_ruled_out(CAUSES[text], conditions, failure))
     if (failure.rpc, failure.code) == ("Election/Observe", "OK"):
         return _Explained(is_response=False)  # etcd ends it like this whatever went wrong
     if messages.is_transient(failure):

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import takewhile
 from typing import Any, Final
 
+from gauntlet.checkers.cluster.refusals import URLS_TAKEN
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.description import SECOND, environment
 from gauntlet.checkers.environment.effects import ANY, NEVER, Effect
@@ -15,7 +16,8 @@ from gauntlet.checkers.etcd.requests import puts
 from gauntlet.checkers.etcd.watches import Watcher
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.lock.records import Lock
-from gauntlet.checkers.run import Failure, Run, once
+from gauntlet.checkers.run import Failure, Run, error_of, once
+from gauntlet.checkers.timeline.members import UPDATE, members_of
 from gauntlet.harness.known_bugs import sent
 from gauntlet.harness.known_bugs.entry import Occasion, Precondition
 from gauntlet.harness.known_bugs.lives import Life
@@ -44,6 +46,23 @@ def in_code(_occasion: Occasion) -> bool:
     """For a code that names the bug's circumstances. The checks give it only where they have found those, and
     report the same symptom under a plain code otherwise (`gauntlet.checkers.known_bugs`)."""
     return True
+
+
+def replayed_a_refused_update(occasion: Occasion) -> bool:
+    """A member has restarted since an update was refused after it was logged, and has then applied it.
+
+    The codes for wrong lists say so. A change of members gets a wrong error, or none, under a plain code."""
+    if not occasion.finding.has(Code.ERROR_WITHOUT_CAUSE, Code.MISSING_ERROR):
+        return True
+    run, change = occasion.run, _last_operation(occasion)
+    if change is None or not getattr(change.call, "rpc", "").startswith("Cluster/Member"):
+        return False
+    updates = (update for update, _ in members_of(run).requests[UPDATE])
+    refusals = (
+        update.call_time_ns for update in updates if URLS_TAKEN in str(error_of(update).get("message"))
+    )
+    refused, until = min(refusals, default=NEVER), change.return_time_ns or NEVER
+    return refused < until and environment(run).windows({Effect.RESTART}).touches(refused, until)
 
 
 def all_of(*preconditions: Precondition) -> Precondition:

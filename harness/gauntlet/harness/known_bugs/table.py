@@ -353,8 +353,10 @@ KNOWN_BUGS: Final = (
             Code.MEMBER_NOT_LISTED_AFTER_RESTART,
             Code.REFUSED_UPDATE_APPLIED_AFTER_RESTART,
             Code.MEMBER_UPDATE_UNDONE_AFTER_RESTART,
+            Code.ERROR_WITHOUT_CAUSE,
+            Code.MISSING_ERROR,
         ),
-        preconditions.in_code,
+        preconditions.replayed_a_refused_update,
     ),
     KnownBug(
         "etcd#9173",
