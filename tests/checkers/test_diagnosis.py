@@ -219,3 +219,11 @@ def test_the_earliest_finding_comes_first_and_later_ones_are_its_symptoms():
     found = diagnose(run, [failed("liveness", late), failed("lock", early)])
     assert (found.member, found.finding["label"]) == ("m3", "lost its key")
     assert list(found.rows()) == [("symptoms", "does not serve")]
+
+
+def test_a_member_that_may_have_got_the_damage_in_a_snapshot_is_no_witness():
+    lines = [put("m1", 1, "a", 2), put("m1", 2, "b", 3), get("m2", 6, "a", 2), put("m2", 7, "c", 3)]
+    lines += [put("m1", 9, "d", 5), get("m3", 10, "c", 3)]
+    away = fault("restart", "m3", 0.5, 8) | {"name": "kill"}
+    found = diagnosis_of(lines, [away], final_hashes("m1"))
+    assert (found.member, found.harm, found.against) == ("m2", Harm.LOST, [])

@@ -48,7 +48,6 @@ class Rights:
         self._lists: dict[_Group, list[tuple[Moment, set[Hashable]]]] = defaultdict(list)
         self._replaced: dict[tuple[_Group, Hashable], list[Moment]] = defaultdict(list)
         self._facts: dict[tuple[_Group, Hashable, bool], Fact] = {}
-        self._granted: set[_Group] = set()
         self.grants: set[tuple[str, str]] = set()
         """Each user and role of a UserGrantRole that may have taken effect."""
         changes = []
@@ -104,7 +103,6 @@ class Rights:
             case "UserGrantRole":
                 self._changes[_ROLES, request.get("user", "")][role].append((at, True))
                 self.grants.add((request.get("user", ""), role))
-                self._granted |= {(_ROLES, request.get("user", "")), (_PERMISSIONS, role)}
             case "UserRevokeRole":
                 self._changes[_ROLES, name][role].append((at, False))
             case "RoleGrantPermission":
@@ -118,7 +116,6 @@ class Rights:
 
     def _note_grant(self, group: _Group, permission: Fields, at: Moment) -> None:
         """A grant on the same range replaces what was there."""
-        self._granted.add(group)
         for kind in (READ, WRITE, ANY_TYPE):
             item = kind, range_of(permission)
             if kind in (ANY_TYPE, *kinds_of(permission)):
@@ -141,13 +138,11 @@ class Rights:
         return self._facts[key]
 
     def _begins_empty(self, group: _Group) -> bool:
-        """On a cluster that is not ours, a run grants rights only to users and roles of its own. A history
-        without facts of its cluster is taken to have every grant, except root's."""
+        """A history without facts of its cluster is taken to have every grant, except root's."""
         if self._run.alone:
             return True
-        if self._run.continued or group[0] not in (_ROLES, _PERMISSIONS) or group[1] == ROOT:
-            return False
-        return group in self._granted or self._run.facts is None
+        is_of_grants = group[0] in (_ROLES, _PERMISSIONS) and group[1] != ROOT
+        return is_of_grants and self._run.facts is None and not self._run.continued
 
     def items(self, group: _Group) -> Iterable[Hashable]:
         """Returns all that a request or a list names for the group."""

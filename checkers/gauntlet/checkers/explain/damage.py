@@ -16,19 +16,23 @@ The damaged member is, in this order:
    restarted last, either just before or with a repeated write; otherwise the one behind. A step back may be a
    stale read, so this needs a sign that it lasts;
 4. the only member, if it applied a write twice.
+
+A third member that was away at the first step back may have got the damage in a snapshot. It is no witness
+against a member that no fault had touched.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from itertools import accumulate
 from typing import Final, NamedTuple
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.environment.effects import NEVER
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.words import gap
@@ -96,6 +100,8 @@ def first_damage(
         return None
     steps = list(_steps_back(run)) if run.knows_members else []
     odd, majority = _first_vote(run, findings, hashes)
+    if steps and odd == [member_of(steps[0].ahead)] and len(_witnesses(run, steps[0], majority)) < 2:
+        odd, majority = [], []
     member = _damaged_member(run, findings, steps, odd, accuser)
     if not member and len(hashes or accuser.members) == 1 and run.knows_members:
         [member] = hashes or accuser.members
@@ -142,7 +148,9 @@ def _damaged_member(
     ahead, behind = step.members
     still_ahead = (later.members for later in steps if later.ahead.call_time_ns > step.at_ns)
     left_behind = {other for member, other in still_ahead if member == ahead}
-    if left_behind - {behind} and all(member_of(later.behind) != ahead for later in steps):
+    if _witnesses(run, step, left_behind) - {behind} and all(
+        member_of(later.behind) != ahead for later in steps
+    ):
         return ahead
 
     def restarted_at(member: str) -> int:
@@ -154,6 +162,15 @@ def _damaged_member(
         if repeat or _was_just_restarted(run, ahead, step.at_ns):
             return ahead
     return behind
+
+
+def _witnesses(run: Run, step: _StepBack, members: Iterable[str]) -> set[str]:
+    """Returns those of the members that count against the one that is ahead in the step."""
+    (ahead, behind), around = step.members, environment(run)
+    if around.behind(ahead, 0, step.at_ns):
+        return set(members)
+    times = step.ahead.call_time_ns, step.at_ns
+    return {member for member in members if member == behind or not around.behind(member, *times)}
 
 
 def _was_just_restarted(run: Run, member: str, at_ns: int) -> bool:
