@@ -148,3 +148,40 @@ def test_a_scenario_is_audited_for_the_roles_that_its_test_has_made(gauntlet_clu
     monkeypatch.setattr(AuthStore, "recover", without_the_role)
     with pytest.raises(AssertionError, match="m2"):
         add_a_role_and_restart()
+
+
+def test_a_member_that_refuses_only_puts_with_a_lease(run, monkeypatch):
+    put = KvService.put
+
+    def refuse_leases(self, context, request, reply):
+        if request.lease and not self.node.is_leader:
+            reply(errors.REQUEST_TOO_MANY_REQUESTS)
+        else:
+            put(self, context, request, reply)
+
+    monkeypatch.setattr(KvService, "put", refuse_leases)
+    result = run("lease", clients=3)
+    assert result.verdict == "invalid"
+    assert [trial["service"] for trial in trials(result) if not trial["served"]] == [
+        "repeat of a failed KV/Put"
+    ]
+
+
+@pytest.mark.gauntlet(target="simulated", auth=True, seed=1)
+def test_a_scenario_may_leave_anything_behind_and_the_next_finds_it(gauntlet_cluster):
+    with gauntlet_cluster.scenario() as cluster:
+        etcd = cluster.client()
+        etcd.put("k", "1")
+        etcd.call("Auth/RoleAdd", name="reader")
+        etcd.call("Auth/UserAdd", name="ann", options={"no_password": True})
+        etcd.call("Auth/UserChangePassword", name="ann", password="secret")
+        cluster.sleep(6)
+        etcd.call("Cluster/MemberAdd", peerURLs=["http://127.0.0.1:1"], isLearner=True)
+        with cluster.fault("restart", "m2"):
+            pass
+        etcd.call("Maintenance/Alarm", action="ACTIVATE", memberID=1, alarm="NOSPACE")
+    with gauntlet_cluster.scenario() as cluster:
+        etcd = cluster.client()
+        assert etcd.call("Maintenance/Alarm", action="DEACTIVATE", memberID=1, alarm="NOSPACE").alarms
+        etcd.call("Auth/UserGrantRole", user="ann", role="reader")
+        etcd.put("k", "2")

@@ -65,6 +65,8 @@ class Facts:
     """Each endpoint of an external cluster was found to be one member, and no two the same."""
     latency_ms: dict[str, float] = field(default_factory=dict)
     """By endpoint of an external cluster: how long a linearizable read took there before the load."""
+    used_before: bool = False
+    """Tests may have changed the cluster before the history begins."""
 
     def is_unknown(self, setting: str) -> bool:
         """Returns whether the setting is unknown for at least one member."""

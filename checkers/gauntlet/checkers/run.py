@@ -246,6 +246,11 @@ def current_facts(run: Run) -> Facts | None:
     return run.facts if isinstance(run.facts, Facts) and run.facts.flags == flags else None
 
 
+def began_new(run: Run) -> bool:
+    """Returns whether the history begins on a cluster without users, alarms, compactions or added members."""
+    return run.alone and not (run.facts and run.facts.used_before)
+
+
 def error_of(operation: Operation) -> Fields:
     """The `code` and the `message` with which it failed; empty if it did not."""
     error = operation.tags.get("error")

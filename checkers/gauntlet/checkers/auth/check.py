@@ -54,7 +54,7 @@ from gauntlet.checkers.etcd.requests import may_delete
 from gauntlet.checkers.etcd.watches import Watcher, order
 from gauntlet.checkers.explain.story import describe
 from gauntlet.checkers.guarantees import Finding, Tally
-from gauntlet.checkers.run import CARRIED, Fields, Run, error_of
+from gauntlet.checkers.run import CARRIED, Fields, Run, began_new, error_of
 from gauntlet.checkers.timeline.applied import applied
 from gauntlet.checkers.timeline.attempts import Attempt, due_error
 from gauntlet.checkers.timeline.errors import STATE_ERRORS
@@ -361,7 +361,7 @@ def _judge_list(run: Run, operation: Operation, call: c.Other, tally: Tally) -> 
             text = f"{_words(operation)} listed {what}, which had been removed."
             evidence = Listed(Unreplaced(rights.fact(group, item, kept=True)), window.start, window.end)
             tally.accuse("told", Code.REVOKED_PERMISSION_LISTED, text, operation, evidence=evidence)
-        elif run.alone:
+        elif began_new(run):
             text = f"{_words(operation)} lists {what}, which was never added"
             _fail(tally, "told", Code.NEVER_ADDED_LISTED, text, operation)
 

@@ -22,7 +22,7 @@ from gauntlet.checkers.auth.permissions import (
 )
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.run import Fields, Run, once
+from gauntlet.checkers.run import Fields, Run, began_new, once
 from gauntlet.checkers.timeline.presence import UNKNOWN, Fact, Moment, Setting, Truth, Window, moment
 
 ROOT: Final = "root"
@@ -139,7 +139,7 @@ class Rights:
 
     def _begins_empty(self, group: _Group) -> bool:
         """A history without facts of its cluster is taken to have every grant, except root's."""
-        if self._run.alone:
+        if began_new(self._run):
             return True
         is_of_grants = group[0] in (_ROLES, _PERMISSIONS) and group[1] != ROOT
         return is_of_grants and self._run.facts is None and not self._run.continued

@@ -30,7 +30,7 @@ from gauntlet.checkers.etcd.calls import (
     data,
 )
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.run import Run
+from gauntlet.checkers.run import Run, began_new
 from gauntlet.checkers.timeline.known import known_store
 from porcupine.history import Operation
 
@@ -53,7 +53,7 @@ def judge_hashes(run: Run, tally: Tally) -> None:
                 f"{who(operation)} the hash {response.get('hash', 0)}"
             )
             fail(tally, "hashes", Code.HASH_MISMATCH, text, by, operation, evidence=OtherHash(run, revision))
-    if found and run.alone and not (run.others_compact or rebuilds(run)):
+    if found and began_new(run) and not (run.others_compact or rebuilds(run)):
         _compactions_were_requested(run, tally)
 
 

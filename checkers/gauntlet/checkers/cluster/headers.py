@@ -19,7 +19,7 @@ from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.environment.effects import NEVER, Effect
 from gauntlet.checkers.etcd.calls import Other
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
-from gauntlet.checkers.run import PROCESS, REBUILD, Header, Run
+from gauntlet.checkers.run import PROCESS, REBUILD, Header, Run, began_new
 from gauntlet.checkers.timeline.restarts import Restarts
 from porcupine.history import Operation
 
@@ -144,7 +144,7 @@ def _first_ids_stay(run: Run, tally: Tally) -> None:
 
 def _first_addition(run: Run) -> int:
     """Returns the moment from which on the cluster may have had new members."""
-    if not run.alone:
+    if not began_new(run):
         return 0
     requests = (
         operation.call_time_ns

@@ -9,7 +9,7 @@ from typing import Final
 
 from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.run import Run
+from gauntlet.checkers.run import Run, began_new
 from gauntlet.checkers.timeline.applied import NOTHING, applied
 from gauntlet.checkers.timeline.attempts import Attempt, Refusals
 from gauntlet.checkers.timeline.members import (
@@ -80,8 +80,8 @@ def may_be_a_learner(run: Run, attempt: Attempt) -> bool:
         if request.get("isLearner") and (operation.is_ok or operation.is_unknown)
     )
     joined = min((operation.call_time_ns for operation in requests), default=NEVER)
-    if not run.alone or joined > window.end:
-        return not run.alone
+    if not began_new(run) or joined > window.end:
+        return not began_new(run)
     # A member that responded before the first learner was added is none, as long as it keeps its name.
     is_older = attempt.member in members.names_before(joined) and applied(run).is_one_process
     return (
@@ -115,7 +115,7 @@ def _may_lack_started_voters(run: Run, attempt: Attempt) -> bool:
 
 def _may_repeat_an_id(run: Run, attempt: Attempt) -> bool:
     """etcd computes an ID from the peer URLs and the current second (`computeMemberID`)."""
-    return not (run.alone and _are_plain(attempt)) or any(
+    return not (began_new(run) and _are_plain(attempt)) or any(
         (operation.is_ok or operation.is_unknown)
         and operation.call_time_ns <= attempt.window.end
         and urls_of(request) == urls_of(attempt.request)

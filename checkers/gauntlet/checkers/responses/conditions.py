@@ -20,7 +20,7 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import puts
 from gauntlet.checkers.model.requests import txn_size
-from gauntlet.checkers.run import Failure, Fields, Run
+from gauntlet.checkers.run import Failure, Fields, Run, began_new
 from gauntlet.checkers.timeline.alarms import alarms_of
 from gauntlet.checkers.timeline.attempts import Attempt, may_get
 from gauntlet.checkers.timeline.errors import Errors, too_deep
@@ -53,7 +53,7 @@ class Conditions:
 
     def requested(self, rpc: str, before: int, **fields: object) -> bool:
         """May such a request have taken effect by then? A member that lags may not know what undid it."""
-        return not self.run.alone or any(
+        return not began_new(self.run) or any(
             at <= before and all(request.get(name) == value for name, value in fields.items())
             for at, request in self._requests[rpc]
         )

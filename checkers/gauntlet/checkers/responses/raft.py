@@ -26,7 +26,7 @@ from typing import Final
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.responses.conditions import Conditions, Wrong
-from gauntlet.checkers.run import REBUILD, Header, Run
+from gauntlet.checkers.run import REBUILD, Header, Run, began_new
 from gauntlet.checkers.timeline.presence import NEVER
 
 STATUS: Final = "Maintenance/Status"
@@ -93,7 +93,7 @@ def indexes(conditions: Conditions) -> Wrong:
             committed, applied = status.get("raftIndex", 0), status.get("raftAppliedIndex", 0)
             member, highest = header.member_id, max(committed, applied)
             reached.append((header.back, max(highest, reached[-1][1])))
-            if conditions.run.alone and highest > BATCH + header.back // APPLY_NS:
+            if began_new(conditions.run) and highest > BATCH + header.back // APPLY_NS:
                 yield (
                     Code.WRONG_STATUS,
                     operation,

@@ -10,7 +10,7 @@ from typing import Any, Final
 from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import puts
-from gauntlet.checkers.run import Fields, Run, once
+from gauntlet.checkers.run import Fields, Run, began_new, once
 from gauntlet.checkers.timeline.presence import AT_ANY_TIME, Fact, Setting, Truth, Window, moment
 
 Alarm = tuple[int, str]  # the ID of a member, and NOSPACE or CORRUPT
@@ -75,7 +75,7 @@ class Alarms:
 
     def _needs_no_request(self, kind: str) -> bool:
         """Returns whether members, or clients outside the history, may have raised such an alarm."""
-        if not self._run.alone:
+        if not began_new(self._run):
             return True
         return self._may_be_full if kind == "NOSPACE" else environment(self._run).settings.compares_hashes
 

@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import Final, NamedTuple, cast
 
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.checkers.run import PROCESS, REBUILD, Fields, Run, error_of, once
+from gauntlet.checkers.run import PROCESS, REBUILD, Fields, Run, began_new, error_of, once
 from gauntlet.checkers.timeline.presence import (
     AT_ANY_TIME,
     BEGINNING,
@@ -177,14 +177,17 @@ class Members:
         return Fact(initial, changes, shown)
 
     def _is_a_founder(self, number: int) -> bool:
-        """Returns whether the member is known to be as old as its cluster. One from a MemberAdd without a
-        response has a peer URL of that request until it is updated."""
-        if not self._run.alone or number not in self._entries:
+        """Returns whether the member is known to be as old as its cluster. One from a MemberAdd that was not
+        acknowledged has a peer URL of that request until it is updated."""
+        if not began_new(self._run) or number not in self._entries:
             return False
-        lost = [request for at, request in self.lost_additions if at.call <= self.first_seen[number]]
-        if lost and any(self._changes(UPDATE, number)):
+        seen = self.first_seen[number]
+        if any(at.call <= seen for at, _ in self.lost_additions) and any(self._changes(UPDATE, number)):
             return False
-        urls = {url for request in lost for url in urls_of(request)}
+        earlier = (
+            request for call, request in self.requests[ADD] if not call.is_ok and call.call_time_ns <= seen
+        )
+        urls = {url for request in earlier for url in urls_of(request)}
         return all(urls.isdisjoint(urls_of(entry)) for _, entry in self._entries[number])
 
     def _role(self, number: int, shown: Iterable[Setting]) -> Fact:

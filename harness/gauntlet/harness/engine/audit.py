@@ -90,7 +90,7 @@ class Audit:
             raise_errors([self._beside_the_load])
 
     async def glance(self, member: str) -> None:
-        """Reads once at a member that still runs, before the healing of a fault restarts it."""
+        """Reads once at one member: before a scenario, or before the healing of a fault restarts it."""
         await self.stop()  # a client makes one call at a time
         await self._try(self._steps.reads(await self._connected()), [member], attempts=1)
 

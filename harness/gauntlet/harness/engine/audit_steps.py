@@ -16,7 +16,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.engine.clients import ClientPool
 from gauntlet.harness.engine.epochs import has_own_classes
-from gauntlet.harness.engine.harmless import HARMLESS, expect
+from gauntlet.harness.engine.harmless import HARMLESS, NO_MEMBER, expect
 from gauntlet.harness.engine.load import Load
 from gauntlet.harness.engine.observed import Observed
 from gauntlet.harness.engine.prepare import PreparedRun
@@ -92,6 +92,8 @@ class Steps:
         if self._has_users:  # before any other change, which may clear a member's cache of permissions
             yield Service("request of a user", self._try_rights, calls=60)
         yield _step(services, "write that a watch receives", partial(self._write, replayed))
+        if self._may_administer and self._observed.raised_alarms:
+            yield self._optional(services, "disarming of an alarm", _disarm_no_alarm)
         if self._may_administer and self._judges_leases:  # after its write, a member's list has to be exact
             yield self._optional(services, "list of leases", self._list_leases)
 
@@ -108,9 +110,9 @@ class Steps:
 
     @property
     def _has_users(self) -> bool:
-        """Whether the run has changed users or roles that it may read."""
+        """Whether the run or an earlier test may have changed users or roles that the run may read."""
         may_read = self._clients.is_root or not self._run.target.user
-        return self._observed.has_auth_changes and may_read
+        return may_read and (self._observed.has_auth_changes or self._run.plan.scripted)
 
     def _optional(
         self, services: Services, name: str, ask: Callable[[Client], Awaitable[None]], takes: float = 0.0
@@ -207,6 +209,11 @@ async def _ask_for_the_status(etcd: Client) -> None:
 
 async def _list_alarms(etcd: Client) -> None:
     await etcd.call("Maintenance/Alarm", pb.AlarmRequest())
+
+
+async def _disarm_no_alarm(etcd: Client) -> None:
+    request = pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=NO_MEMBER, alarm=pb.NOSPACE)
+    await etcd.call("Maintenance/Alarm", request)
 
 
 async def _ask_for_authentication(etcd: Client) -> None:

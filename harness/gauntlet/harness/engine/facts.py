@@ -48,6 +48,7 @@ async def gather_facts(plan: Plan, target: Target) -> Facts:
         hidden_by=visibility.hidden_by,
         full_api=target.whole,
         others_write=plan.others_write,
+        used_before=plan.scripted,
         distinct_members=examination.has_distinct_members,
         latency_ms={endpoint.name: endpoint.latency_ms for endpoint in examination.endpoints},
         flags=flags_for_users(spec, member_flags(target), variables, tls=options.tls),

@@ -18,7 +18,7 @@ from gauntlet.workloads.client import Client
 from google.protobuf.message import Message
 
 NOBODY: Final = "gauntlet-audit"  # the name of no user, role or key
-NO_MEMBER: Final = 1  # members' IDs are hashes
+NO_MEMBER: Final = int.from_bytes(b"gauntlet")  # members' IDs are hashes
 SCAN_SECONDS: Final = 30.0  # for a call that goes through the whole database
 RECONNECT_SECONDS: Final = 5.0  # for which etcd changes no member after one has connected
 

@@ -160,6 +160,8 @@ class Play:
             await self._stack.enter_async_context(self._counting_resources())
             await self._connect()
             await self._watch_store()
+            if self.plan.scripted:  # what earlier tests have left is unknown to the checks until it is listed
+                await self.stop.unless(self._audit.glance(next(iter(self.target.tested_endpoints))))
             last_look = await self._probe_compactions()
             await self._start_application()
             await self._load_under_faults()

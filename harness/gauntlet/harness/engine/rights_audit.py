@@ -59,7 +59,8 @@ class Guest:
         try:
             await self._etcd.try_login(user, password)
         except RpcError as error:
-            if error not in (errors.AUTH_FAILED, errors.AUTH_NOT_ENABLED):
+            # etcd has other words, and no status, for a user who has no password.
+            if error != errors.AUTH_NOT_ENABLED and "authentication failed" not in error.message:
                 raise
             return False
         return True

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping
 from contextlib import asynccontextmanager
@@ -14,10 +15,9 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
 from gauntlet.checkers.facts import Facts
-from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.store_watch import StoreWatch
-from gauntlet.harness.engine.usage import CANCEL, NOTIFY, PROGRESS, Usage
+from gauntlet.harness.engine.usage import CANCEL, NOTIFY, PROGRESS, Usage, is_no_verdict
 from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
 from gauntlet.harness.known_bugs.table import KEEPS_ABANDONED_KEY
 from gauntlet.harness.records.schema import EARLIER_SPEED, LEASE_EXPIRY
@@ -172,7 +172,7 @@ class Services:
 
     async def _keep_up(self, member: str) -> None:
         """Each kind that the workload used, some times in a row."""
-        now, fastest = asyncio.get_running_loop().time, self.usage.fastest_at[member]
+        now, fastest = asyncio.get_running_loop().time, self.usage.fastest_at.get(member, math.inf)
         kinds: dict[str, Callable[[str], Awaitable[object]]] = {
             "KV/Range": self._read,
             "KV/Put": self.write,
@@ -202,13 +202,16 @@ class Services:
         etcd = self.at[member]
         try:
             if rpc == "KV/Put":
-                await etcd.put(next(self._keys), request.value, prev_kv=request.prev_kv)
+                lease = await etcd.grant(LONG_TTL) if request.lease else 0
+                await etcd.put(next(self._keys), request.value, prev_kv=request.prev_kv, lease=lease)
+                if lease:
+                    await etcd.revoke(lease)
             elif rpc == "KV/Compact":
                 await etcd.compact(request.revision)
             else:
                 await etcd.call(rpc, request)
         except RpcError as error:
-            if error.code.name in FAILURES:
+            if is_no_verdict(error.code.name, error.message):
                 raise
 
     async def _lease(self, member: str, calls: Counter[str]) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from gauntlet.api import errors
 from gauntlet.api.messages import services
 from gauntlet.api.messages.plain import filled
 from gauntlet.checkers.service.stats import FAILURES
@@ -17,7 +18,13 @@ SHORT_TTL: Final = 3  # seconds, of leases whose expiry a run waits for
 REPEATED: Final = 8  # failed requests of each member
 # Other writes would confuse the workload's checks, and a hash takes as long as the store is large.
 _REPEATABLE: Final = {*READS, "KV/Put", "KV/Compact"} - {"Maintenance/Hash", "Auth/Authenticate"}
+_OF_THE_MEMBER: Final = (errors.REQUEST_TOO_MANY_REQUESTS, errors.NOT_CAPABLE, errors.PROPOSAL_DROPPED)
 Line = Mapping[str, Any]
+
+
+def is_no_verdict(code: str, message: str) -> bool:
+    """Returns whether an error is about the member, and says nothing of the request."""
+    return code in FAILURES or any(message == error.message for error in _OF_THE_MEMBER)
 
 
 @dataclass(slots=True)
@@ -41,8 +48,10 @@ class Usage:
             self.calls.update(request.keys())
             self.calls[NOTIFY] += NOTIFY in request.get("create_request", ())
         elif "error" in line:
-            if line["error"]["code"] in FAILURES and "hurried" not in line:
-                self.failed.add(rpc)
+            code, message = line["error"]["code"], line["error"]["message"]
+            if is_no_verdict(code, message) and "hurried" not in line:
+                if code in FAILURES:
+                    self.failed.add(rpc)
                 if rpc in _REPEATABLE:
                     size = len(str(request.get("value"))).bit_length() // 4
                     self._by_shape[line["member"]][rpc, size, *request] = line
