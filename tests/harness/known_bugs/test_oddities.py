@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.registry import by_name
 from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.known_bugs.matching import affecting, recognise
 from gauntlet.harness.known_bugs.oddities import ENDLESS_TTL
 from support.history_lines import SECOND, Line, answer, call, fault, run_of
@@ -61,3 +66,26 @@ def test_only_etcd_may_renew_leases_at_a_change_of_members(renewed: Line, electi
 def test_a_change_of_members_renews_a_lease_only_once() -> None:
     listed = call("Lease/LeaseLeases", 100, {}, answer(1, leases=[{"ID": 7}]))
     assert checked("3.7.4", MEMBER_CHANGE, listed).verdict == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("link", "error", "bug"),
+    [
+        ("pipeline", "etcdserver: unhealthy cluster", "peer stays inactive"),
+        ("stream Message", "etcdserver: unhealthy cluster", None),
+        ("pipeline", "etcdserver: too many requests", None),
+    ],
+)
+def test_a_peer_stays_inactive_only_after_a_request_beside_the_streams(tmp_path, link, error, bug) -> None:
+    inactive = {
+        "level": "warn",
+        "msg": "peer became inactive",
+        "error": f"failed to write 2 on {link} (reset)",
+    }
+    lines = [{"level": "info", "msg": "starting an etcd server"}, inactive]
+    (tmp_path / "m1.log").write_text(
+        "".join(json.dumps(line, separators=(",", ":")) + "\n" for line in lines)
+    )
+    trial = {"service": "Cluster/MemberAdd request", "error": f"UNAVAILABLE: {error}"}
+    finding = Finding("serves", Code.SERVICE_UNAVAILABLE, "", [trial], part="m1")
+    assert recognise(affecting(["3.7.4"]), run_of(GRANT), lives=Lives(tmp_path))(finding, ()) == bug

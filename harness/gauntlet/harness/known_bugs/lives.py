@@ -20,6 +20,7 @@ class Life:
     resumed_a_compaction: bool = False
     snapshots_received: int = 0
     snapshots_installed: int = 0
+    had_a_peer_request_fail: bool = False  # beside the streams, and took the peer for inactive
 
     def read(self, line: str) -> None:
         if self.has_crashed:
@@ -32,6 +33,8 @@ class Life:
             self.snapshots_installed += 1
         elif '"resume scheduled compaction"' in line:
             self.resumed_a_compaction = True
+        elif '"peer became inactive' in line and " on stream " not in line:
+            self.had_a_peer_request_fail = True
         elif '"ready to serve client requests"' in line:
             self.has_served = True
 

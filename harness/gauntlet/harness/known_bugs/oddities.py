@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from gauntlet.api.errors import UNHEALTHY
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.lease.check import bounds_of
@@ -48,6 +50,21 @@ def _ended_token_served(finding: Finding, operations: Sequence[Operation]) -> bo
     return end.tags.get("member") != served.tags.get("member")
 
 
+def _keeps_saying_unhealthy(finding: Finding, _operations: Sequence[Operation]) -> bool:
+    return finding.has(Code.SERVICE_UNAVAILABLE) and any(
+        trial.get("service", "").startswith("Cluster/") and trial.get("error", "").endswith(UNHEALTHY.message)
+        for trial in finding.records
+    )
+
+
+def _peer_request_failed(occasion: Occasion) -> bool:
+    """Without the member's log, any fault that breaks connections between members may have done that."""
+    lives = occasion.lives.of(occasion.finding.part or "")
+    if lives and not occasion.run.continued:
+        return lives[-1].had_a_peer_request_fail
+    return any(environment(occasion.run).of({Effect.RESTART, Effect.PARTITION, Effect.UNDECLARED}))
+
+
 ODDITIES: Final[tuple[KnownBug, ...]] = (
     KnownBug(
         "etcd#17642",
@@ -70,5 +87,12 @@ ODDITIES: Final[tuple[KnownBug, ...]] = (
         "3.4-",
         _ended_token_served,
         got_a_snapshot,
+    ),
+    KnownBug(
+        "peer stays inactive",
+        "after one request to a peer has failed, a member can keep refusing changes of members as unhealthy",
+        "3.4-",
+        _keeps_saying_unhealthy,
+        _peer_request_failed,
     ),
 )
