@@ -71,7 +71,7 @@ def test_a_change_of_members_renews_a_lease_only_once() -> None:
 @pytest.mark.parametrize(
     ("link", "error", "bug"),
     [
-        ("pipeline", "etcdserver: unhealthy cluster", "peer stays inactive"),
+        ("pipeline", "etcdserver: unhealthy cluster", "etcd#14523"),
         ("stream Message", "etcdserver: unhealthy cluster", None),
         ("pipeline", "etcdserver: too many requests", None),
     ],

@@ -89,7 +89,7 @@ ODDITIES: Final[tuple[KnownBug, ...]] = (
         got_a_snapshot,
     ),
     KnownBug(
-        "peer stays inactive",
+        "etcd#14523",
         "after one request to a peer has failed, a member can keep refusing changes of members as unhealthy",
         "3.4-",
         _keeps_saying_unhealthy,
