@@ -25,6 +25,7 @@ IN_CI = {
     "KV/Compact: too many requests",
     "Cluster/MemberAdd: unhealthy cluster",
     "Auth/UserGet: user name not found",
+    "Lease/LeaseRevoke: requested lease not found",
     "new password at a restart",
     "update of a member at a snapshot",
 }

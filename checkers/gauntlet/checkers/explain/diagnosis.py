@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.effects import NEVER
-from gauntlet.checkers.explain.accused import OF_RESPONSES, Accuser, names
+from gauntlet.checkers.explain.accused import OF_RESPONSES, Accuser, has_code, names
 from gauntlet.checkers.explain.damage import Harm, Hashes, first_damage
 from gauntlet.checkers.explain.last_fault import LastFault, last_fault
 from gauntlet.checkers.explain.story import tell
@@ -90,7 +91,7 @@ def diagnose(
         found.finding["damage"] = found.damage
         found.finding["headline"] = f"{found.damage}: {found.finding['headline']}"
     else:
-        first = _first_finding(failed)
+        first = _root_of(_first_finding(failed), findings)
         member = _blamed(run, first, findings, accuser)
         found = _at_member(run, first, member, _time(first, accuser), snapshots(member) if member else ())
         _name_member(found)
@@ -137,6 +138,17 @@ def _first_finding(failed: Sequence[CheckResult]) -> Explanation:
             return first | {"check": check.name}
     gravest = min(failed, key=lambda check: check.verdict is not Verdict.INVALID)
     return gravest.findings[0] | {"check": gravest.name}
+
+
+def _root_of(first: Explanation, findings: Sequence[Explanation]) -> Explanation:
+    """A lease only seems to come back if the response that called it gone was wrong. Returns the finding
+    about that response where there is one, and otherwise `first`."""
+    if has_code(first, [Code.LEASE_CAME_BACK.id]):
+        for finding in findings:
+            is_early_end = has_code(finding, [Code.LEASE_ENDED_EARLY.id])
+            if is_early_end and finding["operations"][-1:] == first["operations"][:1]:
+                return finding
+    return first
 
 
 def _blamed(run: Run, first: Explanation, findings: Sequence[Explanation], accuser: Accuser) -> str:
