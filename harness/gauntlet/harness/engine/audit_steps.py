@@ -104,7 +104,7 @@ class Steps:
             tried = {service.name: service for rpc in failing for service in services.of_rpc(rpc)}
             for rpc in failing if self._may_administer else ():
                 if known := HARMLESS.get(rpc):
-                    ask = partial(_with_rpc, known.ask, rpc)
+                    ask = partial(known.ask, rpc)
                     tried[rpc] = self._optional(services, f"{rpc} request", ask, known.takes)
             yield from (service._replace(member=member) for service in tried.values())
 
@@ -193,10 +193,6 @@ class Steps:
 
 def _step(services: Services, name: str, ask: Callable[[Client], Awaitable[None]]) -> Service:
     return Service(name, lambda member: ask(services.at[member]), calls=30)
-
-
-async def _with_rpc(ask: Callable[[Client, str], Awaitable[None]], rpc: str, etcd: Client) -> None:
-    await ask(etcd, rpc)
 
 
 async def _list_members(etcd: Client) -> None:

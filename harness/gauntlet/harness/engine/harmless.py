@@ -27,9 +27,9 @@ OF_THE_CLUSTER: Final = (errors.UNHEALTHY, errors.MEMBER_NOT_ENOUGH_STARTED)
 
 
 class Harmless(NamedTuple):
-    """`ask` gets a client and the RPC, and returns when the member has served. `takes`: as in `Service`."""
+    """`ask` gets the RPC and a client, and returns when the member has served. `takes`: as in `Service`."""
 
-    ask: Callable[[Client, str], Awaitable[None]]
+    ask: Callable[[str, Client], Awaitable[None]]
     takes: float = 0.0
 
 
@@ -42,25 +42,25 @@ async def expect(etcd: Client, rpc: str, request: Message, *refusals: RpcError) 
             raise
 
 
-async def _add_an_existing_member(etcd: Client, rpc: str) -> None:
+async def _add_an_existing_member(rpc: str, etcd: Client) -> None:
     members = (await etcd.call("Cluster/MemberList", pb.MemberListRequest(linearizable=True))).members
     first = min(members, key=lambda member: (member.isLearner, not member.name))
     request = pb.MemberAddRequest(peerURLs=first.peerURLs, isLearner=True)
     await expect(etcd, rpc, request, errors.PEER_URL_EXIST, errors.TOO_MANY_LEARNERS)
 
 
-async def _promote_no_learner(etcd: Client, rpc: str) -> None:
+async def _promote_no_learner(rpc: str, etcd: Client) -> None:
     await expect(etcd, rpc, pb.MemberPromoteRequest(ID=NO_MEMBER), errors.MEMBER_NOT_FOUND)
     itself = (await etcd.call("Maintenance/Status", pb.StatusRequest())).header.member_id
     await expect(etcd, rpc, pb.MemberPromoteRequest(ID=itself), errors.MEMBER_NOT_LEARNER)
 
 
-async def _validate_no_downgrade(etcd: Client, rpc: str) -> None:
+async def _validate_no_downgrade(rpc: str, etcd: Client) -> None:
     await expect(etcd, rpc, pb.DowngradeRequest(version="none"), errors.WRONG_DOWNGRADE_VERSION_FORMAT)
     await expect(etcd, rpc, pb.DowngradeRequest(version="1.0"), errors.INVALID_DOWNGRADE_TARGET_VERSION)
 
 
-async def _keep_the_leader(etcd: Client, rpc: str) -> None:
+async def _keep_the_leader(rpc: str, etcd: Client) -> None:
     """Asks the member to hand the lead to itself, which only the leader accepts."""
     status = await etcd.call("Maintenance/Status", pb.StatusRequest())
     request = pb.MoveLeaderRequest(targetID=status.header.member_id)
@@ -70,7 +70,7 @@ async def _keep_the_leader(etcd: Client, rpc: str) -> None:
         await expect(etcd, rpc, request, errors.NOT_LEADER)
 
 
-async def _begin_a_backup(etcd: Client, rpc: str) -> None:
+async def _begin_a_backup(rpc: str, etcd: Client) -> None:
     """Reads only its first part, because the database may be large."""
     stream = await etcd.open(rpc, pb.SnapshotRequest())
     try:
@@ -80,17 +80,17 @@ async def _begin_a_backup(etcd: Client, rpc: str) -> None:
         await stream.close()
 
 
-async def _stream_no_key(etcd: Client, rpc: str) -> None:
+async def _stream_no_key(rpc: str, etcd: Client) -> None:
     await etcd.collect(rpc, pb.RangeRequest(key=NOBODY.encode()))
 
 
-async def _keep_authentication_on(etcd: Client, rpc: str) -> None:
+async def _keep_authentication_on(rpc: str, etcd: Client) -> None:
     if (await etcd.call("Auth/AuthStatus", pb.AuthStatusRequest())).enabled:
         await etcd.call(rpc, pb.AuthEnableRequest())
 
 
 def _sending(request: Message, *refusals: RpcError, takes: float = 0.0) -> Harmless:
-    return Harmless(lambda etcd, rpc: expect(etcd, rpc, request, *refusals), takes)
+    return Harmless(lambda rpc, etcd: expect(etcd, rpc, request, *refusals), takes)
 
 
 def _of_no_user(request: Message) -> Harmless:
