@@ -20,7 +20,7 @@ from gauntlet.checkers.timeline.applied import NOTHING, is_ordered_by_the_log
 from gauntlet.checkers.timeline.attempts import Attempt, Refusals
 from gauntlet.checkers.timeline.presence import Truth, Window
 
-INVALID_TOKEN: Final = "invalid auth token"  # noqa: S105
+INVALID_TOKEN: Final = "invalid auth token"  # noqa: S105 - the text of an error, and no secret
 OLD_REVISION: Final = "revision of auth store is old"
 NO_USER_NAME: Final = "user name is empty"
 DENIED: Final = "permission denied"

@@ -56,7 +56,11 @@ def add_diagnosis(directory: RunDirectory, results: Results, run: Run) -> None:
 
 
 def _damage_by_known_bug(directory: RunDirectory, record: Results, run: Run) -> Diagnosis | None:
-    """Of a known bug's findings only the first is stored, so the store is checked again without excuses."""
+    """Returns the diagnosis of a store that a known bug has left wrong, or None if there is no such damage.
+
+    The results keep only the first finding of each known bug. So the store is checked again, with no finding
+    suppressed.
+    """
     spoiled = [check for check in record.checks if not SPOILS_THE_RUN.isdisjoint(check.known_bugs)]
     if not spoiled:
         return None

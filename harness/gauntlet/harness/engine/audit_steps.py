@@ -63,7 +63,10 @@ class Steps:
         return _step(services, "read of all keys", self._read_keys)
 
     def revocations(self, services: Services) -> Iterator[Service]:
-        """Of leases that built-in workloads have left. Anybody else may still need them."""
+        """Yields a step that revokes each lease which built-in workloads have left.
+
+        It yields none if the run has a user's code, which may still need its leases.
+        """
         plan = self._run.plan
         if self._is_whole and not (plan.scripted or plan.relayed or has_own_classes(plan)):
             for lease in self._observed.leases.last(REVOKED_LEASES):

@@ -56,10 +56,10 @@ class Observed:
         self.raised_alarms: set[str] = set()
         """The kinds of alarms that clients have raised."""
         self.leases: Recent[int] = Recent(KEPT_NAMES)
-        """Those to which keys were attached, and that no client has revoked."""
+        """The IDs of leases to which keys were attached, and that no client has revoked."""
         self.has_auth_changes = False
         self.users: Recent[str] = Recent(KEPT_NAMES)
-        """Those whose passwords or rights have changed."""
+        """The names of users whose passwords or rights have changed."""
         self.passwords: dict[str, Recent[str]] = defaultdict(lambda: Recent(2))
         """By user: the present and the former one, as the history has them."""
         self._holders: dict[str, Recent[str]] = defaultdict(lambda: Recent(KEPT_NAMES))  # now or formerly

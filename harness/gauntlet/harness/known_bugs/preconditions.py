@@ -489,7 +489,11 @@ def another_caller_came_first(occasion: Occasion) -> bool:
 
 
 def denied_watch(occasion: Occasion) -> bool:
-    """Of the member's own client, which a restart replaces. It may have been in an earlier epoch."""
+    """Returns whether authentication may have denied a watch of the member's embedded client.
+
+    Only a denial since the member's last restart counts, because that replaces the client. In a later epoch
+    the denial may be older than the history, so any use of authentication is enough.
+    """
     run, member = occasion.run, occasion.finding.part or ""
     if run.continued and _used_authentication(run):
         return True
