@@ -11,6 +11,7 @@ from typing import Final
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.engine.application import Application
+from gauntlet.harness.engine.audit import Audit
 from gauntlet.harness.engine.clients import ClientPool
 from gauntlet.harness.engine.load import Load
 from gauntlet.harness.engine.prepare import PreparedRun
@@ -34,6 +35,7 @@ class Controls:
     """Records other client libraries, where they can connect."""
     follow_members: Callable[[], Awaitable[None]]
     """Has to be called after a member was added or removed."""
+    audit: Audit
 
     def connect(self, member: str) -> Client:
         """Returns a new client whose calls count as the load's."""

@@ -540,6 +540,7 @@ class Play:
                     self._leader,
                     self._application,
                     self._follow_members,
+                    self._audit,
                 )
                 await controls.wait_for_load()
                 await script(controls)
