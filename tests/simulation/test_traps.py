@@ -59,13 +59,15 @@ def test_the_lost_rename_is_named_and_replays_from_a_dask_worker(tmp_path):
     survey = attempt(plan_of("snapshot-recovery,at=follower"), tmp_path / "survey")
     site = site_in(survey, "follower", "lock:mvcc.watchableStore.Restore+")
     plans = (
-        plan_of(f"snapshot-recovery,at=follower,trap={site},do=sizes.read,then=power", seed=seed)
+        plan_of(f"snapshot-recovery,at=follower,trap={site},do=sizes.read,then=power", seed=seed, strict=True)
         for seed in range(1, 30)
     )
     outcomes = (attempt(plan, tmp_path / str(plan.seed)) for plan in plans)
     here = next(outcome for outcome in outcomes if outcome.symptoms)
     assert [*map(str, here.symptoms)] == ["lost rename of a snapshot"]
     assert here.episodes[0].sprung
+    lenient = attempt(here.plan.changed({"strict": False}), tmp_path / "lenient")
+    assert (lenient.verdict, lenient.symptoms) == (Verdict.VALID, ())
 
     async def there(address):
         async with Machines(address) as machines:

@@ -22,7 +22,7 @@ import errno
 import itertools
 import os
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from enum import Enum, auto
 from pathlib import Path, PurePath
 from random import Random
@@ -115,6 +115,8 @@ class FileSystem:
         self.fates: Counter[str] = Counter()  # what became of changes that were not synced
         self.syncs = 0
         self.journaled = False
+        # Does a change of these names survive a loss of power, though it is not synced? Needs a journal.
+        self.is_certain: Callable[[Collection[str]], bool] = lambda _names: False
         self.note = note
         self.effects_left: int | None = None  # until the process dies
         self.syncs_left: int | None = None  # until it does so before the next one
@@ -127,8 +129,13 @@ class FileSystem:
 
     def lose_power(self) -> None:
         self.effects_left = self.syncs_left = None
-        changes = sorted(order for directory in self.root.walk() for order in directory.unsynced)
-        last = self._random.choice([-1, *changes]) if self.journaled else None
+        changes = {
+            order: names for directory in self.root.walk() for order, names in directory.unsynced.items()
+        }
+        last = None
+        if self.journaled:
+            certain = [order for order, names in changes.items() if self.is_certain(names)]
+            last = max([self._random.choice([-1, *sorted(changes)]), *certain])
         self.root.lose_power(self._random, self.fates, last)
 
     def replace_by(self, folder: Path, path: PurePath) -> None:

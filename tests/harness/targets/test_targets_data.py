@@ -50,18 +50,19 @@ def test_only_what_is_reserved_is_cut(tmp_path: Path) -> None:
         ]
 
 
-def test_bits_flip_in_the_lengths_of_large_records_too(tmp_path: Path) -> None:
+@pytest.mark.parametrize("spare_lengths", [False, True])
+def test_bits_flip_in_the_lengths_of_large_records_too(tmp_path: Path, spare_lengths: bool) -> None:
     size = 4096
     log = tmp_path / "member" / "wal" / "0000000000000000-0000000000000000.wal"
     log.parent.mkdir(parents=True)
     log.write_bytes(whole := ((size - 8).to_bytes(8, "little") + b"x" * (size - 8)) * 3)
     hit = set()
     for seed in range(60):
-        assert flip_bit(tmp_path, Random(seed)) is not None
+        assert flip_bit(tmp_path, Random(seed), spare_lengths) is not None
         (at,) = (at for at, byte in enumerate(log.read_bytes()) if byte != whole[at])
         hit.add((at // size, at % size < 8))
         log.write_bytes(whole)
-    assert hit == {(record, in_length) for record in range(3) for in_length in (True, False)}
+    assert hit == {(record, in_length) for record in range(3) for in_length in (not spare_lengths, False)}
 
 
 def test_a_torn_log_has_all_its_records_and_a_part_of_another(tmp_path: Path) -> None:

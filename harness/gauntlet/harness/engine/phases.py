@@ -60,6 +60,7 @@ from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
 from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.faults.outside import OutsideFaults
+from gauntlet.harness.known_bugs.matching import avoided_by_disks
 from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED
 from gauntlet.harness.records.schema import Border, Examined, Incident, Machine, Members, Trial
 from gauntlet.harness.records.versions import versions
@@ -67,6 +68,7 @@ from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets import PROCESS, MemberDied, TargetError
 from gauntlet.harness.targets.base import NotServing, StatusClient, examination_of
 from gauntlet.harness.targets.examination.start import examine_again
+from gauntlet.harness.targets.member import avoid_bugs
 from gauntlet.harness.targets.roster import death_in, follow_membership
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.machine import machine
@@ -235,6 +237,8 @@ class Play:
             election_ms=facts.election_ms,
             others_compact=facts.others_compact,
         )
+        for member in (*target.members.values(), *target.spares.values()):
+            avoid_bugs(member, avoided_by_disks(self.plan, [*facts.etcd_versions, self.plan.bugs_of]))
         self._patience = max(self._patience, ELECTIONS * (facts.election_ms or 0) / 1000)
         if not facts.virtual_time:
             self.view.tls = next(iter(target.members.values())).tls

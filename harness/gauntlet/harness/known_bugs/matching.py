@@ -39,6 +39,13 @@ def avoided(plan: Plan, versions: Iterable[str]) -> list[KnownBug]:
     return [bug for bug in spoiling if not plan.strict or bug.reference in plan.avoid]
 
 
+def avoided_by_disks(plan: Plan, versions: Iterable[str]) -> list[str]:
+    """Returns the references of the bugs that the run's faults must not trigger at a member's disk."""
+    if plan.strict:
+        return []
+    return [bug.reference for bug in affecting(versions) if bug.spoils and bug.asks is None]
+
+
 def failing(case: str, versions: Iterable[str]) -> KnownBug | None:
     """The bug by which one of these versions fails a conformance case."""
     return next((bug for bug in affecting(versions) if case in bug.cases), None)

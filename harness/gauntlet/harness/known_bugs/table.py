@@ -1,9 +1,9 @@
 """Bugs that released versions of etcd are known to have: what shows them, and which requests meet them.
 
 A run says which of them it met. They do not make a verdict invalid, unless everything counts (`--strict`), so
-that a suite goes red for what is new. A request that ends or spoils a cluster is kept out of such a run, so
-that the bug does not hide the next one. Bugs that lose data or skip checks in old releases do make it
-invalid, and a hint names the release that fixes them.
+that a suite goes red for what is new. A request or a damage to the disk that ends or spoils a cluster is kept
+out of such a run, so that the bug does not hide the next one. Bugs that lose data or skip checks in old
+releases do make it invalid, and a hint names the release that fixes them.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from gauntlet.checkers.etcd import calls as c
 from gauntlet.harness.known_bugs import asks, preconditions, sent, shows
 from gauntlet.harness.known_bugs.entry import KnownBug as KnownBug
 from gauntlet.harness.known_bugs.oddities import ODDITIES
+from gauntlet.harness.known_bugs.of_disks import DAMAGED_LENGTH_BUG, LOST_RENAME_BUG
 
 ENDED_EARLY: Final = (Code.LEASE_ENDED_EARLY, Code.KEY_GONE_BEFORE_LEASE)
 ENDED_AFTER_A_PAUSE: Final = tuple(code.variant("AFTER_PAUSE") for code in ENDED_EARLY)
@@ -628,7 +629,7 @@ KNOWN_BUGS: Final = (
     *ODDITIES,
     # These stand last: they explain nearly any finding, and make the run unknown.
     KnownBug(
-        "lost rename of a snapshot",
+        LOST_RENAME_BUG,
         "a member that loses power just after it has installed a snapshot serves old data for good",
         "3.5-",
         shows.lost_entries,
@@ -636,7 +637,7 @@ KNOWN_BUGS: Final = (
         spoils=True,
     ),
     KnownBug(
-        "damage taken for the end of the log",
+        DAMAGED_LENGTH_BUG,
         "a damaged record length truncates the WAL, and the member serves without the later writes",
         "3.4-",
         shows.lost_entries,

@@ -177,7 +177,7 @@ class Options:
         False,
         Scope.RUN,
         "--strict",
-        "Count known bugs of this version too, and send the requests that trigger them.",
+        "Count known bugs of this version too, and do what triggers them.",
     )
     avoid: tuple[str, ...] = option(
         (),

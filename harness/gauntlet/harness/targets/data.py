@@ -62,17 +62,19 @@ class Damage:
         return True
 
 
-def flip_bit(data: Path, random: Random) -> Damage | None:
+def flip_bit(data: Path, random: Random, spare_lengths: bool = False) -> Damage | None:
     """In what a member keeps with a checksum: records of its log, snapshots, and the pages with which its
     database begins. In the rest of a database nobody notices, nor does any etcd promise to.
 
     In a log it is as often in the length of a record as anywhere else: those few bytes say where the checksum
-    is, so it does not protect them."""
+    is, so it does not protect them. With `spare_lengths` it is never there."""
     logs, snapshots = data.glob("member/wal/*.wal"), data.glob("member/snap/*.snap")
-    places: dict[Path, Sequence[int]] = {log: _in_a_log(log, random) for log in sorted(logs)}
+    in_a_log = _in_a_record if spare_lengths else _in_a_log
+    places: dict[Path, Sequence[int]] = {log: in_a_log(log, random) for log in sorted(logs)}
     places |= {snapshot: range(snapshot.stat().st_size) for snapshot in snapshots}
     meta = [page + byte for page in (0, mmap.PAGESIZE) for byte in range(16, 80)]
     places |= dict.fromkeys(data.glob(DATABASE), meta)
+    places = {file: offsets for file, offsets in places.items() if offsets}
     if not places:
         return None
     file = random.choice(sorted(places))
@@ -124,6 +126,16 @@ def _in_a_log(log: Path, random: Random) -> Sequence[int]:
         at = random.choice(records)
         return range(at - _LENGTH.size, at)
     return range(_end_of_log(log))
+
+
+def _in_a_record(log: Path, random: Random) -> Sequence[int]:
+    """Returns the offsets of one record's content, or none if the log has no record."""
+    with log.open("rb") as file:
+        records = list(_records(file))
+    if not records:
+        return ()
+    at, length = random.choice(records)
+    return range(at, min(at + length, log.stat().st_size))
 
 
 def log_of(data: Path) -> dict[Path, tuple[int, int]]:

@@ -13,6 +13,7 @@ from pathlib import Path
 from random import Random
 from typing import Protocol
 
+from gauntlet.harness.known_bugs.of_disks import DAMAGED_LENGTH_BUG
 from gauntlet.harness.settings.instrumentation import COUNTERS, SWITCH, counters_file, delay_environment
 from gauntlet.harness.targets.base import (
     DAMAGED,
@@ -36,6 +37,7 @@ from gauntlet.harness.targets.disk import Disk as DiskTracer
 from gauntlet.harness.targets.failpoints import PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.joining import ATTEMPT_LINES, was_turned_away
 from gauntlet.harness.targets.launch import Launch
+from gauntlet.harness.targets.member import avoids_bug
 from gauntlet.harness.targets.parts import (
     Clock,
     DiskCounts,
@@ -317,7 +319,8 @@ class LocalDisk(VolatileDisk, StallingDisk, HostDisk, RestorableDisk):
         return await shielded(self._tracer.lose_power(child, syncs, self._random))
 
     async def flip_bit(self) -> str:
-        return self._damaged(flip_bit(self._data, self._random))
+        spare_lengths = avoids_bug(self._member, DAMAGED_LENGTH_BUG)
+        return self._damaged(flip_bit(self._data, self._random, spare_lengths))
 
     async def tear_file(self, which: str) -> str:
         if which == "log":

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from email.utils import mktime_tz, parsedate_tz
 from functools import partial
@@ -70,6 +70,7 @@ class Member:
     _gauntlet_dial: Dial | None = None  # the `wire` of its target
     _gauntlet_http_url = ""  # where it serves HTTP, if that is known to be apart from gRPC
     _gauntlet_may_be_down = False  # because a fault has ended it, or has broken its disk
+    _gauntlet_avoided_bugs: frozenset[str] = frozenset()
     __host_pid: int | None = None
 
     def __init__(self, name: str, endpoint: str, direct: str = "", log: Path | None = None) -> None:
@@ -385,3 +386,12 @@ async def version_by_http(member: Member) -> str:
         return str(json.loads((await get_page(member, "/version")).body).get("etcdserver", ""))
     except (OSError, ValueError, AttributeError):
         return ""
+
+
+def avoid_bugs(member: Member, references: Iterable[str]) -> None:
+    """Tells the member's disk which known bugs its faults are not to trigger from now on."""
+    member._gauntlet_avoided_bugs = frozenset(references)
+
+
+def avoids_bug(member: Member, reference: str) -> bool:
+    return reference in member._gauntlet_avoided_bugs

@@ -5,14 +5,16 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 
+from gauntlet.harness.known_bugs.of_disks import DAMAGED_LENGTH_BUG, LOST_RENAME_BUG
 from gauntlet.harness.settings.instrumentation import delay_environment
 from gauntlet.harness.settings.member_settings import parse_flags, read_settings
 from gauntlet.harness.targets.base import DAMAGED, MENDED, TargetOptions
 from gauntlet.harness.targets.data import Damage, data_of, flip_bit
 from gauntlet.harness.targets.joining import ATTEMPT_LINES, was_turned_away
+from gauntlet.harness.targets.member import avoids_bug
 from gauntlet.harness.targets.parts import StallingDisk, UpgradableProcess
 from gauntlet.harness.targets.programs import Program, as_spelled, flags_in, respelled
 from gauntlet.harness.targets.short_log import short_log
@@ -44,6 +46,7 @@ class EtcdMember(SimulatedMember):
         self._data = data_of(options.directory, self.name)
         self.disk = EtcdDisk(self, self._data)
         self._trap = EtcdTrap()
+        process.files.is_certain = self._is_an_avoided_rename
         self._run(program)
 
     def change_program(self, name: str) -> None:
@@ -55,6 +58,11 @@ class EtcdMember(SimulatedMember):
         self._cluster.install(self.name, self._new_life if program.binary else NodeLife)
         held = short_log(0, read_settings(self.flags, self._options.env_of(self.name)), "")[1]
         self.log_entries = held if held and held <= MOST_MISSED else None
+
+    def _is_an_avoided_rename(self, names: Collection[str]) -> bool:
+        """Returns whether the change makes a snapshot etcd's database, in a run that must not undo that."""
+        makes_a_database = "db" in names and any(name.endswith(".snap.db") for name in names)
+        return makes_a_database and self.runs.is_etcd and avoids_bug(self, LOST_RENAME_BUG)
 
     @property
     def flags(self) -> list[str]:
@@ -128,7 +136,8 @@ class EtcdDisk(SimulatedDisk, StallingDisk):
     async def flip_bit(self) -> str:
         """Only where etcd has checksums, as on a real disk."""
         copy_out(self.simulated.files, self._data)
-        damage = self._damage = flip_bit(self._data, self._process.random)
+        spare_lengths = avoids_bug(self._member, DAMAGED_LENGTH_BUG)
+        damage = self._damage = flip_bit(self._data, self._process.random, spare_lengths)
         self._member.damaged_file = damage.file.name if damage else ""
         if damage is not None:
             copy_in(self.simulated.files, self._data, damage.file)
