@@ -514,3 +514,12 @@ def profile_workload(config: pytest.Config) -> str:
     from gauntlet.harness.settings.pytest_layers import for_test
 
     return read_profile(for_test(config).values.get("profile", "")).workload
+
+
+def is_external(config: pytest.Config) -> bool:
+    """Returns whether the tests' target is a cluster that Gauntlet does not start. The suites ask for it."""
+    from gauntlet.harness.plan import DEFAULT
+    from gauntlet.harness.settings.pytest_layers import for_test
+    from gauntlet.harness.settings.spec import TargetSpec
+
+    return not TargetSpec.parse(for_test(config).values.get("target", DEFAULT.target)).features.managed

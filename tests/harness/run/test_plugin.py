@@ -229,7 +229,7 @@ def test_tests_share_a_cluster_where_that_is_sound(
 
 @pytest.mark.parametrize(
     ("suite", "least", "one"),
-    [("smoke", 3, "peer"), ("standard", 15, "auth-all"), ("long", 60, "kv-process")],
+    [("smoke", 5, "auth-process"), ("standard", 15, "auth-all"), ("long", 60, "kv-process")],
 )
 def test_suites(pytester: pytest.Pytester, suite: str, least: int, one: str) -> None:
     """Their marks are held against what there is when they are collected."""
@@ -239,6 +239,15 @@ def test_suites(pytester: pytest.Pytester, suite: str, least: int, one: str) -> 
     tests = [line for line in result.outlines if "::" in line]
     assert len(tests) >= least
     assert any(f"[{one}]" in test for test in tests)
+
+
+def test_smoke_leaves_the_users_and_members_of_an_external_cluster_alone(pytester):
+    target = ["--gauntlet-target=endpoints:127.0.0.1:1", "--gauntlet-disposable"]
+    result = pytester.runpytest_inprocess(
+        *OPTIONS, "--pyargs", "gauntlet.workloads.suites", "--collect-only", "-q", *target
+    )
+    ids = [line.partition("[")[2] for line in result.outlines if "::" in line]
+    assert ids == ["peer]", "client]", "process]"]
 
 
 def test_everything_wrong_with_marks_is_named_when_tests_are_collected(

@@ -27,6 +27,7 @@ from gauntlet.harness.targets.capabilities import Capabilities
 from gauntlet.harness.targets.roster import member_names
 
 LONG_SECONDS: Final = 15.0  # of a run that has a quiet stretch
+DECISIVE_SECONDS: Final = 10.0  # of a run that begins with the decisive faults
 QUIET_SECONDS: Final = 5.0
 QUIET_EVERY: Final = 15  # phases
 EXTENSIONS: Final = 3  # phases that are added while no fault has taken effect
@@ -45,7 +46,8 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
             Path(plan.phases), member_names(target), str(plan.seed), _capabilities(plan, target)
         )
         return plan, written.scaled(plan.fault_scale)
-    faults, asked, unwanted = _draw(plan, target, str(plan.seed)), _names(plan.faults), _names(plan.left_out)
+    faults = _draw(plan, target, str(plan.seed), _begins_decisively(plan))
+    asked, unwanted = _names(plan.faults), _names(plan.left_out)
     needs = _depending_on_the_machine(plan)
     varying = [kind.name() for kind in parse_faults(plan.faults) if kind.needs in needs]
     named = named_faults(plan)
@@ -61,6 +63,14 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
     return plan, replace(faults, refused=refused, phases=_with_a_quiet_stretch(plan, faults))
 
 
+def _begins_decisively(plan: Plan) -> bool:
+    """Returns whether this is a default run on a cluster of ours, and long enough for the decisive faults.
+    Failpoints and an application's traffic have faults of their own that come first."""
+    has_all = "all" in (word.strip() for word in plan.faults.split(","))
+    is_long_enough = plan.duration / plan.fault_scale >= DECISIVE_SECONDS
+    return has_all and is_long_enough and not (plan.foreign or plan.relayed or plan.failpoints)
+
+
 def _depending_on_the_machine(plan: Plan) -> tuple[str, ...]:
     """Returns the capabilities that the plan's target has on some machines and lacks on others."""
     features = plan.spec.features
@@ -70,10 +80,13 @@ def _depending_on_the_machine(plan: Plan) -> tuple[str, ...]:
 
 
 def _with_a_quiet_stretch(plan: Plan, faults: FaultPlan) -> tuple[Phase, ...]:
-    """Before the last faults, so that it follows others and is under load; in a long run now and then."""
+    """Before the last faults, so that it follows others and is under load; in a long run now and then. It
+    comes at the end where it would leave time for none but the decisive faults."""
     if plan.relayed or plan.duration < LONG_SECONDS or len(faults.phases) < 2:
         return faults.phases
     final = len(faults.phases) - 2
+    if faults.decisive and final <= len(faults.decisive):
+        final += 1
     chosen = range(final, 0, -QUIET_EVERY) if plan.duration > LONG else (final,)
     return tuple(
         replace(phase, quiet=round(phase.quiet + QUIET_SECONDS, 3)) if number in chosen else phase
@@ -124,10 +137,12 @@ def named_faults(plan: Plan) -> list[str]:
     return [name for word in plan.faults.split(",") if word.strip() not in GROUPS for name in _names(word)]
 
 
-def owed_faults(plan: Plan) -> list[str]:
+def owed_faults(plan: Plan, faults: FaultPlan) -> list[str]:
     """Those that get a turn even if the time is up."""
     kinds = _kinds(plan) if plan.application and not plan.phases else ()
-    return named_faults(plan) + [kind.name() for kind in kinds if issubclass(kind, Triggered)]
+    triggered = [kind.name() for kind in kinds if issubclass(kind, Triggered)]
+    decisive = faults.decisive if plan.duration >= LONG_SECONDS else ()
+    return [*named_faults(plan), *triggered, *decisive]
 
 
 def _kinds(plan: Plan) -> list[type[Fault]]:
@@ -142,11 +157,12 @@ def _kinds(plan: Plan) -> list[type[Fault]]:
     return [kind for kind in kinds if logs_in or kind.changes != USERS or kind.name() in named]
 
 
-def _draw(plan: Plan, target: Target, seed: str) -> FaultPlan:
+def _draw(plan: Plan, target: Target, seed: str, decisive_first: bool = False) -> FaultPlan:
     seconds = ROUND_SECONDS if plan.unlimited else plan.duration / plan.fault_scale
     kinds, members, able = _kinds(plan), member_names(target), _capabilities(plan, target)
     triggered = [kind for kind in kinds if issubclass(kind, Triggered)]
-    drawn = make_plan([kind for kind in kinds if kind not in triggered], members, seed, seconds, able)
+    timed = [kind for kind in kinds if kind not in triggered]
+    drawn = make_plan(timed, members, seed, seconds, able, decisive_first)
     for kind in kinds:
         if issubclass(kind, ShellFault) and kind not in (planned.fault for planned in drawn.faults):
             drawn = _followed_by(drawn, make_plan([kind], members, f"{seed}:{kind.name()}", 0.0, able))

@@ -497,7 +497,8 @@ class Play:
         Toxiproxy that does not obey is a failed run."""
         if self._ends_quietly():
             schedule.before_last_heal, schedule.ends_with_a_fault = self._end_load_early, True
-        schedule.punctual, schedule.owed = is_punctual(self.plan), owed_faults(self.plan)
+        schedule.punctual = is_punctual(self.plan)
+        schedule.owed = owed_faults(self.plan, self.prepared.faults)
         schedule.after_phase = self._after_phase
         schedule.over = self._over
         schedule.load_goes_on = lambda: self._loading and self.view.left > 0

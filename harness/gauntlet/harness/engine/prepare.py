@@ -140,6 +140,8 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
         needs = needs_of_run(plan, all_workloads, kinds)
         for kind in possible(plan, faults, more=True):  # a schedule is extended until a fault takes effect
             needs |= Needs(links=needs_of_fault(kind).links)
+        if faults.decisive:
+            needs = _with_a_certain_short_log(plan, needs)
         target = _provide_for(plan, needs, where, observer or Observer())
     unmet = list(unmet_needs(plan, target, all_workloads, kinds))
     return PreparedRun(plan, target, workloads, faults.only(plan.only), epochs, profile=profile, unmet=unmet)
@@ -154,10 +156,15 @@ def standing_target(plan: Plan, members: Path) -> Target:
         faults = [*parse_faults(plan.faults), *faults_named(plan)]
     needs = needs_of_run(plan, plan.client_workloads(), faults) | Needs(links=ALL_LINKS)
     needs |= Needs(spares=max(STANDING_SPARES, GROWN - plan.nodes))  # a test may add members at any time
+    return _provide_for(plan, _with_a_certain_short_log(plan, needs), members, Observer())
+
+
+def _with_a_certain_short_log(plan: Plan, needs: Needs) -> Needs:
+    """The simulated node's seed may choose a long log, and then a fault that needs a short one is refused."""
     features = plan.spec.features
     if needs.short_log and features.virtual_time and not features.controls_goroutines:
-        needs |= Needs(flags=SHORT_SIMULATED_LOG)  # or a fault that needs one would depend on the seed
-    return _provide_for(plan, needs, members, Observer())
+        return needs | Needs(flags=SHORT_SIMULATED_LOG)
+    return needs
 
 
 def _provide_for(plan: Plan, needs: Needs, members: Path, observer: Observer) -> Target:

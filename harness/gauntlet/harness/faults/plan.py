@@ -10,6 +10,8 @@ Rules:
 4. Members that faults of processes hold at one time stay a minority, unless one fault takes more by itself.
 5. A fault lasts as long in a short run as in a long one: what is shorter than an election proves other things
    than what is longer. A short run has fewer of them, and at least one.
+6. A plan may begin with the decisive faults (decisive.py), each in a phase of its own. Other faults join
+   those phases if they neither prolong nor weaken them.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from statistics import fmean
 from typing import Any
 
 from gauntlet.harness.faults.catalogue import FaultKind
+from gauntlet.harness.faults.decisive import DecisiveFault, decisive_faults, is_mild
 from gauntlet.harness.faults.fault import Fault, as_meant
 from gauntlet.harness.faults.legacy import ALIASES, for_cluster_of
 from gauntlet.harness.targets.capabilities import Capabilities
@@ -29,6 +32,7 @@ from gauntlet.harness.targets.capabilities import Capabilities
 _BURSTS = (1, 2, 3, 3, 4)
 _TRIES = 12  # draws until a fault fits the phase
 _SERVES_AGAIN = 1.0  # seconds that it takes a cluster, about
+_DECISIVE_PHASE = 3.0  # seconds in which the faults beside a shorter decisive one have to end
 
 
 LONG = 120.0  # seconds; a run of more is a long one
@@ -87,6 +91,8 @@ class FaultPlan:
     seed: str = field(default="", compare=False)
     duration: float = field(default=0.0, compare=False)
     """The seconds that it was drawn for; 0 for a written plan."""
+    decisive: tuple[str, ...] = field(default=(), compare=False)
+    """The names of the decisive faults with which its first phases begin."""
 
     @property
     def faults(self) -> list[PlannedFault]:
@@ -133,8 +139,10 @@ def make_plan(
     seed: str,
     duration: float,
     capabilities: Iterable[str] | None = None,
+    decisive_first: bool = False,
 ) -> FaultPlan:
-    """duration in seconds. Faults that the target cannot do are left out and named in `refused`."""
+    """duration in seconds. Faults that the target cannot do are left out and named in `refused`. With
+    `decisive_first` it has the decisive faults, however short the duration is."""
     wanted = [kind.build if isinstance(kind, FaultKind) else kind for kind in kinds]
     allowed = Capabilities.of(capabilities if capabilities is not None else [kind.needs for kind in wanted])
     # Any other list has a schedule without these variants, and its seed must keep repeating that one.
@@ -147,10 +155,15 @@ def make_plan(
         return FaultPlan((), refused, seed, duration)
     others = [kind for kind in usable if not kind.joins] or usable
     drawing = _Drawing(others, members, Random(f"{seed}:faults"))
-    phases = drawing.draw(duration)
+    decisive = decisive_faults(others, members, Random(f"{seed}:decisive faults")) if decisive_first else []
+    phases = drawing.draw(duration, decisive)
+    undisturbed = {number for number, first in enumerate(decisive) if first.needs_service}
     for kind in (kind for kind in usable if kind not in others):
-        phases = [drawing.joined(phase, kind) for phase in phases]
-    return FaultPlan(tuple(phases), refused, seed, duration)
+        phases = [
+            phase if number in undisturbed and not is_mild(kind) else drawing.joined(phase, kind)
+            for number, phase in enumerate(phases)
+        ]
+    return FaultPlan(tuple(phases), refused, seed, duration, tuple(first.fault.name() for first in decisive))
 
 
 class _Drawing:
@@ -162,17 +175,38 @@ class _Drawing:
         self._owed = {kind for kind in kinds if kind.first}  # until they have found a place
         self._count = 0
 
-    def draw(self, duration: float) -> list[Phase]:
-        phases: list[Phase] = []
+    def draw(self, duration: float, decisive: Sequence[DecisiveFault] = ()) -> list[Phase]:
+        phases = self._decisive_phases(decisive) if decisive else []
         last = min(3.0, duration * 0.15)  # quiet at the end
-        left = duration - last
+        left = duration - last - sum(phase.seconds + _SERVES_AGAIN for phase in phases)
         while True:
             quiet = round(self._random.uniform(0.4, 1.6), 3)
-            burst = self._burst(left - quiet if phases else math.inf)
+            is_due = not phases or (len(phases) == len(decisive) and left > 0)
+            burst = self._burst(math.inf if is_due else left - quiet)
             if not burst:
                 return [*phases, Phase(last)]
             phases.append(Phase(quiet, tuple(burst)))
             left -= quiet + max(fault.end for fault in burst) + _SERVES_AGAIN
+
+    def _decisive_phases(self, decisive: Sequence[DecisiveFault]) -> list[Phase]:
+        dealt = {first.fault for first in decisive}
+        self._owed -= dealt
+        rest = [kind for kind in self._kinds if kind not in dealt]
+        self._deck = self._random.sample(rest, len(rest))
+        phases = [self._decisive_phase(first) for first in decisive]
+        self._deck.sort(key=lambda kind: kind.takes_down)  # they come next, since they could join none
+        return phases
+
+    def _decisive_phase(self, first: DecisiveFault) -> Phase:
+        quiet = self._random.uniform(0.4, 0.8) if self._count else self._random.uniform(0.8, 1.6)
+        self._count += 1
+        burst = [PlannedFault(f"f{self._count}", first.fault, 0.0, round(first.seconds, 3), first.params)]
+        room = max(first.seconds, _DECISIVE_PHASE)
+        companions = self._random.randrange(2) if first.needs_service else self._random.choice(_BURSTS) - 1
+        for _ in range(companions):
+            if fault := self._fitting(burst, room, first.needs_service):
+                burst.append(fault)
+        return Phase(round(quiet, 3), tuple(burst))
 
     def joined(self, phase: Phase, kind: type[Fault]) -> Phase:
         """With this fault too, about as often as a phase has any other. It becomes no longer by that."""
@@ -197,13 +231,16 @@ class _Drawing:
                     break
         return burst
 
-    def _fitting(self, burst: list[PlannedFault], room: float) -> PlannedFault | None:
+    def _fitting(
+        self, burst: list[PlannedFault], room: float, needs_service: bool = False
+    ) -> PlannedFault | None:
         put_back = []
         found = None
         for _ in range(_TRIES):
             kind = self._deal()
             candidate = self._candidate(kind, first=not burst)
-            if candidate.end <= room and self._fits(candidate, burst):
+            is_allowed = is_mild(kind) or not needs_service
+            if is_allowed and candidate.end <= room and self._fits(candidate, burst):
                 found = candidate
                 self._owed.discard(kind)
                 self._count += 1

@@ -16,9 +16,16 @@ GROUPS = ("peer", "client", "process", "machine", "admin")  # of faults
 
 
 def smoke() -> Iterator[dict[str, Any]]:
-    """Everything that mixes, under what breaks most: two minutes."""
+    """Everything that mixes, under what breaks most; then users, members and alarms: three minutes."""
     for faults in GROUPS[:3]:
         yield {"faults": faults, "duration": 12}
+    yield {"workload": "auth", "faults": "process", "duration": 10}
+    yield {
+        "workload": "membership",
+        "faults": "process,no-space",
+        "duration": 10,
+        "allow_missing_faults": True,
+    }
 
 
 def standard() -> Iterator[dict[str, Any]]:
@@ -58,6 +65,8 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if name not in SUITES:
         raise pytest.UsageError(f"--gauntlet-suite is {' or '.join(SUITES)}, not {name}")
     runs = [run for run in SUITES[name]() if not workload or run.get("workload", workload) == workload]
+    if name == "smoke" and plugin.is_external(metafunc.config):
+        runs = [run for run in runs if "workload" not in run]  # these would leave authentication on
     metafunc.parametrize("run", [_test(**run) for run in runs])
 
 

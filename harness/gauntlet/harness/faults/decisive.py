@@ -1,0 +1,62 @@
+"""The faults with which every default run begins, because most bugs of a replicated store need one of them.
+
+1. A member falls behind, and installs a snapshot.
+2. The same member crashes, with a loss of power where the target allows that. It is a follower by then, so
+   the leader knows what it has acknowledged, and it has to start from what the snapshot left on its disk. In
+   a third of the runs the other members crash after it.
+3. The leader is isolated until another one has been elected and has taken writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from random import Random
+from typing import Any, Final
+
+from gauntlet.harness.faults.admin import Compact, Defragment
+from gauntlet.harness.faults.fault import LEADER, Fault
+from gauntlet.harness.faults.machine import Power
+from gauntlet.harness.faults.network import Isolate
+from gauntlet.harness.faults.process import Kill
+from gauntlet.harness.faults.recovery import SnapshotRecovery
+
+ALL_CRASH: Final = 1 / 3  # the share of runs
+DOWN_SECONDS: Final = (0.3, 1.0)
+ISOLATED_SECONDS: Final = (2.8, 3.4)  # an election takes up to two
+
+
+@dataclass(frozen=True, slots=True)
+class DecisiveFault:
+    """`needs_service`: whether it proves less unless the other members go on taking writes."""
+
+    fault: type[Fault]
+    params: dict[str, Any]
+    seconds: float
+    needs_service: bool
+
+
+def is_mild(kind: type[Fault]) -> bool:
+    """Returns whether the cluster keeps its leader and takes writes under this fault."""
+    return kind.kind == "client" or kind in (Compact, Defragment)
+
+
+def decisive_faults(
+    usable: Collection[type[Fault]], members: Sequence[str], random: Random
+) -> list[DecisiveFault]:
+    """Returns them in their order, without those that are not among the usable kinds."""
+    member, *others = random.sample(members, len(members))
+    crashing = [member, *others] if random.random() < ALL_CRASH else [member]
+    found = []
+    if SnapshotRecovery in usable:
+        params = SnapshotRecovery.draw(random, members) | {"members": [member]}
+        found.append(DecisiveFault(SnapshotRecovery, params, SnapshotRecovery.seconds[0], False))
+    if Power in usable:
+        params = {"members": crashing, "syncs": random.randint(1, 3), "again": random.randint(1, 3)}
+        found.append(DecisiveFault(Power, params, random.uniform(*DOWN_SECONDS), True))
+    elif Kill in usable:
+        found.append(DecisiveFault(Kill, {"members": crashing}, random.uniform(*DOWN_SECONDS), True))
+    if Isolate in usable:
+        params = Isolate.draw(random, members) | {"members": [LEADER]}
+        found.append(DecisiveFault(Isolate, params, random.uniform(*ISOLATED_SECONDS), True))
+    return found

@@ -1,0 +1,85 @@
+"""Every default run on a cluster of ours has a snapshot, a crash and a partition of the leader."""
+
+from collections import Counter
+from pathlib import Path
+
+import pytest
+from gauntlet.harness.engine.fault_choice import choose, owed_faults
+from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.faults import make_plan, parse_faults
+from gauntlet.harness.hunt.attempt import attempt
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.rundir import RunDirectory
+from porcupine.search import Verdict
+
+DECISIVE = ["snapshot-recovery", "power", "isolate"]
+SIMULATED = Plan(target="simulated")
+
+
+def schedules(plan, seeds=range(30)):
+    target = prepare(plan, Path()).target
+    return [choose(plan.changed({"seed": seed}), target)[1] for seed in seeds]
+
+
+def first_faults(schedule):
+    return [phase.faults[0].name for phase in schedule.phases if phase.faults]
+
+
+@pytest.mark.parametrize("duration", [10.0, 20.0, 60.0])
+@pytest.mark.parametrize("nodes", [3, 5])
+def test_they_come_first(duration, nodes):
+    for schedule in schedules(SIMULATED.changed({"duration": duration, "nodes": nodes})):
+        assert first_faults(schedule)[:3] == DECISIVE
+        snapshot, crash, partition = (phase.faults[0].params["members"] for phase in schedule.phases[:3])
+        assert snapshot == crash[:1]
+        assert partition == ["leader"]
+        assert [fault.id for fault in schedule.faults] == [f"f{n + 1}" for n in range(len(schedule.faults))]
+        for phase in schedule.phases[1:3]:
+            assert {fault.fault.kind for fault in phase.faults[1:]} <= {"client", "admin"}
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"left_out": "power"}, ["snapshot-recovery", "kill", "isolate"]),
+        ({"nodes": 1}, ["power"]),
+        ({"faults": "all,disaster"}, DECISIVE),
+    ],
+)
+def test_a_cluster_gets_those_that_it_allows(changes, expected):
+    for schedule in schedules(SIMULATED.changed(changes), range(5)):
+        assert first_faults(schedule)[: len(expected)] == expected == list(schedule.decisive)
+
+
+def test_every_other_fault_still_gets_its_share():
+    drawn = schedules(SIMULATED, range(300))
+    runs = Counter(name for schedule in drawn for name in {fault.name for fault in schedule.faults})
+    usable = {kind.name() for kind in parse_faults("all")} - drawn[0].refused.keys()
+    assert min(runs[name] for name in usable) >= 15
+
+
+@pytest.mark.parametrize("changes", [{"faults": "process,peer"}, {"duration": 9.0}])
+def test_other_runs_keep_their_schedules(changes):
+    plan = SIMULATED.changed(changes)
+    target = prepare(plan, Path()).target
+    for seed, schedule in enumerate(schedules(plan, range(5))):
+        kinds = parse_faults(plan.faults)
+        drawn = make_plan(kinds, target.member_names, str(seed), plan.duration, target.capabilities)
+        assert schedule.faults == drawn.faults
+
+
+def test_a_slow_machine_does_not_leave_them_out_of_a_run_of_the_default_length():
+    for duration, owed in ((20.0, DECISIVE), (10.0, [])):
+        plan = SIMULATED.changed({"duration": duration})
+        assert owed_faults(plan, prepare(plan, Path()).faults) == owed
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("mutant", ["", "missing-sync", "stale-reads"])
+def test_they_take_effect_and_find_the_mutants_that_need_them(mutant, tmp_path):
+    plan = SIMULATED.changed({"mutant": mutant, "seed": 1, "duration": 10.0, "rate": 60.0, "workload": "kv"})
+    outcome = attempt(plan, tmp_path / "run")
+    assert outcome.verdict is (Verdict.INVALID if mutant else Verdict.VALID)
+    if not mutant:
+        faults = RunDirectory(tmp_path / "run").faults()
+        assert {fault["name"] for fault in faults if fault["evidence"]["took_effect"]} >= set(DECISIVE)
