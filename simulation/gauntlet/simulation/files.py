@@ -14,6 +14,8 @@ Rules:
    something rarer (`trigger`).
 6. On a `journaled` file system, as on ext4, changes of directories become safe in order. etcd relies on that:
    it does not sync every directory in which it makes a file.
+7. A sync that fails once (`fail_sync`) does to the changes of that one file what a loss of power does, and no
+   later sync makes up for it: Linux marks pages as clean when it cannot write them.
 """
 
 from __future__ import annotations
@@ -137,6 +139,9 @@ class FileSystem:
             certain = [order for order, names in changes.items() if self.is_certain(names)]
             last = max([self._random.choice([-1, *sorted(changes)]), *certain])
         self.root.lose_power(self._random, self.fates, last)
+
+    def lose_unsynced(self, file: File) -> None:
+        file.lose_power(self._random, self.fates)
 
     def replace_by(self, folder: Path, path: PurePath) -> None:
         """Empties the disk, and puts a copy of a real folder at this path. All of it is synced."""
@@ -274,6 +279,12 @@ class ProcessFiles:
         self._change(b"sync")
         system.syncs += 1
         self._node(fd).sync()
+
+    def fail_sync(self, fd: int, /) -> None:
+        """The names of a directory stay as they are, not yet safe."""
+        self._effect(b"failed sync")
+        if isinstance(node := self._open.get(fd), File):
+            self._system.lose_unsynced(node)
 
     def lock(self, fd: int, /) -> None:
         holder = (self, fd)

@@ -67,6 +67,12 @@ def suffers(effect: str, member: str, start: float, end: float, **more: Any) -> 
     return Fault(fault(effect, member, start, end) | more)
 
 
+def failed_operation(member: str, site: str) -> Fault:
+    return suffers(
+        "restart", member, 0.4, 0.5, name="fail", params={"site": site}, evidence={"applied": True}
+    )
+
+
 def logged(*messages: str) -> Logged:
     return Logged(messages)
 
@@ -540,6 +546,15 @@ MAINTENANCE = {
         Fields({"others_compact": True}),
         logged("starting initial corruption check"),
         instead=[logged("ready to serve client requests")],
+    ),
+    "start without a log": crash(
+        NIL,
+        ["wal.(*WAL).Close", "storage.(*storage).Close"],
+        failed_operation("m1", "sync:wal.Create+119:etcdserver.bootstrapNewWAL"),
+        instead=[
+            failed_operation("m2", "sync:wal.Create+119:etcdserver.bootstrapNewWAL"),
+            failed_operation("m1", "sync:wal.WAL.sync+12:storage.storage.Save"),
+        ],
     ),
     "etcd#18055": crash(
         "failed to open snapshot backend",

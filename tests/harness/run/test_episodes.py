@@ -44,6 +44,7 @@ def play(path, *episodes, **changes):
         "kill",
         "sizes.put,at=follower,trap=lock:mvcc.store.Write+3,on=other,visit=2,do=pause+sizes.read,then=power,load,seed=7",
         "restart,trap=sync:wal.WAL.sync+12:etcdserver.storage.SaveSnap",
+        "sizes.put,trap=write:wal.encoder.flush+3:storage.storage.Save,do=fail+power",
     ],
 )
 def test_an_episode_is_written_as_it_is_read(text):
@@ -66,6 +67,11 @@ def test_an_episode_is_written_as_it_is_read(text):
         ("--episode kill,load=no", "takes no value"),
         ("--episode kill,trap=lessor.go:120", "a site looks like"),
         ("--episode kill,trap=lock:mvcc.store.Write+3", "needs --target simulated:etcd"),
+        ("--episode kill,do=fail", "fail needs a trap at a file operation (write, "),
+        ("--episode kill,trap=lock:mvcc.store.Write+3,do=fail", "not at lock:mvcc.store.Write+3"),
+        ("--episode kill,trap=sync:wal.WAL.sync+12,do=fail+fail", "only once"),
+        ("--episode kill,trap=sync:wal.WAL.sync+12,then=fail", "belongs in do="),
+        ("--episode fail", "belongs in do="),
         ("--episode snapshot-recovery --nodes 1", "at least 3 members"),
         ("--episode kill --until 3", "leave --until out"),
     ],

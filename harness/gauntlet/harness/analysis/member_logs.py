@@ -20,7 +20,14 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult
-from gauntlet.harness.targets.base import DAMAGED, MENDED, POWER_LOST, RESTORED
+from gauntlet.harness.targets.base import (
+    DAMAGED,
+    MENDED,
+    OPERATION_FAILED,
+    POWER_LOST,
+    PROCESS_ENDED,
+    RESTORED,
+)
 from gauntlet.harness.targets.failpoints import PANIC
 from gauntlet.harness.targets.joining import with_rejections
 
@@ -31,6 +38,7 @@ _BAD: Final = re.compile(
     r'"level":"(?:panic|fatal)"|^panic: |^fatal error: |^\[signal SIG|WARNING: DATA RACE'
     rf'|(?:^|": ?"){re.escape(_TRACEBACK)}'
 )
+_UNINTENDED: Final = re.compile(r"runtime error: |^fatal error: |^\[signal SIG|WARNING: DATA RACE")
 # The last of these is what a write gets that is under way when the disk is mended.
 _DISK_FAILED: Final = re.compile("(?i)no space left on device|input/output error|function not implemented")
 # Said by an etcd that is removed as it starts. Whether it had a reason to end, the check `members` asks.
@@ -102,8 +110,14 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
 
 
 def _without_refusals(lines: Iterable[str]) -> Iterator[str]:
-    """etcd refuses damaged files by a fatal line or a panic. A traceback is a defect even then."""
+    """etcd refuses damaged files by a fatal line or a panic. A traceback is a defect even then.
+
+    A process in which a trap has made a file operation fail may give up in the same way."""
+    has_failed = False
     for line, damaged in _with_damage(lines):
+        has_failed = OPERATION_FAILED in line or (has_failed and PROCESS_ENDED not in line)
+        if has_failed and _BAD.search(line) and not _UNINTENDED.search(line):
+            continue
         if not damaged or _TRACEBACK in line or not _BAD.search(line):
             yield line
 

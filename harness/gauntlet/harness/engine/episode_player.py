@@ -24,7 +24,7 @@ from gauntlet.harness.engine.load import Load
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.faults import FaultContext, Schedule
-from gauntlet.harness.faults.episode import FOLLOWER, LEADER, OTHER, Episode, Trap
+from gauntlet.harness.faults.episode import FAIL, FOLLOWER, LEADER, OTHER, Episode, Fail, Trap
 from gauntlet.harness.faults.plan import PlannedFault
 from gauntlet.harness.faults.process import Kill, Pause, Restart, until_it_serves
 from gauntlet.harness.faults.recovery import SnapshotRecovery
@@ -160,7 +160,7 @@ class EpisodePlayer:
             await _until_set(traps[member].released, seconds=self._random.choice(HOLDS))
         if played.sprung or not episode.trap:
             for name in episode.do:
-                started.append(self._act(name, played, inject, episode.stimulus in self._faults))
+                started.append(self._act(name, episode, played, inject))
                 await asyncio.wait(started[-1:], timeout=self._patience(name))
             played.acted = bool(episode.do)
         self._release()
@@ -175,14 +175,17 @@ class EpisodePlayer:
         kind = self._faults.get(action)
         return STIMULUS_SECONDS if kind and not kind.only_holds else STEP_SECONDS
 
-    def _act(self, name: str, played: Played, inject: Inject, beside_a_fault: bool) -> asyncio.Task[Any]:
+    def _act(self, name: str, episode: Episode, played: Played, inject: Inject) -> asyncio.Task[Any]:
         member, context, kind = played.member, self._scene.context, self._faults.get(name)
+        if name == FAIL:
+            params = Fail.params_at(episode.trap, member, self._random)
+            return inject(PlannedFault(next(self._ids), Fail, 0.0, 0.0, params), context)
         if kind is None and self._random.random() < ELSEWHERE:
             member = self._random.choice(list(self._members))
         # The stimulus may hold the member. Two faults of one disk would mend each other's damage.
         if played.sprung and kind and issubclass(kind, (Kill, Pause, Restart, SnapshotRecovery)):
             context = replace(context, down=context.down - {member})
-        return self._begin(name, member, inject, context, at_once=beside_a_fault)
+        return self._begin(name, member, inject, context, at_once=episode.stimulus in self._faults)
 
     def _begin(
         self, name: str, member: str, inject: Inject, context: FaultContext, at_once: bool = False

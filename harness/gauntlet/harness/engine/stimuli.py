@@ -8,7 +8,7 @@ from typing import Any, Final
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import Command, known_faults, parse_faults
 from gauntlet.harness.faults.admin import Repeated
-from gauntlet.harness.faults.episode import Episode
+from gauntlet.harness.faults.episode import FAIL, Episode
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.plan import LONG, PlannedFault
 from gauntlet.harness.faults.process import Kill, ProcessFault, Restart
@@ -62,14 +62,14 @@ def check_episodes(plan: Plan, target: Target) -> None:
             raise NotPossible("a trap needs --target simulated:etcd:...")
         if episode.least_members > len(target.member_names):
             raise NotPossible(f"--episode {episode} needs at least {episode.least_members} members")
-        for name in (name for name in episode.named if name not in known and name not in taken):
+        for name in (name for name in episode.named if name not in (*known, *taken, FAIL)):
             if (workload := name.partition(".")[0]) in workloads() and name in steps_of(
                 workloads()[workload]
             ):
                 raise PlanError(f"--episode: {name} needs --workload {workload}")
             if ":" in name:
                 raise PlanError(f"--episode: give {name} to --faults or --workload, and use its name here")
-            raise PlanError(f"--episode: {unknown('step or fault', name, (*taken, *known))}")
+            raise PlanError(f"--episode: {unknown('step or fault', name, (*taken, *known, FAIL))}")
     for kind in faults_named(plan):
         if issubclass(kind, Command):
             raise PlanError(f"--episode cannot use {kind.name()}, which runs a command of yours")

@@ -3,13 +3,16 @@
     sizes.compact,at=follower,trap=select:mvcc.store.scheduleCompaction+52,do=defragment+kill,then=power,seed=7
 
 Stimuli and actions are the steps of workloads, as `sizes.compact`, and faults. Without a trap the actions
-come at a random moment of the stimulus.
+come at a random moment of the stimulus. The action `fail` makes the trapped file operation fail.
 """
 
 from __future__ import annotations
 
+import asyncio
+import errno
 import re
 from dataclasses import MISSING, dataclass, fields
+from random import Random
 from typing import Any, Final, Self
 
 from gauntlet.checkers.environment.effects import Effect
@@ -20,7 +23,14 @@ from gauntlet.harness.targets.base import PROCESS
 
 LEADER, FOLLOWER, OTHER = ROLES = ("leader", "follower", "other")
 MOST_VISITS: Final = 64  # that etcd counts
-_SITE: Final = re.compile(r"(lock|select|open|sync|mkdir|rename|remove):[\w.-]+\+-?\d+(:[\w.-]+)?")
+FAIL: Final = "fail"
+_ERRORS: Final = {  # by the file operation; most that open a file need no space
+    **dict.fromkeys(("write", "truncate", "sync", "mkdir", "rename"), ("EIO", "ENOSPC")),
+    **dict.fromkeys(("open", "remove"), ("EIO",)),
+}
+_SITE: Final = re.compile(rf"(lock|select|{'|'.join(_ERRORS)}):[\w.-]+\+-?\d+(:[\w.-]+)?")
+_GOES_ON: Final = (0.02, 0.3, 0.3, 1.5)  # seconds that a member may run after a failed file operation
+_LOOK_AGAIN: Final = 0.01
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,9 +64,20 @@ class Episode:
                 values[name] = _parsed(name, value, defaults[name])
             if "visit" in values and "trap" not in values:
                 raise ValueError("visit needs a trap")
+            episode = cls(stimulus, **values)
+            episode._check_failure()
         except ValueError as error:
             raise PlanError(f"--episode {text}: {error}") from error
-        return cls(stimulus, **values)
+        return episode
+
+    def _check_failure(self) -> None:
+        if FAIL in (self.stimulus, self.then):
+            raise ValueError(f"{FAIL} is an action on a trapped file operation: it belongs in do=")
+        if FAIL in self.do and not is_file_site(self.trap):
+            instead = f", not at {self.trap}" if self.trap else ""
+            raise ValueError(f"{FAIL} needs a trap at a file operation ({', '.join(_ERRORS)}){instead}")
+        if self.do.count(FAIL) > 1:
+            raise ValueError(f"the trapped operation can {FAIL} only once")
 
     def __str__(self) -> str:
         parts = [self.stimulus]
@@ -97,6 +118,11 @@ def _parsed(name: str, value: str, default: object) -> object:
     return tuple(value.split("+")) if isinstance(default, tuple) else value
 
 
+def is_file_site(site: str) -> bool:
+    """Whether the site is a file operation, which the action `fail` needs."""
+    return site.partition(":")[0] in _ERRORS
+
+
 def function_of(site: str) -> str:
     """The site without its line."""
     return re.sub(r"\+-?\d+", "", site)
@@ -126,6 +152,59 @@ class Trap(Fault):
 
     def words(self) -> str:
         return f"{self.who} held at {self.params['site']}"
+
+
+class Fail(Fault):
+    """The file operation of a trapped goroutine fails once, and the member is started again.
+
+    The member may exit or refuse requests. It must not acknowledge what it has not saved, which shows after
+    the restart. One that goes on is read and then killed, because etcd may exit much later: it prepares the
+    next file of its log ahead, and looks at the result when it needs that file.
+    """
+
+    kind = "machine"
+    needs = PROCESS
+    causes = (Effect.RESTART,)
+    takes_down = True
+    _pid: int | None = None  # of the process whose operation has failed
+
+    @staticmethod
+    def params_at(site: str, member: str, random: Random) -> dict[str, Any]:
+        error = random.choice(_ERRORS[site.partition(":")[0]])
+        return {"members": [member], "site": site, "error": error, "most_seconds": random.choice(_GOES_ON)}
+
+    async def start(self) -> None:
+        await super().start()
+        member = self.target.members[self.members[0]]
+        if member.trap is None or not member.trap.holds:
+            raise Refused(f"{self.who} no longer stands at {self.params['site']}")
+        self._pid = member.pid
+        member.trap.fail(getattr(errno, self.params["error"]))
+        left = self.params["most_seconds"]
+        while left > 0 and member.pid == self._pid:
+            await asyncio.sleep(_LOOK_AGAIN)
+            if not member.paused:
+                left -= _LOOK_AGAIN
+
+    async def took_effect(self) -> bool:
+        if self.target.members[self.members[0]].pid == self._pid:
+            await self.context.look_at(self.members[0])
+        return True
+
+    async def heal(self) -> None:
+        if self._pid is None:
+            return
+        member = self.target.members[self.members[0]]
+        if member.pid == self._pid:
+            self.proof.append(f"{self.who} went on, and was killed")
+            await member.kill()
+        else:
+            self.proof.append(f"{self.who} ended")
+        if member.pid is None:
+            await member.restart()
+
+    def words(self) -> str:
+        return f"{self.who} given {self.params['error']} at {self.params['site']}"
 
 
 TRAP: Final = Trap.name()

@@ -247,6 +247,17 @@ def crashed_before_it_served(occasion: Occasion) -> bool:
     return occasion.run.others_compact and early
 
 
+def failed_at(site: str) -> Precondition:
+    """A trap has made a file operation of the member fail, at a site whose name begins like this."""
+    return lambda occasion: any(
+        fault.get("name") == "fail"
+        and fault["evidence"]["applied"]
+        and fault["params"]["site"].startswith(site)
+        and _member(occasion) in fault["targets"]
+        for fault in occasion.run.faults
+    )
+
+
 # ---- snapshots ----
 
 

@@ -531,6 +531,13 @@ KNOWN_BUGS: Final = (
         preconditions.crashed_before_it_served,
     ),
     KnownBug(
+        "start without a log",
+        "a new member starts without a log, and panics, if the sync of its log's parent directory fails",
+        "3.5-",
+        shows.log(r"nil pointer dereference wal\.\(\*WAL\)"),
+        preconditions.failed_at("sync:wal.Create+"),
+    ),
+    KnownBug(
         "etcd#13589",
         "the TTL of a v2 directory cannot be updated",
         "3.5-3.6",

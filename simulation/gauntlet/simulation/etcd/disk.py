@@ -77,6 +77,7 @@ class Disk:
             b"t": self._truncated,
             b"s": lambda fd, id, _data: self._sync(self._open[fd], id, True),
             b"d": lambda fd, id, _data: self._sync(self._open[fd], id, self._open[fd] in self._allocated),
+            b"e": lambda fd, _number, _data: self._files.fail_sync(self._open[fd]),
             b"m": self._made,
             b"u": self._removed,
             b"r": self._renamed,

@@ -7,6 +7,7 @@ Rules:
 3. If goroutines are still busy after a step's quantum of work, time passes before the next one.
 4. A goroutine spins if it stays busy for BUSY_SECONDS, or never ends a step. That ends the member, with the
    stack in its log.
+5. Once a trap has made a file operation fail, an exit is no crash.
 """
 
 from __future__ import annotations
@@ -155,7 +156,10 @@ class EtcdLife(Life):
             self._fail(f"its process got {signal.Signals(-code).name} from outside the simulator")
         else:
             self.process.log.write(child.printed())
+            may_exit = self._launch.trap.has_failed
             self.process.left(None if self.told_to_end else f"exit code {code}")
+            if may_exit:
+                self.process.ended = None
 
     def _spins(self, stacks: str) -> None:
         self.process.log.write("\n".join([f"fatal error: {SPINS}", *(_BUSY.findall(stacks) or [stacks])]))

@@ -45,7 +45,7 @@ class EtcdMember(SimulatedMember):
         self._cluster, self._options, self._program_for = cluster, options, program_for
         self._data = data_of(options.directory, self.name)
         self.disk = EtcdDisk(self, self._data)
-        self._trap = EtcdTrap()
+        self._trap = EtcdTrap(process.log.write)
         process.files.is_certain = self._is_an_avoided_rename
         self._run(program)
 

@@ -15,9 +15,11 @@ ID, a number and data:
     K                                        set this option of keep-alive probes to `number`
     a  arm the trap for visit `number`
     n                                        this site has had `number` visits
-    P                                        this stack stands in the trap, until an `s` with the ID
+    P                                        this stack stands in the trap, until an `s` with the ID;
+                                             with an errno in that, its file operation fails
     T  SIGTERM
     s  the sync is done, with errno `number` fsync; `number` is the ID for the response (d: fdatasync)
+    e                                        a trap has made a sync of this file fail
     o c w t                                  open with flags, close, write at an offset, truncate
     m u r                                    mkdir, unlink or rmdir, rename
     f h                                      a write was refused; a line of the log waits

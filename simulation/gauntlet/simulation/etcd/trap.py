@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from gauntlet.harness.targets.base import OPERATION_FAILED, PROCESS_ENDED
 from gauntlet.harness.targets.trap import Trap
 from gauntlet.simulation.etcd.sockets import Send
 
 
 class EtcdTrap(Trap):
-    def __init__(self) -> None:
+    def __init__(self, log: Callable[[str], object] = lambda _line: None) -> None:
+        """`log` writes to the member's log."""
         super().__init__()
+        self._log = log
         self.handlers: dict[bytes, Callable[[int, int, bytes], object]] = {
             b"n": self._visited,
             b"P": self._stands,
@@ -18,6 +21,7 @@ class EtcdTrap(Trap):
         self._send: Send | None = None
         self._armed: tuple[int, bytes] | None = None
         self._waiting = 0  # the ID that lets the goroutine go on
+        self.has_failed = False  # a file operation of this life
 
     def life_began(self, send: Send) -> None:
         self._send = send
@@ -25,7 +29,9 @@ class EtcdTrap(Trap):
             send(b"a", 0, *self._armed)
 
     def life_ended(self) -> None:
-        self._send, self._waiting = None, 0
+        if self.has_failed:
+            self._log(f"{PROCESS_ENDED}\n")
+        self._send, self._waiting, self.has_failed = None, 0, False
         self.released.set()
 
     def arm(self, site: str = "", visit: int = 1) -> None:
@@ -40,6 +46,13 @@ class EtcdTrap(Trap):
         if self._send and self._waiting:
             self._send(b"s", self._waiting, 0, b"")
         self._armed, self._waiting = None, 0
+        self.released.set()
+
+    def fail(self, error: int) -> None:
+        assert self._send is not None
+        self._log(f"{OPERATION_FAILED}\n")
+        self._send(b"s", self._waiting, error, b"")
+        self._waiting, self.has_failed = 0, True
         self.released.set()
 
     def _visited(self, _id: int, visits: int, name: bytes) -> None:

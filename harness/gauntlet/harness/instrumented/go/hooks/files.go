@@ -8,11 +8,14 @@ package hooks
 import (
 	"bytes"
 	"io"
+	"math/rand/v2"
 	"path"
 	"slices"
 	"strings"
 	"syscall"
 )
+
+const pageBytes = 4096
 
 var (
 	opened    = map[int]string{}
@@ -62,7 +65,9 @@ func open(directory int, name string, flags int, mode uint32) (int, error) {
 	}
 	inside := resolve(directory, name)
 	if inside != "" {
-		atFile("open")
+		if errno := atFile("open"); errno != 0 {
+			return -1, errno
+		}
 	}
 	fd, err := syscall.RealOpenat(directory, name, flags, mode)
 	if err == nil && inside != "" {
@@ -92,26 +97,60 @@ func write(fd int, data []byte) (int, error) {
 		}
 		return len(data), nil
 	}
+	if opened[fd] == "" {
+		return syscall.RealWrite(fd, data)
+	}
+	errno := atFile("write")
 	if refused(fd) {
 		return -1, failing
 	}
-	n, err := syscall.RealWrite(fd, data)
-	if opened[fd] != "" && reliable(err) {
-		end, _ := syscall.Seek(fd, 0, io.SeekCurrent)
-		emit('w', uint32(fd), end-int64(n), data[:n])
+	if errno != 0 {
+		offset, _ := syscall.Seek(fd, 0, io.SeekCurrent)
+		data = somePages(data, offset)
 	}
-	return n, err
+	n, err := syscall.RealWrite(fd, data)
+	if !reliable(err) {
+		return n, err
+	}
+	end, _ := syscall.Seek(fd, 0, io.SeekCurrent)
+	return written(fd, data[:n], end-int64(n), errno)
 }
 
 func pwrite(fd int, data []byte, offset int64) (int, error) {
+	if opened[fd] == "" {
+		return syscall.RealPwrite(fd, data, offset)
+	}
+	errno := atFile("write")
 	if refused(fd) {
 		return -1, failing
 	}
-	n, err := syscall.RealPwrite(fd, data, offset)
-	if opened[fd] != "" && reliable(err) {
-		emit('w', uint32(fd), offset, data[:n])
+	if errno != 0 {
+		data = somePages(data, offset)
 	}
-	return n, err
+	n, err := syscall.RealPwrite(fd, data, offset)
+	if !reliable(err) {
+		return n, err
+	}
+	return written(fd, data[:n], offset, errno)
+}
+
+// somePages returns what a failing write leaves: nothing, or the data up to the end of one of the file's pages.
+func somePages(data []byte, offset int64) []byte {
+	end := offset + rand.Int64N(max(int64(len(data)), 1))
+	return data[:max(end-end%pageBytes-offset, 0)]
+}
+
+// written tells the simulator of a write, and returns its result. Go's library treats a count beside an
+// error like a short write that is followed by a failing one.
+func written(fd int, data []byte, offset int64, errno syscall.Errno) (int, error) {
+	if len(data) > 0 {
+		emit('w', uint32(fd), offset, data)
+	}
+	if errno == 0 {
+		return len(data), nil
+	}
+	flush() // etcd may panic over it
+	return len(data), errno
 }
 
 // reliable reports whether a write succeeded. A full real disk fails the run, and not the member.
@@ -124,6 +163,11 @@ func reliable(err error) bool {
 }
 
 func truncate(fd int, size int64) error {
+	if opened[fd] != "" {
+		if errno := atFile("truncate"); errno != 0 {
+			return errno
+		}
+	}
 	if refused(fd) {
 		return failing
 	}
@@ -146,7 +190,11 @@ func syncFile(fd int, kind byte) error {
 	if opened[fd] == "" {
 		return nil
 	}
-	atFile("sync")
+	if errno := atFile("sync"); errno != 0 {
+		emit('e', uint32(fd), 0, "")
+		flush()
+		return errno
+	}
 	id, done := newID(), make(chan syscall.Errno, 1)
 	syncing[id] = done
 	emit(kind, uint32(fd), int64(id), "")
@@ -168,7 +216,9 @@ func changeName(kind byte, directory int, name, rest string, change func() error
 	if forbidden(directory, name) {
 		return syscall.EROFS
 	}
-	atFile(nameChanges[kind])
+	if errno := atFile(nameChanges[kind]); errno != 0 {
+		return errno
+	}
 	err := change()
 	if inside := resolve(directory, name); err == nil && inside != "" {
 		emit(kind, 0, 0, inside+rest)

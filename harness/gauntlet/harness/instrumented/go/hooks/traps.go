@@ -2,14 +2,15 @@
 
 package hooks
 
-// Traps. A site is a place where etcd, raft or bbolt takes a lock, enters a select, or opens, syncs, renames
-// or removes a file.
+// Traps. A site is a place where etcd, raft or bbolt takes a lock, enters a select, or opens, writes, resizes,
+// syncs, renames or removes a file.
 //
 //  1. A site is named KIND:FUNCTION+LINE, with the line counted from the function's first. So a name means the
 //     same in another release, unless that function was changed.
 //  2. A file operation is named by the server's innermost function, and by its first caller in another package.
 //  3. Once the trap is armed, the simulator is told how often each site is visited.
 //  4. The goroutine that makes the chosen visit of the armed site sends its stack, and waits as for a sync.
+//  5. If the simulator lets it go on with an errno, its file operation fails with that.
 
 import (
 	"path"
@@ -46,12 +47,13 @@ func arm(site string, visit int64) {
 	arming++
 }
 
-func (t *trap) visit() {
+// visit returns the errno with which the operation is to fail, or 0.
+func (t *trap) visit() syscall.Errno {
 	if t.arming != arming {
 		t.arming, t.visits = arming, 0
 	}
 	if t.name == "" || t.visits == mostVisits {
-		return
+		return 0
 	}
 	t.visits++
 	emit('n', 0, t.visits, t.name)
@@ -60,8 +62,9 @@ func (t *trap) visit() {
 		id, done := newID(), make(chan syscall.Errno, 1)
 		syncing[id] = done
 		emit('P', id, 0, stack())
-		<-done
+		return <-done
 	}
+	return 0
 }
 
 // framesOf returns those of etcd, the innermost first.
@@ -118,9 +121,9 @@ func atSelect() {
 	found.visit()
 }
 
-func atFile(operation string) {
+func atFile(operation string) syscall.Errno {
 	if armedVisit == 0 {
-		return
+		return 0
 	}
 	var callers [24]uintptr
 	depth := runtime.Callers(2, callers[:])
@@ -129,7 +132,7 @@ func atFile(operation string) {
 		found = fileSite(operation, framesOf(callers[:depth]))
 		fileSites[callers] = found
 	}
-	found.visit()
+	return found.visit()
 }
 
 // fileSite returns the same trap for all stacks with one name, so that their visits are counted together.
