@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import Awaitable, Callable, Container, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 
 from gauntlet.api.errors import RpcError
@@ -52,6 +52,8 @@ class ClientPool:
         self._open: list[tuple[Client, EtcdClient | None]] = []
         self.lent_in_phase: list[Client] = []
         self._lent_before: list[Client] = []
+        self._extra_seconds = 0.0
+        self._usual_timeouts: dict[Client, float] = {}  # of the clients that wait longer now
 
     def connect(self, member: str) -> Client:
         there = self._target.spares.get(member) or self._target.members[member]
@@ -131,10 +133,29 @@ class ClientPool:
             self._logins,
         )
         client.lacks = self._lacks
+        self._wait_longer(client)
         if self._user is not None:
             client.be(*self._user)
         self._open.append((client, None))
         return client
+
+    @contextmanager
+    def waiting_longer(self, seconds: float) -> Iterator[None]:
+        """Adds so much to the timeout of every call that begins within it."""
+        self._extra_seconds = seconds
+        for client, _ in self._open:
+            self._wait_longer(client)
+        try:
+            yield
+        finally:
+            for client, timeout in self._usual_timeouts.items():
+                client.timeout = timeout
+            self._extra_seconds, self._usual_timeouts = 0.0, {}
+
+    def _wait_longer(self, client: Client) -> None:
+        if self._extra_seconds:
+            self._usual_timeouts[client] = client.timeout
+            client.timeout += self._extra_seconds
 
     def _timeout_at(self, member: str) -> float:
         """The default grows for a distant member. A timeout that the user has chosen stays."""

@@ -7,6 +7,7 @@ Rules:
 3. Every member counts its sites, from the stimulus until the first action or until the members serve again.
 4. A trap that is not reached is a refused fault, and the actions are left out.
 5. The first audit that finds damage ends the run.
+6. Clients wait longer by the time that a trap may hold their request, or its response would never be checked.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from typing import Any, Final
 
 from gauntlet.harness.engine import stimuli
 from gauntlet.harness.engine.audit import Audit
+from gauntlet.harness.engine.clients import ClientPool
 from gauntlet.harness.engine.load import Load
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder, RunClock
@@ -55,6 +57,7 @@ class Scene:
     context: FaultContext
     clock: RunClock
     recorder: Recorder
+    clients: ClientPool
 
 
 class EpisodePlayer:
@@ -99,10 +102,12 @@ class EpisodePlayer:
         roles = await self._roles()
         member, began, lines = roles[episode.target], scene.clock.seconds(), scene.recorder.counts.total
         played.member = member
+        hold = self._random.choice(HOLDS) if episode.trap else 0.0
         async with scene.schedule.one_phase(scene.clock) as inject:
             try:
                 self._load.rest(not episode.load)
-                await self._stimulate_and_act(episode, roles, inject, played)
+                with scene.clients.waiting_longer(self._longest_delay(episode, hold)):
+                    await self._stimulate_and_act(episode, roles, hold, inject, played)
             finally:
                 self._load.rest(True)
                 self._release()
@@ -137,7 +142,7 @@ class EpisodePlayer:
         return {LEADER: names[0], FOLLOWER: names[:2][-1], OTHER: names[:3][-1]}
 
     async def _stimulate_and_act(
-        self, episode: Episode, roles: dict[str, str], inject: Inject, played: Played
+        self, episode: Episode, roles: dict[str, str], hold: float, inject: Inject, played: Played
     ) -> None:
         member, context = played.member, self._scene.context
         traps = {name: there.trap for name, there in self._members.items() if there.trap}
@@ -157,7 +162,7 @@ class EpisodePlayer:
             params = {"members": [member], "site": episode.trap, "visit": episode.visit}
             started.append(inject(PlannedFault(next(self._ids), Trap, 0.0, 0.0, params), context))
         if played.sprung:
-            await _until_set(traps[member].released, seconds=self._random.choice(HOLDS))
+            await _until_set(traps[member].released, seconds=hold)
         if played.sprung or not episode.trap:
             for name in episode.do:
                 started.append(self._act(name, episode, played, inject))
@@ -169,6 +174,20 @@ class EpisodePlayer:
             await fault
         await ended(settled)
         played.taken = not started[0].done() or started[0].result() is not False
+
+    def _longest_delay(self, episode: Episode, hold: float) -> float:
+        """Returns the seconds for which the trap and the actions on it can hold up a response."""
+        if not episode.trap:
+            return 0.0
+        seconds = hold
+        for name in episode.do:
+            kind = self._faults.get(name)
+            if kind and issubclass(kind, Kill):
+                break
+            seconds += self._patience(name)
+            if kind and kind.only_holds:  # as a pause, which outlasts the trap
+                seconds += self._election * max(stimuli.ELECTIONS)
+        return seconds
 
     def _patience(self, action: str) -> float:
         """A fault that only holds the member goes on beside the next action."""

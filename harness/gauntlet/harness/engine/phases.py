@@ -565,7 +565,9 @@ class Play:
 
     async def _play_episodes(self, schedule: Schedule, context: FaultContext) -> None:
         audit = self._audit
-        scene = Scene(self.prepared, self._load, audit, schedule, context, self.clock, self._recorder)
+        scene = Scene(
+            self.prepared, self._load, audit, schedule, context, self.clock, self._recorder, self._clients
+        )
         try:
             await EpisodePlayer(scene, self.members.episodes).run()
         finally:
