@@ -49,7 +49,9 @@ def decisive_faults(
     crashing = [member, *others] if random.random() < ALL_CRASH else [member]
     found = []
     if SnapshotRecovery in usable:
-        params = SnapshotRecovery.draw(random, members) | {"members": [member]}
+        # A member that was only paused may find what it has missed in its sockets.
+        certain = {"members": [member], "by": random.choice(("kill", "cut")), "more_entries": 100}
+        params = SnapshotRecovery.draw(random, members) | certain
         found.append(DecisiveFault(SnapshotRecovery, params, SnapshotRecovery.seconds[0], False))
     if Power in usable:
         params = {"members": crashing, "syncs": random.randint(1, 3), "again": random.randint(1, 3)}
