@@ -26,9 +26,9 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.episode import Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HUNT, HuntDirectory, read_asked
+from gauntlet.harness.hunt.findings import counts
 from gauntlet.harness.hunt.repeat import Has, Repeatable, TooRare, measured, tried_on
 from gauntlet.harness.hunt.simulate import warm_up
-from gauntlet.harness.hunt.sitting import counts
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.records.rundir import RUNS, read_lines

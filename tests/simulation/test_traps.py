@@ -85,9 +85,9 @@ def test_the_lost_rename_is_named_and_replays_from_a_dask_worker(tmp_path):
     for words in (
         ".snap.db to db",
         "/blob/v3.7.4/server/storage/mvcc/watchable_store.go#L",
-        "--snapshot-count=10",
     ):
         assert words in page
+    assert "stock etcd" not in page, "which has no traps"
 
 
 @pytest.mark.integration

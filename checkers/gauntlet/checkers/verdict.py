@@ -36,8 +36,9 @@ class Explanation(TypedDict, total=False):
     values_alone: Any  # format 1: the verdict without revisions
     steps: list[dict[str, Any]]  # of a cycle of transactions
     disagreement: str  # between their values and their revisions
-    headline: str  # these two are added by `story.tell`
+    headline: str  # these three are added by `story.tell`
     story: list[dict[str, Any]]
+    changes: list[dict[str, Any]]  # of the members, alarms or permissions that it is about, as in `story`
     check: str  # these two are added by a diagnosis
     damage: str  # what stays wrong in which member; the headline begins with it
 

@@ -15,13 +15,13 @@ from gauntlet.harness.cli import call
 from gauntlet.harness.cli.terminal.result import body, headline
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.hunt.attempt import Outcome
-from gauntlet.harness.hunt.damage import symptom_of
 from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.report import write_report
 from gauntlet.harness.hunt.symptoms import DAMAGE, Symptom
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.run import conclude
 from porcupine.search import Verdict
 
@@ -61,7 +61,7 @@ def test_every_output_begins_with_the_same_damage(tmp_path, capsys):
     assert call(["check", str(directory.path), "--json"]) == 1
     assert json.loads(capsys.readouterr().out)["explanation"]["headline"] == result.headline
 
-    symptom = symptom_of(diagnosis, directory)
+    symptom = Symptom.of_damage(diagnosis, members_of(directory))
     outcome = Outcome(Plan.from_json(directory.read_plan()), faults=("f1",), directory=directory.path)
     write_report(Finding(symptom, outcome), tmp_path)
     assert f"**The member:** {damage}" in (tmp_path / "report.md").read_text()

@@ -129,11 +129,10 @@ def test_one_bug_is_one_damage_that_blames_the_member_and_the_crash(tmp_path):
     assert page.startswith("# A member loses revisions after a crash")
     for words in (
         f"**The member:** {member} ",
-        f"# kill -9 {member}",
         f"**The log of {member}**",
-        "etcdctl --endpoints=$m",
     ):
         assert words in page
+    assert "stock etcd" not in page, "this store is not etcd"
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in (2, 3))])

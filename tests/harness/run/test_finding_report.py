@@ -28,6 +28,6 @@ def test_the_last_calls_before_a_panic_are_told(write_run: Any, operation: Any, 
     symptom = symptoms(conclude(RunDirectory(path)).record.checks, {})[0]
     write_report(Finding(symptom, Outcome(Plan(), directory=path)), tmp_path)
     report = (tmp_path / REPORT).read_text()
-    assert report.startswith("# panic: boom: m1 said it\n")
+    assert report.startswith("# panic: boom\n")
     assert "deadly" in report
     assert "too late" not in report

@@ -16,6 +16,7 @@ from typing import Any, Final
 from gauntlet.checkers.codes import LOST_WITH_THE_POWER, Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.words import gap, text
+from gauntlet.checkers.explain.administration import OF_MEMBERS
 from gauntlet.checkers.verdict import Explanation
 from porcupine.history import Operation
 
@@ -217,6 +218,8 @@ def _plainly(explanation: Explanation) -> str:
     told = sorted(explanation["story"], key=lambda each: each.get("outcome") != "unknown")
     sentence = str(explanation.get("text")).partition(". ")[0].removesuffix(".")
     if not told or explanation.get("code") == Code.UNREQUESTED_WRITE.id:  # it names the writes before that
+        return sentence
+    if explanation.get("guarantee") in (*OF_MEMBERS, "alarms"):  # a list is too long for a headline
         return sentence
     if any("watcher" in record for record in explanation.get("records") or ()):
         return sentence.partition(", though ")[0]  # its operation is the write, which is not wrong

@@ -3,13 +3,14 @@ who, where, what and when, and the faults that were active then."""
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.calls import CALLS, Other
 from gauntlet.checkers.etcd.words import operation_words, text
+from gauntlet.checkers.explain.administration import earlier_changes, other_words
 from gauntlet.checkers.explain.headline import headline
 from gauntlet.checkers.guarantees import active
 from gauntlet.checkers.object_words import WORDS
@@ -41,13 +42,6 @@ def describe(operation: Operation) -> str:
     return WORDS.describe(operation)
 
 
-def other_words(operation: Operation) -> str:
-    """A call that no model knows, by its name in the protocol."""
-    call: Any = operation.call
-    asked = ", ".join(f"{name} {value!r}" for name, value in call.request.items())
-    return f"{call.rpc}({asked[:200]}) -> {operation.outcome.value}"
-
-
 def subject(operation: Operation) -> tuple[str, Hashable]:
     """(what was done, on which key)."""
     call: Any = operation.call
@@ -69,12 +63,15 @@ def subject(operation: Operation) -> tuple[str, Hashable]:
 
 def tell(explanation: Explanation, run: Run) -> None:
     """Adds ``story`` (its operations, the first called first), ``headline`` (all of it in one short sentence)
-    and ``faults``, and names the faults in its text."""
+    and ``faults``, and names the faults in its text. One about members, alarms or permissions also gets the
+    earlier ``changes`` of those."""
     wanted = set(explanation.get("operations") or ())
     every = (*run.history, *run.objects) if wanted else ()
     named = [operation for operation in every if operation.id in wanted]
     told = [_told(operation, run.faults) for operation in named[:MOST_TOLD]]
     explanation["story"] = told
+    if changes := earlier_changes(explanation, named, run):
+        explanation["changes"] = [_told(operation, run.faults) for operation in changes]
     if "headline" not in explanation:
         explanation["headline"] = headline(explanation, named, run.history)
     if not explanation.get("faults"):
@@ -117,15 +114,9 @@ def in_words(explanation: Explanation) -> list[str]:
     if adds and explanation.get("text", "").rstrip(".") != headline.rstrip("."):
         lines += ["", explanation["text"]]
     if told:
-        lines += ["", "the operations:"]
-    for each in told:
-        where = f" on {each['member']}" if each.get("member") else ""
-        when = (
-            f"{each['called']} to {each['returned']}" if each["returned"] else f"called at {each['called']}"
-        )
-        lines.append(f"  #{each['id']}  {each['text']}, client {each['client']}{where}, {when}")
-        if each["faults"]:
-            lines.append(f"      faults then: {', '.join(each['faults'])}")
+        lines += ["", "the operations:", *_listed(told)]
+    if changes := explanation.get("changes"):
+        lines += ["", "the last changes before that:", *_listed(changes)]
     expectations = explanation.get("expectations") or ()
     if expectations:
         lines += ["", f"{what_was_due(explanation)}:"]
@@ -134,6 +125,17 @@ def in_words(explanation: Explanation) -> list[str]:
             f"  {each['description']}: {each['reason']}; expected {each['expected']}, got {each['got']}"
         )
     return lines
+
+
+def _listed(told: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    for each in told:
+        where = f" on {each['member']}" if each.get("member") else ""
+        when = (
+            f"{each['called']} to {each['returned']}" if each["returned"] else f"called at {each['called']}"
+        )
+        yield f"  #{each['id']}  {each['text']}, client {each['client']}{where}, {when}"
+        if each["faults"]:
+            yield f"      faults then: {', '.join(each['faults'])}"
 
 
 def explained(explanation: explain.Explanation) -> Explanation:

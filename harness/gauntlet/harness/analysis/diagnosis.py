@@ -7,14 +7,16 @@ from dataclasses import replace
 from typing import Any
 
 from gauntlet.checkers.explain.diagnosis import Diagnosis, diagnose
+from gauntlet.checkers.explain.last_fault import LOOK_BACK
 from gauntlet.checkers.registry import applied, find
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.parts import APPLICATION
 from gauntlet.harness.analysis.timed_logs import read_logs
+from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.records.schema import Results, members_of
+from gauntlet.harness.records.schema import Members, Results, members_of
 from msgspec import convert, to_builtins
 from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict
@@ -26,6 +28,15 @@ _INSTALLS_SNAPSHOT = b'"msg":"applying snapshot"'  # in etcd's log
 def diagnosis_in(results: Mapping[str, Any]) -> Diagnosis | None:
     """Returns None for a run without a finding, and for one that an earlier release has checked."""
     return convert(results[DIAGNOSIS], Diagnosis) if results.get(DIAGNOSIS) else None
+
+
+def lead_up(diagnosis: Diagnosis, members: Members, end_ns: int) -> tuple[int, int]:
+    """Returns the time that led to the first damage, in ns: from the episode of the last fault until the
+    damage showed. end_ns: of the run, for damage that has no time of its own."""
+    at_ns = diagnosis.at_ns or next((death.at_ns for death in members.died), end_ns)
+    cause = diagnosis.last_fault.start_ns if diagnosis.harm and diagnosis.last_fault else at_ns
+    begun = [played.start_ns for played in members.episodes if played.start_ns <= cause]
+    return begun[-1] if begun else min(cause, at_ns - LOOK_BACK), at_ns
 
 
 def diagnose_run(directory: RunDirectory, run: Run, checks: Sequence[CheckResult]) -> Diagnosis | None:
@@ -41,7 +52,8 @@ def diagnose_run(directory: RunDirectory, run: Run, checks: Sequence[CheckResult
 
 
 def add_diagnosis(directory: RunDirectory, results: Results, run: Run) -> None:
-    """Sets `results.diagnosis` if the store is at fault, and makes the first damage the explanation."""
+    """Sets `results.diagnosis` if the store is at fault, and makes the first damage the explanation.
+    Also sets `results.grave_bugs`."""
     if results.parts and results.parts.blamed in ("application", "command"):
         return
     with gc_paused():
@@ -53,6 +65,10 @@ def add_diagnosis(directory: RunDirectory, results: Results, run: Run) -> None:
         results.diagnosis = to_builtins(found)
         if results.verdict is Verdict.INVALID and (results.explanation or found.harm):
             results.explanation = found.finding
+            if isinstance(run.known, Lookalikes):
+                failed = (check for check in results.checks if check.verdict is Verdict.INVALID)
+                findings = (finding for check in failed for finding in check.findings)
+                results.grave_bugs = run.known.fitting(findings, found)
 
 
 def _damage_by_known_bug(directory: RunDirectory, record: Results, run: Run) -> Diagnosis | None:

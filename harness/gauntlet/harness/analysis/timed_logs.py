@@ -3,7 +3,7 @@
 Members log JSON lines with wall-clock times; members.json says which of them was second 0. Where it does not
 (runs of older versions, somebody else's cluster) the logs are only linked. A window of time shows its most
 telling lines: elections, starts and ends first, then warnings, then the rest; lines that differ in numbers
-only are shown once, with their count.
+only are shown once, with their count. A member's lines keep the order of its log, whatever its clock did.
 """
 
 from __future__ import annotations
@@ -18,13 +18,16 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from gauntlet.checkers.environment.effects import NEVER
 from gauntlet.harness.application.output import log_of, read_output, readable
-from gauntlet.harness.records.schema import Members
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.schema import FaultRecord, Members, faults_of
 
 MOST_BYTES = 64_000_000  # of one log; what comes later is not on the time axis
 LONGEST_LINE = 220  # characters of a line that is shown
 MOST_OUTPUT = 20_000  # lines of one copy of a command
 BINS = 240  # pieces of the time axis in which lines are counted
+_CLOCK_SLACK = 10**9  # ns by which a clock may have been set before or after the time in the fault's record
 
 _HEAD = re.compile(rb'^\{"level":"(\w+)","ts":"([^"]+)"')
 _ID = re.compile(rb'"local-member-id":"([0-9a-f]+)"')
@@ -57,6 +60,15 @@ class Shown(NamedTuple):
     times: int
 
 
+class _Period(NamedTuple):
+    """Of the run. In it a member's clock ran at one `rate`, and at its start that was `ahead_ns`."""
+
+    start_ns: int
+    end_ns: int
+    ahead_ns: int
+    rate: float
+
+
 @dataclass(slots=True)
 class Logs:
     """`files`: every log there is, by the name of its process. `lines`: those of members, by time."""
@@ -78,8 +90,8 @@ class Logs:
                 continue
             found[alike] = Shown(line.at_ns, line.member, line.warns, said, 1)
             ranks[alike] = 0 if _TELLING.search(line.raw) else 1 if line.warns or line.plain else 2
-        chosen = sorted(found, key=lambda alike: (ranks[alike], found[alike].at_ns))[:most]
-        return sorted(found[alike] for alike in chosen)
+        chosen = set(sorted(found, key=ranks.__getitem__)[:most])
+        return [shown for alike, shown in found.items() if alike in chosen]
 
     def axis(self, end_ns: int, begin_ns: int = 0) -> Mapping[str, Any] | None:
         """For the chart: per member the pieces of time in which it logged something, each with how many
@@ -134,9 +146,14 @@ def read_logs(run: Path, members: Members) -> Logs:
     if not (begin and begin.at):
         return logs
     zero = datetime.fromisoformat(begin.at)
+    clocks = [
+        fault
+        for fault in faults_of(RunDirectory(run))
+        if fault.name == "clock" and not fault.evidence.refused
+    ]
     for name, path in logs.files.items():
         if name in members.versions:
-            _read(logs, name, path, zero)
+            _read(logs, name, path, zero, _Clock([fault for fault in clocks if name in fault.targets]))
     for name in dict.fromkeys(each.process for each in members.exits):
         if (path := log_of(run, name)).is_file():
             logs.files[name] = path
@@ -156,7 +173,38 @@ def _files(run: Path) -> Sequence[Path]:
     return own or (sorted((run.parent.parent / "members").glob("*.log")) if run.parent.name == "runs" else [])
 
 
-def _read(logs: Logs, name: str, path: Path, zero: datetime) -> None:
+class _Clock:
+    """Turns the times in one member's log, line after line, into times of the run.
+
+    A fault `clock` sets the member's clock off by seconds or more, and may slow it. Its end takes the jump
+    back, but what the slow clock has lost stays lost.
+    """
+
+    def __init__(self, faults: Sequence[FaultRecord]) -> None:
+        self._periods: list[_Period] = []
+        start_ns = lost_ns = 0
+        for fault in sorted(faults, key=attrgetter("start_ns")):
+            jump_ns, rate = round(fault.params.get("ahead_seconds", 0) * 1e9), fault.params.get("rate", 1)
+            end_ns = fault.start_ns if fault.end_ns is None else fault.end_ns
+            self._periods.append(_Period(start_ns, fault.start_ns, -lost_ns, 1))
+            self._periods.append(_Period(fault.start_ns, end_ns, jump_ns - lost_ns, rate))
+            start_ns, lost_ns = end_ns, lost_ns + round((end_ns - fault.start_ns) * (1 - rate))
+        self._periods.append(_Period(start_ns, NEVER, -lost_ns, 1))
+        self._last_ns = -NEVER
+
+    def time_of(self, logged_ns: int) -> int:
+        """Takes the first period that is not over and can have shown this time. It never goes back."""
+        for number, period in enumerate(self._periods):
+            at_ns = period.start_ns + round((logged_ns - period.ahead_ns - period.start_ns) / period.rate)
+            earliest_ns = max(self._last_ns, period.start_ns if number else -NEVER)
+            if earliest_ns - _CLOCK_SLACK <= at_ns <= period.end_ns + _CLOCK_SLACK:
+                self._last_ns = max(self._last_ns, at_ns)
+                del self._periods[:number]
+                break
+        return self._last_ns
+
+
+def _read(logs: Logs, name: str, path: Path, zero: datetime, clock: _Clock) -> None:
     with path.open("rb") as file:
         for raw in file.read(MOST_BYTES).splitlines():
             head = _HEAD.match(raw)
@@ -170,5 +218,5 @@ def _read(logs: Logs, name: str, path: Path, zero: datetime) -> None:
                 own = _ID.search(raw)
                 if own is not None:
                     logs.names[own[1].decode()] = name
-            at_ns = since // timedelta(microseconds=1) * 1000
+            at_ns = clock.time_of(since // timedelta(microseconds=1) * 1000)
             logs.lines.append(Line(at_ns, name, head[1] in _WARNINGS, raw))

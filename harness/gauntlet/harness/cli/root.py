@@ -2,7 +2,7 @@
 
 Exit codes: 0 valid, 1 invalid, 2 unknown, 3 the harness could not do its work (wrong usage, a target that
 does not start, an interrupted run). Wrong usage is 3 and not 2, as elsewhere, because 2 is a verdict.
-4: the command that a run wraps failed, and no check did.
+4: the command that a run wraps failed, and no check did. `bisect --checkout` has 128 in place of 3.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from gauntlet.harness.engine.blame import in_a_line
 from gauntlet.harness.settings.config import read_config
 from gauntlet.harness.tools.interrupt import EXIT_CODE
 
+STOPS_GIT = 128  # the exit code at which `git bisect run` gives up
 _NAMES = [name for commands in COMMANDS.values() for name in commands]
 _IN_LISTS = ("faults", "workloads", "checks")  # the others have a module each
 _NOT_LOADED = click.Command(None)
@@ -63,6 +64,19 @@ def main(context: click.Context, version: bool) -> None:
 
 def call(arguments: Sequence[str]) -> int:
     """The exit code of `gauntlet ARGUMENTS`."""
+    code = _exit_code(arguments)
+    if code == EXIT_CODE and _runs_under_git(arguments):
+        return STOPS_GIT
+    return code
+
+
+def _runs_under_git(arguments: Sequence[str]) -> bool:
+    """`git bisect run` takes 3 for a bad commit. The words decide, because they may not parse."""
+    options = [word.partition("=")[0] for word in arguments]
+    return options[:1] == ["bisect"] and "--checkout" in options
+
+
+def _exit_code(arguments: Sequence[str]) -> int:
     try:
         code = main.main(list(arguments), PROGRAM, complete_var=COMPLETE, standalone_mode=False)
     except click.UsageError as error:

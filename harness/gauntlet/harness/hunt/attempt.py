@@ -17,18 +17,28 @@ from pathlib import Path
 from typing import Any, Self
 
 import msgspec
+from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.engine.blame import in_a_line
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Command
-from gauntlet.harness.hunt.damage import symptom_of, window
-from gauntlet.harness.hunt.symptoms import COMMAND, DAMAGE, START, Symptom, alike, evidence, symptoms
+from gauntlet.harness.hunt.symptoms import (
+    COMMAND,
+    DAMAGE,
+    GRAVE,
+    START,
+    Symptom,
+    alike,
+    errors_in,
+    evidence,
+    findings_by_symptom,
+)
 from gauntlet.harness.instrumented.coverage import PROFILE
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
 from gauntlet.harness.records.runs import RunSummary, summary
-from gauntlet.harness.records.schema import Ending, Played, faults_of, members_of
+from gauntlet.harness.records.schema import Ending, Played, faults_of, members_of, results_of
 from gauntlet.harness.run import RunResult, record
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
 from gauntlet.harness.tools.launcher import end_with
@@ -57,6 +67,7 @@ class Outcome:
     episodes: tuple[Played, ...] = ()  # those that began
     suspects: tuple[str, ...] = ()  # the names of the faults of a command's run, the likeliest cause first
     stopped_command: bool = False  # a copy still ran when the duration was over
+    grave_bugs: tuple[tuple[Symptom, str], ...] = ()  # the symptoms that fit one, each with its reference
 
     def __str__(self) -> str:
         said = self.failed or "; ".join(self.reasons) or self.verdict.value
@@ -75,7 +86,12 @@ class Outcome:
         """Damage without an activity, as earlier releases stored all of it, is shown by any activity."""
         if symptom.check == DAMAGE and not symptom.call:
             return symptom in (replace(shown, call="") for shown in self.symptoms)
-        return symptom in self.symptoms
+        return self.sign_of(symptom) in self.symptoms
+
+    def sign_of(self, symptom: Symptom) -> Symptom:
+        """Returns the first symptom by which this run shows a grave bug. Any other is returned as it is."""
+        signs = (sign for sign, reference in self.grave_bugs if Symptom(GRAVE, reference) == symptom)
+        return next(signs, symptom)
 
     def to_json(self) -> dict[str, Any]:
         return dict(msgspec.to_builtins(self, enc_hook=str))
@@ -132,14 +148,9 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
     lines = list(read_lines(played.history_file)) if shows else []
     rpcs = {each["id"]: each["rpc"] for each in lines if "rpc" in each}
     told = json.loads(directory.simulation_file.read_text(encoding="utf-8")) if simulated else {}
-    shown = symptoms(result.record.checks, rpcs)
     diagnosis = result.diagnosis if result.verdict is Verdict.INVALID else None
-    if diagnosis and (damage := symptom_of(diagnosis, played)):
-        since_ns, _ = window(diagnosis, played, lines)
-        later = {
-            known for known, about in evidence(result.record.checks) if (about.get("at_ns") or 0) > since_ns
-        }
-        shown = (damage, *(each for each in shown if not (each.known and each in later)))
+    found = findings_by_symptom(result.record.checks, rpcs, errors_in(lines), diagnosis, members_of(played))
+    shown = tuple(found)
     if result.record.failed_command:
         shown += (Symptom(COMMAND, alike(result.record.failed_command)),)
     stored, members = directory.read_plan(), members_of(directory)
@@ -163,6 +174,17 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
         stopped_command=any(
             end.ending is Ending.STOPPED and end.process in plan.copy_names for end in members.exits
         ),
+        grave_bugs=_grave_bugs(played, found) if diagnosis else (),
+    )
+
+
+def _grave_bugs(run: RunDirectory, found: Mapping[Symptom, Explanation]) -> tuple[tuple[Symptom, str], ...]:
+    results = results_of(run)
+    by_code = results.grave_bugs if results else {}
+    return tuple(
+        (symptom, by_code[about["code"]])
+        for symptom, about in found.items()
+        if about.get("code") in by_code and not symptom.known
     )
 
 

@@ -3,7 +3,8 @@
     hunt.json        what was asked for, and what members can be told
     runs.jsonl       a line for each run that ended, with the second of the hunt at which it did
     episodes.json    which sites each stimulus reaches, and what has been tried at each
-    runs/            the run directories that are shown: of each finding the first run, and the smallest
+    runs/            the run directories that are shown: of each finding the first run with each symptom,
+                     and the smallest
     findings/NAME/   report.md for the store's maintainers, the same as report.html, and finding.json
     index.html       the findings, and all runs
     coverage.out     with --coverage: the statements that any run has reached
@@ -27,23 +28,29 @@ import msgspec
 from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.hunt.aim import Table
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
-from gauntlet.harness.hunt.findings import Finding, Findings
+from gauntlet.harness.hunt.findings import Finding, Findings, counts
 from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.script import MEMBERS
-from gauntlet.harness.hunt.symptoms import Symptom
+from gauntlet.harness.hunt.symptoms import GRAVE, Symptom
 from gauntlet.harness.instrumented.coverage import Profile
 from gauntlet.harness.plan import Plan, describe_target, option_of, redacted_values
 from gauntlet.harness.records.formats import HUNT_FORMAT
 from gauntlet.harness.records.rundir import FAILED, LineWriter, write_lines
 from gauntlet.harness.records.runs import HUNT_FILE, RunSummary
-from gauntlet.harness.report.html import chip, table, text
+from gauntlet.harness.report.html import chip, fold, numbers, table, text
 from gauntlet.harness.report.index import link, write_index
 from gauntlet.harness.report.markdown import page_of
 from porcupine.files import only_utf8, plain_or_gzip, read_document, read_lines
 from porcupine.search import Verdict
 
 HUNT: Final = HUNT_FILE
-_BESIDE = ("written", "sites", "suspects", "stopped_command")  # the fields of an outcome that format 1 lacks
+_BESIDE = (
+    "written",
+    "sites",
+    "suspects",
+    "stopped_command",
+    "grave_bugs",
+)  # of an outcome; format 1 lacks them
 TABLE: Final = "episodes.json"
 TABLE_SECONDS: Final = 20.0  # between two writes of it
 FINDING: Final = "finding.json"
@@ -55,6 +62,7 @@ class _Asked(msgspec.Struct):
     settings: list[list[str]]
     jobs: int | None = None
     delays: bool = False
+    extended_by: float = 0.0  # seconds, the last time
 
 
 @contextmanager
@@ -86,21 +94,25 @@ def read_asked(path: Path) -> dict[str, Any]:
 
 
 def read_finding(folder: Path) -> tuple[Symptom, Outcome, bool]:
-    """Its symptom, a run that shows it, and whether that is shrunk. It only reads: the hunt may go on."""
+    """Its symptom, a run that shows it, and whether that is shrunk. It only reads: the hunt may go on.
+
+    Of a grave bug it returns the symptom that the checks gave, which any release can show.
+    """
     with _reading(file := folder / FINDING):
         HUNT_FORMAT.check(value := read_document(file, json.loads), file)
         symptom = Symptom(**value["symptom"])
         if value["small"] is not None:
-            return symptom, Outcome.from_json(value["small"]), True
+            small = Outcome.from_json(_whole("small", value))
+            return small.sign_of(symptom), small, True
     runs = plain_or_gzip(file := folder.resolve().parent.parent / "runs.jsonl")
     with _reading(file):
         lines = filter(str.strip, _complete_lines(runs) if runs else ())
-        showing = [
-            run for line in lines if (run := Outcome.from_json(json.loads(line)["outcome"])).shows(symptom)
-        ]
+        outcomes = (Outcome.from_json(_whole("outcome", json.loads(line))) for line in lines)
+        showing = [run for run in outcomes if run.shows(symptom)]
     if not showing:
         raise HarnessError(f"{file} lacks the run that found {folder}")
-    return symptom, min(showing, key=lambda run: not run.plan.episodes), False
+    example = min(showing, key=lambda run: not run.plan.episodes)
+    return example.sign_of(symptom), example, False
 
 
 def _complete_lines(path: Path) -> list[str]:
@@ -125,6 +137,11 @@ def _stored(name: str, outcome: Outcome) -> dict[str, Any]:
         tested = value["summary"].pop("tested")
     beside = {field: value.pop(field) for field in _BESIDE}
     return {"tested": tested, **beside, name: value}
+
+
+def _whole(name: str, record: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the outcome that `_stored` has put under this name, with the fields that stand beside it."""
+    return {**{field: record[field] for field in _BESIDE if field in record}, **record[name]}
 
 
 def _write(path: Path, value: Mapping[str, Any]) -> None:
@@ -157,6 +174,7 @@ class HuntDirectory:
         self.asked: Mapping[str, Any] = self._with_secrets(saved)
         self.outcomes: list[Outcome] = []
         self.spent = 0.0
+        self._folders: dict[Symptom, Path] = {}  # earlier releases have named some of them otherwise
         self._runs = self.path / "runs"
         self.coverage = Profile.read(self.path)
         self._read()
@@ -179,7 +197,7 @@ class HuntDirectory:
 
     def extend(self, seconds: float) -> None:
         """The hunt is to go on for so long from now, also after another interruption."""
-        self.asked = {**self.asked, "seconds": self.spent + seconds}
+        self.asked = {**self.asked, "seconds": self.spent + seconds, "extended_by": seconds}
         given = self.asked["given"]
         changed = {name: value for name, value in given.items() if self._saved.get(name) != value}
         _write(self.path / HUNT, {**self.asked, "given": given | redacted_values(changed)})
@@ -232,7 +250,11 @@ class HuntDirectory:
         self.coverage.write(self.path)
 
     def folder(self, finding: Finding) -> Path:
-        return self.path / "findings" / finding.symptom.slug
+        return self._folders.get(finding.symptom) or self.path / "findings" / finding.symptom.slug
+
+    def remove(self, finding: Finding) -> None:
+        """Of one that another finding has taken in. Its first run stays."""
+        shutil.rmtree(self.folder(finding), ignore_errors=True)
 
     def write(self, finding: Finding) -> None:
         """What was learned of it since its first run."""
@@ -255,6 +277,7 @@ class HuntDirectory:
                 symptom = Symptom(**value["symptom"])
                 if not any(each.shows(symptom) for each in self.outcomes):
                     raise HarnessError(f"{self._runs_file} lacks the run that found {file.parent}")
+                self._folders[symptom] = file.parent
                 if (finding := findings.found.get(symptom)) is not None:
                     finding.showed, finding.tries = value["showed"], value["tries"]
                     finding.small = None if value["small"] is None else self._placed("small", value)
@@ -263,25 +286,48 @@ class HuntDirectory:
     def write_index(self, findings: Findings, patch: Sequence[str] = ()) -> Path:
         """The page of the whole hunt. patch: what is said of its coverage."""
         runs = [self._listed(each, each.summary, findings) for each in self.outcomes if each.summary]
-        runs += [_failed(each, self.path) for each in self.outcomes if each.failed and not each.summary]
-        rows = [
-            (
-                f'<a href="{link(self.path, self._write_page(each))}">{text(each.title)}</a>',
-                self._linked(each.example),
-                f"{each.times}",
-                f"{each.showed} of {each.tries}" if each.tries else "",
-            )
-            for each in sorted(findings, key=lambda each: each.symptom.known)
+        runs += [_unrecorded(each, self.path) for each in self.outcomes if not each.summary]
+        ranked = sorted(findings, key=lambda finding: (finding.symptom.known, finding.symptom.names_a_bug))
+        rows = [self._row(finding) for finding in ranked]
+        heads = ("Kind", "Finding", "Example", "Runs", "Reproduced")
+        listed = table(heads, rows, (2, 3, 4)) if rows else ""
+        searched = numbers((f"{number:,}", what) for what, number in self._searched().items() if number)
+        searched += self._covered(patch)
+        return write_index(self.path, runs, listed, self._result(findings), searched)
+
+    def _row(self, finding: Finding) -> tuple[str, ...]:
+        title = f'<a href="{link(self.path, self._write_page(finding))}">{text(finding.title)}</a>'
+        others = [
+            (text(symptom), self._linked(run), str(finding.besides[symptom]))
+            for symptom, run in finding.runs_with.items()
         ]
-        heads = ("Finding", "Example", "Runs", "Reproduced")
-        listed = (table(heads, rows, (2, 3)) if rows else "") + self._covered(patch)
-        return write_index(self.path, runs, listed, self._result(findings))
+        if others:
+            title += fold(
+                f"{counted(len(others), 'symptom')} in its runs",
+                table(("Symptom", "Example", "Runs"), others, (1, 2)),
+            )
+        if finding.bug:
+            kind = (
+                chip("known, grave", "invalid") if finding.symptom.check == GRAVE else chip("known", "plain")
+            )
+        else:
+            kind = chip("new", "invalid") if finding.sure else chip("unconfirmed", "unknown")
+        reproduced = f"{finding.showed} of {finding.tries}" if finding.tries else ""
+        return kind, title, self._linked(finding.example), str(finding.times), reproduced
+
+    def _searched(self) -> dict[str, int]:
+        """Returns the numbers that say how much the hunt has searched, by what they count."""
+        return {
+            "operations": sum(outcome.operations for outcome in self.outcomes),
+            "workloads": len({outcome.plan.workload for outcome in self.outcomes}),
+            **_aimed_at(self.table),
+        }
 
     def _result(self, findings: Findings) -> str:
         given = self.asked["given"]
         new = findings.new(bool(given.get("strict")))
         verdict = "invalid" if new else "unknown" if findings.proves_little or not findings.runs else "valid"
-        said = f"{counted(len(new), 'finding')} in {counted(findings.runs, 'run')} on {self.tested}"
+        said = f"{counts(findings)} on {self.tested}"
         words = ["gauntlet", "hunt", "--for", f"{self.asked['seconds']:.0f}s"]
         saved = redacted_values(given)
         command = saved.pop("application", ())
@@ -296,8 +342,9 @@ class HuntDirectory:
         summary = _counted(outcome, summary)
         if outcome.directory or summary.state == Verdict.VALID:
             return summary
-        for symptom in (symptom for symptom in outcome.symptoms if symptom in findings.found):
-            return replace(summary, path=self.folder(findings.found[symptom]))
+        for finding in sorted(findings, key=lambda finding: finding.symptom.known):
+            if outcome.shows(finding.symptom):
+                return replace(summary, path=self.folder(finding))
         return replace(summary, about=f"{summary.about}. Repeat: {outcome.plan.command()}")
 
     def _write_page(self, finding: Finding) -> Path:
@@ -363,7 +410,7 @@ class HuntDirectory:
 
     def _placed(self, name: str, record: Mapping[str, Any]) -> Outcome:
         """With its directory below this one, wherever that has moved."""
-        stored = {**{field: record[field] for field in _BESIDE if field in record}, **record[name]}
+        stored = _whole(name, record)
         stored["plan"] = self._with_secrets(stored["plan"])
         if stored.get("summary"):
             stored["summary"] = {**stored["summary"], "tested": record.get("tested", "")}
@@ -373,10 +420,27 @@ class HuntDirectory:
         return replace(outcome, directory=self._runs / outcome.directory.name)
 
 
-def _failed(outcome: Outcome, hunt: Path) -> RunSummary:
+def _aimed_at(table: Table) -> dict[str, int]:
+    """Returns what the episodes have reached and tried, by what each number counts."""
+    played = {name: known for name, known in table.stimuli.items() if known.complete or known.sites}
+    reached = {site for known in played.values() for sites in known.sites.values() for site in sites}
+    tried = {name.split()[1] for name, tries in table.tries.items() if tries >= 1}
+    return {
+        "stimuli": len({name.split()[1] for name in played}),
+        "sites reached": len(reached),
+        "sites tried": len(reached & tried),
+        "aimed actions": table.aimed,
+    }
+
+
+def _unrecorded(outcome: Outcome, hunt: Path) -> RunSummary:
+    """Of a run that the harness could not carry out, or whose cluster did not start."""
     plan = outcome.plan.redacted()
     path = outcome.directory or hunt / f"seed {plan.seed}"
-    return RunSummary(path, FAILED, outcome.failed, "", plan.target, plan.workload, plan.faults, plan.seed)
+    state, about = (
+        (FAILED, outcome.failed) if outcome.failed else (outcome.verdict.value, "; ".join(outcome.reasons))
+    )
+    return RunSummary(path, state, about, "", plan.target, plan.workload, plan.faults, plan.seed)
 
 
 def _counted(outcome: Outcome, summary: RunSummary) -> RunSummary:

@@ -2,12 +2,16 @@
 
 One bug has many symptoms. So a run tells of as few findings as explain it:
 1. a known bug is one by its name. After one that spoils a cluster nothing else counts in that run;
-2. damage by a crash explains all else (damage.py); otherwise a panic that nobody knows is one of its own;
-3. of all else, what shows a finding that there is already counts for that; otherwise the first that went
+2. a store that stays wrong explains all that follows; otherwise a panic that nobody knows is one of its own;
+3. what fits a grave bug of the release counts for that bug, whatever its symptom;
+4. of all else, what shows a finding that there is already counts for that; otherwise the first that went
    wrong is a new one, or that members hold different data, for then much else is wrong. What the same runs
    showed besides is noted with it, until a run shows it alone;
-4. but one finding hides no other: a broken promise that its runs so far kept, it explains only while it is
-   rare, and only if that came after it.
+5. but one finding hides no other: a broken promise that its runs so far kept, it explains only while it is
+   rare, and only if that came after it;
+6. the same harm after crashes in different activities is several findings, until a crash in none does it too.
+
+Grouping can be wrong, so a finding keeps a run for each symptom that it has taken in.
 """
 
 from __future__ import annotations
@@ -15,13 +19,13 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.engine.blame import TRACEBACK
-from gauntlet.harness.errors import printable
+from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
-from gauntlet.harness.hunt.symptoms import DAMAGE, Symptom
+from gauntlet.harness.hunt.symptoms import DAMAGE, GRAVE, Symptom
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS, SPOILING, KnownBug
 from gauntlet.harness.runner.unseen import Watched, note_access, note_seen
 from porcupine.search import Verdict
@@ -36,7 +40,8 @@ FAILING = 4  # runs without any that could be carried out, after which one gives
 @dataclass(slots=True)
 class Finding:
     """`small`: the smallest run that still shows it, once somebody has looked for one. It did so `showed`
-    times of `tries`."""
+    times of `tries`. `besides`: how many of its runs had each other symptom; `runs_with`: the first of
+    those runs."""
 
     symptom: Symptom
     first: Outcome
@@ -46,16 +51,30 @@ class Finding:
     showed: int = 0
     tries: int = 0
     shortest: Outcome | None = None  # of the later runs, if it has fewer operations than the first
+    runs_with: dict[Symptom, Outcome] = field(default_factory=dict)
 
     @property
     def bug(self) -> KnownBug | None:
-        return BY_REFERENCE.get(self.symptom.label) if self.symptom.known else None
+        return BY_REFERENCE.get(self.symptom.label) if self.symptom.names_a_bug else None
+
+    @property
+    def fixed_in(self) -> str:
+        """The release that fixes its bug; empty if there is none, or the target names no release."""
+        plan = self.first.plan
+        releases = (*plan.spec.releases, plan.bugs_of)
+        return next(filter(None, map(self.bug.fixed_in, releases)), "") if self.bug else ""
+
+    @property
+    def sign(self) -> Symptom:
+        """The symptom that the checks gave it in its example."""
+        return self.example.sign_of(self.symptom)
 
     @property
     def title(self) -> str:
         """With what is known of a known bug."""
         if self.bug:
-            return f"{self.symptom}: {self.bug.title}"
+            fix = f" (fixed in {self.fixed_in})" if self.fixed_in else ""
+            return f"{self.symptom}: {self.bug.title}{fix}"
         return str(self.symptom) if self.sure else f"{self.symptom} (unconfirmed: it may be a slow machine)"
 
     @property
@@ -71,6 +90,16 @@ class Finding:
     def counts(self) -> bool:
         """Does it fail its run? A known bug does so only in a strict one."""
         return self.first.plan.strict or not self.symptom.known
+
+    def keeps(self, outcome: Outcome) -> bool:
+        """Returns whether this is its first run, or the first with one of its symptoms."""
+        return any(outcome is run for run in (self.first, *self.runs_with.values()))
+
+    def take_in(self, other: Finding) -> None:
+        """Counts the runs of another finding for this one."""
+        self.times += other.times
+        self.besides.update({other.symptom: other.times} | other.besides)
+        self.runs_with = {other.symptom: other.first} | self.runs_with | other.runs_with
 
     def may_explain(self, symptom: Symptom, shown: Sequence[Symptom]) -> bool:
         """shown: both and all else of one run, in order."""
@@ -167,10 +196,10 @@ class Findings(Watched):
             self.failed[reason := next(alike, outcome.failed)] += 1
             self.first_failed.setdefault(reason, outcome)
             return []
-        if outcome.verdict is not Verdict.VALID and not outcome.symptoms:
+        if _is_undecided(outcome):
             self.undecided.append(outcome)
-        met = self._explaining(outcome.symptoms)
-        besides = [each for each in outcome.symptoms if each not in met and not each.known]
+        met = self._explaining(outcome)
+        besides = [symptom for symptom in outcome.symptoms if symptom not in met and not symptom.known]
         fresh = []
         for symptom in met:
             finding = self.found.get(symptom)
@@ -182,23 +211,82 @@ class Findings(Watched):
                 if outcome.operations < (finding.shortest or finding.first).operations:
                     finding.shortest = outcome
             finding.besides.update(besides)
+            if not symptom.known:
+                for other in besides:
+                    finding.runs_with.setdefault(other, outcome)
+        for finding in fresh:
+            for narrower in [
+                other for other in self.found if self._widened(other) == finding.symptom != other
+            ]:
+                finding.take_in(self.found.pop(narrower))
         return fresh
 
-    def _explaining(self, shown: tuple[Symptom, ...]) -> list[Symptom]:
-        known = [each for each in shown if each.known]
-        rest = [each for each in shown if not each.known]
-        if not rest or any(each.label in SPOILING for each in known):
+    def _widened(self, symptom: Symptom) -> Symptom:
+        """Applies rule 6."""
+        plain = replace(symptom, call="")
+        return plain if symptom.check == DAMAGE and plain in self.found else symptom
+
+    def _explaining(self, outcome: Outcome) -> list[Symptom]:
+        """Returns the symptoms of the findings that the run counts for."""
+        known = [symptom for symptom in outcome.symptoms if symptom.known]
+        if any(symptom.label in SPOILING for symptom in known):
             return known
-        if rest[0].check == DAMAGE:
-            return [*known, rest[0]]
+        grave = {sign: Symptom(GRAVE, reference) for sign, reference in outcome.grave_bugs}
+        rest = [symptom for symptom in outcome.symptoms if not symptom.known]
+        damage = [symptom for symptom in rest if symptom.check == DAMAGE]
+        if damage:
+            rest = rest[: rest.index(damage[0])]
+        rest = list(dict.fromkeys(grave.get(symptom, symptom) for symptom in rest))
+        bugs = [self.found.get(bug) or Finding(bug, outcome) for bug in rest if bug.check == GRAVE]
+        others = [
+            symptom
+            for symptom in rest
+            if symptom.check == LOGS
+            or not (symptom.check == GRAVE or any(bug.may_explain(symptom, rest) for bug in bugs))
+        ]
+        met = [*known, *(bug.symptom for bug in bugs), *self._causes(others)]
+        met += (grave.get(symptom) or self._widened(symptom) for symptom in damage)
+        return list(dict.fromkeys(met))
+
+    def _causes(self, rest: list[Symptom]) -> list[Symptom]:
+        """Of symptoms that neither damage nor a listed bug explains."""
         panics = [each for each in rest if each.check == LOGS]
         differing = [each for each in rest if "hashes" in (each.check, each.promise)]
         there = [each for each in differing or rest if each in self.found and each not in panics]
         if panics or (there and differing):
-            return [*known, *panics, *there]
+            return [*panics, *there]
         unexplained = [
             each
             for each in differing or rest
             if not any(self.found[old].may_explain(each, rest) for old in there)
         ]
-        return [*known, *(unexplained[:1] or there)]
+        return unexplained[:1] or there
+
+
+def counts(findings: Findings) -> str:
+    """Returns how many runs and findings of each kind there are, in words."""
+    said = [
+        counted(findings.runs, "run"),
+        counted(sum(finding.sure and not finding.symptom.names_a_bug for finding in findings), "new finding"),
+    ]
+    if grave := sum(finding.symptom.check == GRAVE for finding in findings):
+        said.append(counted(grave, "grave known bug"))
+    said.append(
+        counted(
+            sum(finding.symptom.known for finding in findings), "other known bug" if grave else "known bug"
+        )
+    )
+    if doubted := sum(not finding.sure for finding in findings):
+        said.append(f"{doubted} unconfirmed")
+    if findings.undecided:
+        said.append(f"{len(findings.undecided)} inconclusive")
+    if findings.failed:
+        said.append(f"{findings.failed.total()} failed")
+    return ", ".join(said)
+
+
+def _is_undecided(outcome: Outcome) -> bool:
+    """A hunt excuses every known bug, to learn its name. A strict run is invalid by one all the same."""
+    if outcome.verdict is Verdict.UNKNOWN:
+        return not (outcome.plan.strict and any(symptom.known for symptom in outcome.symptoms))
+    return outcome.verdict is Verdict.INVALID and not outcome.symptoms

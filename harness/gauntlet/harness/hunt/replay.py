@@ -29,7 +29,7 @@ from gauntlet.harness.analysis.member_logs import check_logs
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.engine.store_watch import StoreWatch
-from gauntlet.harness.hunt.symptoms import Symptom, evidence, symptoms
+from gauntlet.harness.hunt.symptoms import Symptom, errors_in, evidence, symptoms
 from gauntlet.harness.known_bugs.matching import affecting, recognise
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.provision.cluster import provide
@@ -140,7 +140,7 @@ class Bench:
             run.known = recognise(self._bugs, run)
             results = [apply(check_logs.given(folder) if check in MEMBER_CHECKS else find(check), run)]
         rpcs = {line["id"]: line["rpc"] for line in lines.written}
-        if symptom not in symptoms(results, rpcs):
+        if symptom not in symptoms(results, rpcs, errors_in(lines.written)):
             return None
         about = symptom.among({each.bare: about for each, about in reversed([*evidence(results)])})
         asked = [line for line in lines.written if line["client"] == ASKING]

@@ -18,7 +18,6 @@ from gauntlet.harness.analysis.pipeline import find_check, judge, read_run
 from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.circumstances import circumstances
-from gauntlet.harness.hunt.damage import symptom_of
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.script import SCRIPT
 from gauntlet.harness.hunt.symptoms import DAMAGE, FINDINGS, KNOWN, START, Symptom, evidence
@@ -43,13 +42,13 @@ LAST_CALLS: Final = 15  # that are told of a member that ended
 def write_report(finding: Finding, folder: Path) -> None:
     """report.md in the folder of the finding, and the page of the run that shows it, which begins with it."""
     example = finding.example
-    about: Explanation = {"check": finding.symptom.check, "text": "; ".join(example.reasons)}
+    about: Explanation = {"check": finding.sign.check, "text": "; ".join(example.reasons)}
     programs: Mapping[str, Any] = {}
     told: Sequence[str] = ()
     if example.directory is not None:
         directory = RunDirectory(example.directory)
-        about, diagnosis = _explanation(directory, finding.symptom)
-        told = [*_circumstances(directory, finding, diagnosis), *_hints(directory)]
+        about, diagnosis = _explanation(directory, finding)
+        told = [*_circumstances(directory, finding, diagnosis), *_hints(directory, finding)]
         programs = directory.read_plan()["versions"]
         write_page(directory.path)
     script = folder / SCRIPT
@@ -70,16 +69,18 @@ def _circumstances(run: RunDirectory, finding: Finding, diagnosis: Diagnosis) ->
     return [*circumstances(run, diagnosis, lines, version)]
 
 
-def _hints(run: RunDirectory) -> Iterator[str]:
-    """Such as the release that fixes a known bug which the run's findings match."""
+def _hints(run: RunDirectory, finding: Finding) -> Iterator[str]:
+    """Such as the known bugs that may be behind a finding which fits none of them alone."""
+    if finding.bug:
+        return
     for hint in run.read_results().get("hints", ()):
         yield from ("", f"**Hint:** {as_text(hint)}.")
 
 
-def _explanation(directory: RunDirectory, symptom: Symptom) -> tuple[Explanation, Diagnosis]:
+def _explanation(directory: RunDirectory, finding: Finding) -> tuple[Explanation, Diagnosis]:
     """What the run tells of it. From then on results.json is what `gauntlet recheck` would write, unless the
-    run's diagnosis is about something else: then this finding comes first."""
-    results = directory.read_results()
+    run's diagnosis is about something else: then this finding comes first, if it fails the run."""
+    results, symptom = directory.read_results(), finding.sign
     found = results[FINDINGS] if FINDINGS in results else _told(directory)
     results = {**judge(directory), FINDINGS: found}
     about, diagnosis = symptom.among(found), diagnosis_in(results)
@@ -88,7 +89,7 @@ def _explanation(directory: RunDirectory, symptom: Symptom) -> tuple[Explanation
         about = about if symptom.known else diagnosis.finding
     else:
         diagnosis = diagnose_finding(read_run(directory), about, members_of(directory).versions)
-        if results["explanation"] is not None:
+        if results["explanation"] is not None and finding.counts:
             results |= {"explanation": diagnosis.finding, DIAGNOSIS: to_builtins(diagnosis)}
     directory.write_results(results)
     return about, diagnosis
@@ -103,13 +104,12 @@ def _told(directory: RunDirectory) -> dict[str, Explanation]:
         before = found.get(symptom.bare)
         if before is None or len(about.get("operations") or ()) > len(before.get("operations") or ()):
             found[symptom.bare] = about
-    if result.diagnosis and (damage := symptom_of(result.diagnosis, directory)):
+    if result.diagnosis and (damage := Symptom.of_damage(result.diagnosis, members_of(directory))):
         found[damage.bare] = result.diagnosis.finding
     run = read_run(directory)
     died = next(iter(members_of(directory).died), None)
     for about in found.values():
         if about["check"] == LOGS and about.get("part"):
-            about["headline"] = f"{about['label']}: {about['part']} said it"
             about["operations"] = _last_calls(run.history, str(about["part"]), died.at_ns) if died else []
         tell(about, run)
     return found
@@ -145,7 +145,10 @@ def markdown(
     yield ""
     yield f"{as_text(_cluster(plan, versions))}. Found by Gauntlet {gauntlet_version()}."
     if bug := finding.bug:
-        yield f"Known as {as_text(finding.title)}{bug.url and f' ({bug.url})'}."
+        fixes = filter(None, map(bug.fixed_in, versions.values()))
+        fix = next(fixes, finding.fixed_in)
+        yield f"Known as {as_text(bug.reference)}{bug.url and f' ({bug.url})'}."
+        yield f"It is fixed in {fix}." if fix else "No release is known to fix it."
     yield from ("", f"**Guarantee:** {as_text(_promised(about))}")
     yield from ("", f"**What happened:** {as_text(about['text'])}", "")
     if about["check"] == LOGS and about.get("story"):
@@ -172,19 +175,18 @@ def markdown(
         yield "checks that, and `--dump-at SECONDS` saves all goroutines at any time of the run."
     if script:
         yield from ("", as_block(script, "python"))
-    if finding.besides:
+    if besides := [pair for pair in finding.besides.most_common() if pair[0] != finding.sign]:
         yield from ("", "**The same runs showed,** maybe for the same reason:", "")
-        yield from (
-            f"- {as_text(str(symptom))}, {counted(times, 'time')}"
-            for symptom, times in finding.besides.most_common(10)
-        )
+        yield from (f"- {as_text(str(symptom))}, {counted(times, 'time')}" for symptom, times in besides[:10])
 
 
 def _title(finding: Finding, head: str) -> str:
     """head: the label, and the contradiction."""
     label = finding.symptom.label
     if finding.bug:
-        return head if len(head) <= LONGEST_TITLE else shorten(finding.bug.title, LONGEST_TITLE)
+        return f"{finding.symptom}: {finding.bug.title}"
+    if finding.symptom.check == LOGS and finding.symptom.promise == LOGS:
+        return label
     if finding.symptom.check == DAMAGE:
         return label.capitalize() + (f" ({finding.symptom.call})" if finding.symptom.call else "")
     return head if len(head) <= LONGEST_TITLE else shorten(label, LONGEST_TITLE, placeholder=" ...")

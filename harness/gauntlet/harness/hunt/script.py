@@ -49,7 +49,7 @@ def write_script(finding: Finding, folder: Path, tries: int, seconds: float) -> 
     directory = finding.example.directory
     if directory is None:
         return 0
-    about = finding.symptom.among(RunDirectory(directory).read_results()[FINDINGS])
+    about = finding.sign.among(RunDirectory(directory).read_results()[FINDINGS])
     sent = requests(RunDirectory(directory), about.get("at_ns") or None)
     members = folder / MEMBERS
     try:
@@ -67,7 +67,7 @@ def write_script(finding: Finding, folder: Path, tries: int, seconds: float) -> 
 async def _write(
     finding: Finding, sent: Sequence[Sent], check: str, bench: Bench, tries: int, seconds: float
 ) -> int:
-    shows = partial(bench.shows, symptom=finding.symptom, check=check)
+    shows = partial(bench.shows, symptom=finding.sign, check=check)
     found = await fewest(sent, shows, seconds / 2) if sent else None
     if found is None or not _answered_wrongly(found[1]):
         return 0

@@ -17,8 +17,9 @@ from gauntlet.harness.hunt.budget import Budget, Spent
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import commanded
 from gauntlet.harness.hunt.findings import Finding, Findings
+from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.shrink import Repeats, showing, shrink
-from gauntlet.harness.hunt.symptoms import DAMAGE
+from gauntlet.harness.hunt.symptoms import DAMAGE, GRAVE
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.tools.tasks import ended
@@ -28,6 +29,10 @@ TRIES: Final = 10  # of the smallest run, to say how often it shows the finding
 
 class _Broken(Exception):
     """No further run may begin."""
+
+
+class _Enough(Exception):
+    """The search has found what it was to find."""
 
 
 class Search:
@@ -73,26 +78,45 @@ class Search:
             self.broken = outcome.failed
             return outcome
 
-    async def seek(self, plans: Iterator[Plan], more: Callable[[], bool]) -> None:
+    async def seek(
+        self, plans: Iterator[Plan], more: Callable[[], bool], enough: Callable[[], bool] = lambda: False
+    ) -> None:
         """One plan after the other, side by side, while there is one and `more` says so. What is known to end
-        clusters is avoided once it has been met."""
+        clusters is avoided once it has been met. Once there is `enough`, runs under way are given up."""
 
         async def one_after_the_other() -> None:
             while more() and self.within_budget and not self.broken and (plan := next(plans, None)):
                 with suppress(Spent):
                     await self._look(replace(plan, avoid=self.findings.spoilers) if plan.strict else plan)
+                if enough():
+                    raise _Enough
 
-        await _together(*(one_after_the_other() for _ in range(self.workers.size)))
+        with suppress(_Enough):
+            await _together(*(one_after_the_other() for _ in range(self.workers.size)))
+        await self.write_missing_reports()
 
     async def _look(self, plan: Plan) -> None:
-        """Runs it; the run stays when it is the first to show a finding."""
+        """Runs it; the run stays when it is the first to show a finding, or one of its symptoms."""
         outcome = await self._run(plan, self._place(plan))
+        before = list(self.findings)
         fresh = self.findings.add(outcome)
         if self.directory is not None:
-            self.directory.note(outcome if fresh else _removed(outcome))
+            is_kept = any(finding.keeps(outcome) for finding in self.findings)
+            self.directory.note(outcome if is_kept else _removed(outcome))
+            for finding in before:
+                if finding.symptom not in self.findings.found:
+                    self.directory.remove(finding)
         for finding in fresh:
-            self.say(f"seed {plan.seed} {'found' if finding.sure else 'suspects'} {finding.symptom}")
+            name = finding.title if finding.symptom.check == GRAVE else finding.symptom
+            self.say(f"seed {plan.seed} {'found' if finding.sure else 'suspects'} {name}")
+        for finding in fresh:
             await self._write(finding)
+
+    async def write_missing_reports(self) -> None:
+        """Of findings whose report was interrupted."""
+        for finding in list(self.findings):
+            if self.directory is not None and not (self.directory.folder(finding) / REPORT).exists():
+                await self._write(finding)
 
     async def examine(self, left: Callable[[], float] = lambda: math.inf) -> None:
         """Makes every finding small that counts and was not looked at yet, while there are seconds left."""
@@ -107,7 +131,7 @@ class Search:
         the shortest runs."""
 
         def rank(finding: Finding) -> tuple[bool, int]:
-            return finding.symptom.check not in ("hashes", DAMAGE), (
+            return finding.sign.check not in ("hashes", DAMAGE), (
                 finding.shortest or finding.first
             ).operations
 
@@ -123,7 +147,7 @@ class Search:
         """A few requests that show it on a single member say more than any smaller run."""
         plan = finding.first.plan
         if self.directory is not None and not (
-            plan.spec.features.virtual_time or plan.application or finding.symptom.check == DAMAGE
+            plan.spec.features.virtual_time or plan.application or finding.sign.check == DAMAGE
         ):
             folder = self.directory.folder(finding)
             finding.showed = await self.workers.write_script(finding, folder, TRIES, left)
@@ -144,7 +168,7 @@ class Search:
         if at_once or (more() and await showing(plan, symptom, run, Repeats(1, repeats.of))):
             outcome = await shrink(outcome, symptom, run, self.workers.size, more)
         if repeats.always or more():
-            times = 1 if repeats.always and not plan.spec.features.controls_goroutines else TRIES
+            times = 1 if repeats.always and not (plan.spec.features.controls_goroutines and more()) else TRIES
             await self._count(finding, outcome.plan, repeats.of if plan.application else times)
 
     async def _count(self, finding: Finding, plan: Plan, times: int) -> None:

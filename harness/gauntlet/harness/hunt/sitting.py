@@ -29,7 +29,7 @@ from gauntlet.harness.hunt.draw import (
     has_episodes,
     settable,
 )
-from gauntlet.harness.hunt.findings import Findings
+from gauntlet.harness.hunt.findings import counts
 from gauntlet.harness.hunt.search import Search, every
 from gauntlet.harness.hunt.simulate import warm_up
 from gauntlet.harness.hunt.workers import Workers, WorkersLost
@@ -191,29 +191,45 @@ async def _go(
     search = Search(workers, say, directory, bool(directory.asked["given"].get("strict")))
     findings, until = search.findings, directory.asked["seconds"]
     before, exact = findings.runs, Plan(directory.asked["given"]["target"]).spec.features.controls_goroutines
-    afterwards = max(until * AFTERWARDS, FOR_A_COMMAND * ("application" in directory.asked["given"]))
+    searched_from = until - (directory.asked.get("extended_by") or until)
+
+    def found_one() -> bool:
+        return fail_fast and bool(findings.new(search.strict))
 
     def more() -> bool:
-        enough = findings.hopeless or (fail_fast and findings.new(search.strict))
+        enough = findings.hopeless or found_one()
         # The first runs are made even where getting ready has taken all the time.
         seconds = directory.spent if findings.runs == before else directory.seconds
         return seconds < until and not enough
 
-    def left() -> float:
-        return 0.0 if search.broken else until + afterwards - directory.seconds
+    def end_of_shrinking() -> float:
+        """Returns the second of the hunt. Time that --fail-fast has saved is not spent on shrinking."""
+        if "application" in directory.asked["given"]:
+            return until + max((until - searched_from) * AFTERWARDS, FOR_A_COMMAND)
+        latest = until + (until - searched_from) * AFTERWARDS
+        if found_one():
+            now = directory.seconds
+            return min(latest, now + max((now - searched_from) * AFTERWARDS, GRACE))
+        return latest
 
     async def work() -> None:
         async with workers:
             _set_terms(search, directory.asked, budget, say)
             done = {each.plan.seed for each in directory.outcomes}
-            await search.seek(_plans(directory.asked, done, directory.table), more)
+            await search.write_missing_reports()
+            await search.seek(_plans(directory.asked, done, directory.table), more, found_one)
             if more() and not search.within_budget:
                 say("the search ends early, because its --write-budget is used up")
             if not shrink:
                 return
+            end = end_of_shrinking()
+
+            def left() -> float:
+                return 0.0 if search.broken else end - directory.seconds
+
             if search.unexamined and left() > 0:
                 say(f"shrinking {counted(len(search.unexamined), 'finding')}, for {left():.0f} s at most")
-            # Runs that wait for their turn would go on long after the time is up. Replays may finish.
+            # Runs that wait for their turn would go on long after the time is up. A replay may finish.
             with suppress(TimeoutError):
                 async with asyncio.timeout(None if exact else max(left(), 0) + GRACE):
                     await search.examine(left)
@@ -247,19 +263,3 @@ def _set_terms(search: Search, asked: Mapping[str, Any], budget: float, say: Say
         say(announcement(load, plan.prefix, budget * MIB, command))
     elif not plan.spec.features.managed:
         say(disposable_warning(plan.target, load))
-
-
-def counts(findings: Findings) -> str:
-    known = sum(each.symptom.known for each in findings)
-    said = [
-        counted(findings.runs, "run"),
-        counted(len(findings.new()), "new finding"),
-        counted(known, "known bug"),
-    ]
-    if doubted := sum(not each.sure for each in findings):
-        said.append(f"{doubted} unconfirmed")
-    if findings.undecided:
-        said.append(f"{len(findings.undecided)} inconclusive")
-    if findings.failed:
-        said.append(f"{findings.failed.total()} failed")
-    return ", ".join(said)

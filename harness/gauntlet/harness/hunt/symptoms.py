@@ -1,34 +1,43 @@
 """What a judged run shows, without what differs from run to run. Two runs with an equal symptom met one bug.
 
-A known bug is its name, whatever it did. Anything else is the check that found it, the promise that it
-breaks, its code (of a panic its text), and the kind of request that was answered wrongly.
+A known bug is its name, whatever it did. A store that stays wrong is its harm, and what the member was doing
+when it crashed. Anything else is the check that found it, the promise that it breaks, its code (of a panic
+its text without numbers), and the kind of request that was answered wrongly.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Final
+from typing import Any, Final
 from zlib import crc32
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.explain.diagnosis import Diagnosis
+from gauntlet.checkers.explain.last_fault import LOOK_BACK
 from gauntlet.checkers.verdict import CheckResult, Explanation
+from gauntlet.harness.analysis.diagnosis import lead_up
+from gauntlet.harness.known_bugs.shows import NO_RESPONSE
+from gauntlet.harness.records.schema import Members
 
 KNOWN: Final = "known bug"
+GRAVE: Final = "grave bug"  # a known one that makes a run invalid all the same
 START: Final = "start"
 COMMAND: Final = "command"  # the run's own has failed
-DAMAGE: Final = "damage"  # what a crash has left wrong in a member (damage.py)
+DAMAGE: Final = "damage"  # what stays wrong in a member's store
 FINDINGS: Final = "findings"  # in results.json of a run that is shown: the explanations, by `Symptom.bare`
 _OF_MEMBERS: Final = (Code.CRASH_IN_LOG.id, Code.DATA_RACE.id)  # what the member said tells these apart
+_LONGEST_TEXT: Final = 120  # characters of a panic or an error in a symptom
 _NUMBERS: Final = re.compile(r"(?=[a-f]*\d)[0-9a-f]{6,}|\d+")
 
 
 @dataclass(frozen=True, slots=True)
 class Symptom:
-    """`check`: by its name, or KNOWN with the bug's reference as label. `code` identifies it, and `label` is
-    for people. Hunts of earlier releases stored no code, so it follows from the label by default. `call`: the
-    kind of request; of DAMAGE, what the member was doing at its last fault."""
+    """`check`: by its name; or KNOWN or GRAVE, with the bug's reference as label. `code` identifies it, and
+    `label` is for people. Hunts of earlier releases stored no code, so it follows from the label by default.
+    `call`: the kind of request, or the error that it should not have got; of DAMAGE, what the member was
+    doing at its last fault."""
 
     check: str
     label: str = field(compare=False)
@@ -45,11 +54,25 @@ class Symptom:
     def of(cls, check: str, about: Explanation) -> Symptom:
         """Without the kind of request."""
         label, code = alike(about["label"]), about.get("code", "")
-        if code in _OF_MEMBERS or code == about["label"]:
+        if code in _OF_MEMBERS:
+            label, code = _last_words(about) or label, label
+        elif code == about["label"]:
             code = ""
         elif label in _BY_LABEL and code in _BY_CODE:  # a known bug's code can have another code's label
             label = alike(_BY_CODE[code])
         return cls(check, label, about.get("guarantee", ""), code=code)
+
+    @classmethod
+    def of_damage(cls, diagnosis: Diagnosis, members: Members) -> Symptom | None:
+        """Returns None without a harm, and where the checks have a name for it already."""
+        fault = diagnosis.last_fault
+        if diagnosis.harm is None:
+            return None
+        if fault and fault.restarts:
+            return cls(DAMAGE, f"a member {diagnosis.harm} after a crash", call=str(fault.activity or ""))
+        if members.hashes and members.hashes.equal is False:
+            return None
+        return cls(DAMAGE, f"a member {diagnosis.harm}")
 
     def among(self, explanations: Mapping[str, Explanation]) -> Explanation:
         """Its entry of FINDINGS, which another label may have made."""
@@ -62,16 +85,21 @@ class Symptom:
         return self.check == KNOWN
 
     @property
+    def names_a_bug(self) -> bool:
+        return self.check in (KNOWN, GRAVE)
+
+    @property
     def proven(self) -> bool:
         """Does one run suffice? A slow machine can keep a member from serving in time."""
         return self.code != Code.MEMBER_NOT_RECOVERED.id
 
     def __str__(self) -> str:
-        if self.known:
+        if self.names_a_bug:
             return self.label
         call = f" ({self.call})" if self.call else ""
-        promise = self.promise * (self.check != "application")  # "recovered" would say the opposite
-        return f"{' '.join(filter(None, (self.check, promise)))}: {self.label}{call}"
+        if self.check == "application" or self.promise in ("", self.check):  # "recovered" would mislead
+            return f"{self.check}: {self.label}{call}"
+        return f"{self.check} {self.promise}: {self.label}{call}"
 
     @property
     def bare(self) -> str:
@@ -81,8 +109,8 @@ class Symptom:
     @property
     def slug(self) -> str:
         """For the name of a folder."""
-        words = (self.label,) if self.known else (self.check, self.promise, self.label, self.call)
-        whole = re.sub(r"[^\w.]+", "-", " ".join(filter(None, words))).strip("-.").lower()
+        words = (self.label,) if self.names_a_bug else (self.check, self.promise, self.label, self.call)
+        whole = re.sub(r"[^\w.]+", "-", " ".join(dict.fromkeys(filter(None, words)))).strip("-.").lower()
         return whole if len(whole) <= 80 else f"{whole[:71]}-{crc32(whole.encode()):08x}"
 
 
@@ -91,18 +119,89 @@ def alike(text: str) -> str:
     return _NUMBERS.sub("N", text)
 
 
+def _last_words(crash: Explanation) -> str:
+    """Returns what the member logged. A runtime error has the same words for many mistakes, so it also gets
+    its location."""
+    record = next(iter(crash.get("records") or ()), {})
+    message, frames = str(record.get("message", ""))[:_LONGEST_TEXT], record.get("frames")
+    if frames and "runtime error: " in message:
+        return f"{message}, in {' < '.join(frames[:3])}"
+    return message
+
+
 _BY_LABEL: Final = {alike(code): code for code in Code}
 _BY_CODE: Final = {code.id: code for code in Code}
 
 
-def symptoms(checks: Sequence[CheckResult], rpcs: Mapping[int, str]) -> tuple[Symptom, ...]:
-    """All that a run shows, each once: what stands in logs first, then in the order in which it happened.
-    rpcs: of every line of its history."""
-    told = []
-    for symptom, about in sorted(evidence(checks), key=lambda each: each[1].get("at_ns") or 0):
-        accused = next(reversed(about.get("operations") or ()), -1)  # it stands last
-        told.append(symptom if symptom.known else replace(symptom, call=rpcs.get(accused, "")))
-    return tuple(dict.fromkeys(told))
+def symptoms(
+    checks: Sequence[CheckResult], rpcs: Mapping[int, str], errors: Mapping[int, str] | None = None
+) -> tuple[Symptom, ...]:
+    """Returns all that the checks show, each once. rpcs, errors: of the history's lines, by their ids."""
+    return tuple(findings_by_symptom(checks, rpcs, errors or {}))
+
+
+def errors_in(lines: Iterable[Mapping[str, Any]]) -> dict[int, str]:
+    """Returns the message of each line of a history that has an error, by its id."""
+    return {line["id"]: line["error"].get("message", "") for line in lines if "error" in line}
+
+
+def findings_by_symptom(
+    checks: Sequence[CheckResult],
+    rpcs: Mapping[int, str],
+    errors: Mapping[int, str],
+    diagnosis: Diagnosis | None = None,
+    members: Members | None = None,
+) -> dict[Symptom, Explanation]:
+    """Returns the first finding of each symptom: what stands in logs, then the rest as it happened.
+
+    The diagnosis comes before all that it explains. Damage explains everything but what showed well before
+    the member's last fault, and what looks like a known bug after that fault is left out.
+    """
+    timed = sorted(evidence(checks), key=lambda pair: pair[1].get("at_ns") or 0)
+    found = [(_with_call(symptom, about, rpcs, errors), about) for symptom, about in timed]
+    if diagnosis and members and (damage := Symptom.of_damage(diagnosis, members)):
+        found = _around_damage(found, damage, diagnosis, members)
+    elif diagnosis:
+        found.sort(key=lambda pair: pair[1].get("code") != diagnosis.finding.get("code"))
+    first: dict[Symptom, Explanation] = {}
+    for symptom, about in found:
+        first.setdefault(symptom, about)
+    return first
+
+
+def _with_call(
+    symptom: Symptom, about: Explanation, rpcs: Mapping[int, str], errors: Mapping[int, str]
+) -> Symptom:
+    """One cause gives many kinds of request the same error, so an error counts in place of the kind."""
+    if symptom.known:
+        return symptom
+    accused = next(reversed(about.get("operations") or ()), -1)  # it stands last
+    call, error = rpcs.get(accused, ""), ""
+    if symptom.code == Code.ERROR_WITHOUT_CAUSE.id:
+        error = errors.get(accused, "")
+    for trial in about.get("records") or ():
+        if "service" in trial:
+            call, error = trial["service"], trial.get("error", "")
+    return replace(symptom, call=call if error in ("", NO_RESPONSE) else alike(error)[:_LONGEST_TEXT])
+
+
+def _around_damage(
+    found: Sequence[tuple[Symptom, Explanation]], damage: Symptom, diagnosis: Diagnosis, members: Members
+) -> list[tuple[Symptom, Explanation]]:
+    """A finding has the time at which its revision was first seen. That is somewhat before the fault if the
+    member has rewritten the revision."""
+    last_ns = max((about.get("at_ns") or 0 for _, about in found), default=0)
+    since_ns, _ = lead_up(diagnosis, members, last_ns)
+    fault = diagnosis.last_fault
+    healthy_until = min(since_ns, fault.start_ns - LOOK_BACK) if fault and fault.restarts else 0
+    before, after = [], []
+    for symptom, about in found:
+        at_ns = about.get("at_ns") or 0
+        if 0 < at_ns < healthy_until and not symptom.known:
+            before.append((symptom, about))
+        elif at_ns <= since_ns or not symptom.known:
+            after.append((symptom, about))
+    return [*before, (damage, diagnosis.finding), *after]
 
 
 def evidence(checks: Sequence[CheckResult]) -> Iterator[tuple[Symptom, Explanation]]:

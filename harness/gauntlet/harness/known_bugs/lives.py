@@ -18,6 +18,7 @@ class Life:
     has_served: bool = False
     has_crashed: bool = False
     resumed_a_compaction: bool = False
+    started_below_its_compaction: bool = False  # at a lower revision than the one that it was compacting at
     snapshots_received: int = 0
     snapshots_installed: int = 0
     had_a_peer_request_fail: bool = False  # beside the streams, and took the peer for inactive
@@ -33,6 +34,8 @@ class Life:
             self.snapshots_installed += 1
         elif '"resume scheduled compaction"' in line:
             self.resumed_a_compaction = True
+        elif '"compaction encountered error"' in line and "future revision" in line:
+            self.started_below_its_compaction = True
         elif '"peer became inactive' in line and " on stream " not in line:
             self.had_a_peer_request_fail = True
         elif '"ready to serve client requests"' in line:

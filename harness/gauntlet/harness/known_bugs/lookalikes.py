@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.checkers.guarantees import Finding, Known
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
+from gauntlet.harness.known_bugs.fitting import fitting_bugs
 from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.known_bugs.matching import affecting
 from porcupine.history import Operation
@@ -54,6 +56,14 @@ class Lookalikes:
         """Returns the hints for the findings that were reported."""
         codes = {str(finding.get("code")) for finding in findings}
         return [*self._on_grave_bugs(codes), *self._on_versions(codes)]
+
+    def fitting(self, findings: Iterable[Explanation], diagnosis: Diagnosis) -> dict[str, str]:
+        """Returns the reference of a grave bug by the code of each reported finding that it has caused."""
+        reported = {str(finding.get("code")) for finding in findings}
+        hinted = {
+            bug.reference: codes & reported for bug, codes in self._explained.items() if codes & reported
+        }
+        return fitting_bugs(hinted, diagnosis, self._run, self._lives.of(diagnosis.member)) if hinted else {}
 
     def _on_grave_bugs(self, reported: set[str]) -> Iterator[str]:
         for bug, version in self._grave.items():

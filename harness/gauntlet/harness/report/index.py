@@ -33,9 +33,11 @@ _FIRST_NUMBER = 4  # of them
 _RANKS: Final = {"valid": 0, PASSED: 0, "invalid": 2}
 
 
-def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "", result: str = "") -> Path:
-    """`runs`: the oldest first. findings, result: of a hunt, as HTML; its runs are no two alike, and have no
-    trends. HarnessError where the page cannot be written."""
+def write_index(
+    folder: Path, runs: Sequence[RunSummary], findings: str = "", result: str = "", searched: str = ""
+) -> Path:
+    """`runs`: the oldest first. findings, result, searched: of a hunt, as HTML; its runs are no two alike,
+    and have no trends. HarnessError where the page cannot be written."""
     page = folder / "index.html"
     rows = by_test(folder, runs)
     ranked = sorted(rows, key=lambda run: _RANKS.get(run.state, 1))[::-1]
@@ -48,6 +50,7 @@ def write_index(folder: Path, runs: Sequence[RunSummary], findings: str = "", re
         result=result,
         numbers=numbers,
         findings=f'<section id="findings"><h2>Findings</h2>{findings}</section>' if findings else "",
+        searched=f'<section id="searched"><h2>What was searched</h2>{searched}</section>' if searched else "",
         trends="" if findings or result else _trends(folder, runs),
         filters=_filters(rows),
         heads="".join(

@@ -135,6 +135,9 @@ def story(run: RunFiles, around: Record | None) -> str:
         ]
         heads = ["Operation", "Why not", "Expected", "Got"]
         wanted = f"<h3>{text(what_was_due(explanation).capitalize())}</h3>" + table(heads, rows)
+    if changes := explanation.get("changes"):
+        rows = [[text(change[name] or "") for name in ("called", "member", "text")] for change in changes]
+        wanted += "<h3>The last changes before that</h3>" + table(["Called", "Member", "Change"], rows)
     placed = explanation.get("explained_operations")
     prefix = f" {placed:,} operations on it can be explained up to here." if isinstance(placed, int) else ""
     part = explanation.get("part")

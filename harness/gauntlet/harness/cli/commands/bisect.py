@@ -8,11 +8,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
-from gauntlet.harness.cli.help import command, fail, option
+from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import result_as_json
 from gauntlet.harness.cli.terminal.layout import say
 from gauntlet.harness.cli.values import a_file
-from gauntlet.harness.engine.blame import in_a_line
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import OUTPUT_FORMAT
 from gauntlet.harness.settings.spec import Version
@@ -22,7 +21,7 @@ if TYPE_CHECKING:
     from gauntlet.harness.hunt.repeat import Repeatable, Tried
     from gauntlet.harness.hunt.workers import Workers
 
-SKIP, ABORT = 125, 128  # as `git bisect run` takes them
+SKIP = 125  # as `git bisect run` takes it
 
 
 @command()
@@ -43,7 +42,8 @@ def bisect(
     unlikely. Releases are built as needed.
 
     Exit codes: 0 a release is named, 1 the whole range has it, 2 inconclusive, 3 the harness failed. With
-    --checkout: 0 it lacks the finding, 1 it shows it, 125 it cannot be tested, 128 the harness failed.
+    --checkout: 0 it lacks the finding, 1 it shows it, 125 it cannot be tested, 128 the harness failed or
+    the usage is wrong.
     """
     import asyncio
 
@@ -56,11 +56,7 @@ def bisect(
     workers = Workers(jobs or 0)
     if checkout is None:
         return asyncio.run(_of_releases(finding, releases, workers, as_json))
-    try:
-        return asyncio.run(_of_a_checkout(finding, checkout, fix, workers, as_json))
-    except Exception as error:  # git would take 3 for a bad commit
-        fail(in_a_line(error))
-        return ABORT
+    return asyncio.run(_of_a_checkout(finding, checkout, fix, workers, as_json))
 
 
 async def _of_a_checkout(path: Path, checkout: Path, fix: bool, workers: Workers, as_json: bool) -> int:

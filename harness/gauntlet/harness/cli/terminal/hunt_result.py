@@ -13,10 +13,9 @@ from gauntlet.checkers.verdict import EXIT_CODES
 from gauntlet.harness.cli.terminal.layout import command, folded, near
 from gauntlet.harness.errors import counted
 from gauntlet.harness.hunt.directory import HuntDirectory
-from gauntlet.harness.hunt.findings import Finding
+from gauntlet.harness.hunt.findings import Finding, counts
 from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.search import Search
-from gauntlet.harness.hunt.sitting import counts
 from gauntlet.harness.records.formats import OUTPUT_FORMAT
 from porcupine.search import Verdict
 
@@ -59,7 +58,8 @@ class HuntResult:
         for finding in (each for each in findings if search.strict or not each.symptom.known):
             yield folded(str(finding), width, indent="    ")
             report = directory.folder(finding) / REPORT
-            yield f"  {near(page if (page := report.with_suffix('.html')).exists() else report)}"
+            if written := next(filter(Path.exists, (report.with_suffix(".html"), report)), None):
+                yield f"  {near(written)}"
             yield command(_command(finding), width, "  ", "    ")
             if finding.example.plan.spec.features.controls_goroutines and finding.example.directory:
                 yield f"  gauntlet replay {shlex.quote(str(near(finding.example.directory)))}"
@@ -99,18 +99,20 @@ class HuntResult:
         return json.dumps(OUTPUT_FORMAT.stamped(result), indent=2)
 
     def _finding(self, finding: Finding) -> dict[str, Any]:
-        run = finding.example.directory
+        run, report = finding.example.directory, self.directory.folder(finding) / REPORT
         return {
             "title": finding.title,
             "symptom": asdict(finding.symptom),
             "known": finding.symptom.known,
+            "bug": finding.bug.reference if finding.bug else None,
+            "fixed_in": finding.fixed_in or None,
             "confirmed": finding.sure,
             "runs": finding.times,
             "reproduced": finding.showed,
             "tries": finding.tries,
             "command": _command(finding),
             "run_dir": run and str(run),
-            "report": str(self.directory.folder(finding) / REPORT),
+            "report": str(report) if report.exists() else None,
         }
 
 
