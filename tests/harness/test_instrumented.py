@@ -9,7 +9,7 @@ from gauntlet.harness.cli.commands.simulate import simulate
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.hunt.draw import drawn, with_seed
 from gauntlet.harness.instrumented.coverage import Profile
-from gauntlet.harness.instrumented.patch import Patch
+from gauntlet.harness.instrumented.patch import NO_PROOF, Patch
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.tools.cache import ToolError
 
@@ -90,6 +90,7 @@ def test_lines_of_a_patch_that_no_run_reached(tmp_path):
         "not reached: server/a.go:5: new()",
         "not reached: server/a.go:7: if b { c() }",
         "not measured: server/untracked.go has no statement in the server's binary",
+        NO_PROOF,
     ]
     merged = Profile.parse(str(profile(1, 0, 1, 1).merged(profile(1, 9, 0, 0))))
     assert next(patch.report(merged)).startswith("3 of 3")

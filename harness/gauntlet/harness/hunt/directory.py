@@ -26,13 +26,15 @@ from typing import Any, Final
 
 import msgspec
 from gauntlet.harness.errors import HarnessError, counted
-from gauntlet.harness.hunt.aim import Table
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.findings import Finding, Findings, counts
 from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.script import MEMBERS
+from gauntlet.harness.hunt.steering import Steering
 from gauntlet.harness.hunt.symptoms import GRAVE, Symptom
+from gauntlet.harness.hunt.table import Table
 from gauntlet.harness.instrumented.coverage import Profile
+from gauntlet.harness.instrumented.patch import Patch
 from gauntlet.harness.plan import Plan, describe_target, option_of, redacted_values
 from gauntlet.harness.records.formats import HUNT_FORMAT
 from gauntlet.harness.records.rundir import FAILED, LineWriter, write_lines
@@ -60,6 +62,7 @@ class _Asked(msgspec.Struct):
     given: dict[str, Any]
     seconds: float
     settings: list[list[str]]
+    since: str = ""  # the commit with which the checkout is compared
     jobs: int | None = None
     delays: bool = False
     extended_by: float = 0.0  # seconds, the last time
@@ -179,6 +182,7 @@ class HuntDirectory:
         self.coverage = Profile.read(self.path)
         self._read()
         self.table, self._learned, self._table_due = self._read_table(), False, 0.0
+        self.steering: Steering | None = None
         self._number = len(self.outcomes)
         self._began = time.monotonic()
         self._log = LineWriter(self._runs_file)
@@ -198,6 +202,15 @@ class HuntDirectory:
     def extend(self, seconds: float) -> None:
         """The hunt is to go on for so long from now, also after another interruption."""
         self.asked = {**self.asked, "seconds": self.spent + seconds, "extended_by": seconds}
+        self._write_asked()
+
+    def steer_by(self, patch: Patch) -> None:
+        """Has the patch steer the runs from now on, and notes its base for a later sitting."""
+        self.steering = Steering(patch, self.table)
+        self.asked = {**self.asked, "since": patch.base}
+        self._write_asked()
+
+    def _write_asked(self) -> None:
         given = self.asked["given"]
         changed = {name: value for name, value in given.items() if self._saved.get(name) != value}
         _write(self.path / HUNT, {**self.asked, "given": given | redacted_values(changed)})
@@ -245,9 +258,13 @@ class HuntDirectory:
         self._log.write(HUNT_FORMAT.stamped({"at": round(self.seconds, 3), **_stored("outcome", outcome)}))
         self._log.flush()
 
-    def add_coverage(self, profile: str) -> None:
-        self.coverage = self.coverage.merged(Profile.parse(profile))
+    def add_coverage(self, outcome: Outcome) -> None:
+        profile = Profile.parse(outcome.coverage)
+        self.coverage = self.coverage.merged(profile)
         self.coverage.write(self.path)
+        if self.steering is not None:
+            self.steering.learn(outcome, profile)
+            self._learned = True
 
     def folder(self, finding: Finding) -> Path:
         return self._folders.get(finding.symptom) or self.path / "findings" / finding.symptom.slug

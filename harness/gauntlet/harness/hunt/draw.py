@@ -66,7 +66,8 @@ SIMULATED_FAULTS: Final = {"": 3, "kill": 5, "power": 2}
 SIMULATED_CARDS: Final = CARDS | {"api": 4, MIXED: 1, "watch": 3, "kv": 2, "membership": 2, "heavy": 0}
 STEADY: Final = 12  # with simulated etcd one run of so many has no episodes, and costs as much as three with
 EPISODIC: Final = 4  # with other targets one of so many has them
-EPISODE_SIZES: Final = (*[1] * 9, *[3] * 10, 5)
+# An episode with three members costs three times as much as with one, and with five eight times.
+EPISODE_SIZES: Final = (*[1] * 24, *[3] * 15, 5)
 # By how much of a member only they reach. `sizes` runs beside all others too.
 EPISODE_CARDS: Final = dict.fromkeys(CARDS, 1) | {
     "sizes": 30,
@@ -157,15 +158,10 @@ def drawn(
     if spec.features.virtual_time and not spec.features.controls_goroutines:
         return with_seed(replace(SIMULATED, **given), seed)
     random = Random(f"{seed}:hunt")
-    confined = not (spec.features.managed or given.get("disposable"))
-    cards, severe_cards = CONFINED_CARDS if confined else CARDS, {**dict.fromkeys(SEVERE, 1), "": CALM}
+    severe_cards = {**dict.fromkeys(SEVERE, 1), "": CALM}
     if spec.features.virtual_time:
-        cards, severe_cards = SIMULATED_CARDS, severe_cards | SIMULATED_FAULTS
-    workload = (
-        given.get("workload")
-        or read_profile(given.get("profile", "")).workload
-        or _dealt(seed, "workloads", cards)
-    )
+        severe_cards |= SIMULATED_FAULTS
+    workload = _dealt(seed, "workloads", workload_cards(target, given, episodic=False))
     severe = _dealt(seed, "faults", severe_cards)
     nodes, there = _cluster(random, target, given, given.get("faults") or severe or "none")
     faults = given.get("faults") or _faults(random, there, severe)
@@ -223,10 +219,7 @@ def commanded(faults: str, shell: str = "") -> bool:
 def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[Sequence[str]]) -> Plan:
     """As `drawn`, for a run that is yet to get its episodes, unless they are given."""
     spec, random = TargetSpec.parse(target), Random(f"{seed}:hunt")
-    confined = not (spec.features.managed or given.get("disposable"))
-    cards = {name: times for name, times in EPISODE_CARDS.items() if name in CONFINED_CARDS or not confined}
-    workload = given.get("workload") or read_profile(given.get("profile", "")).workload
-    workload = workload or (Sizes.name() if "episodes" in given else _dealt(seed, "episodes", cards))
+    workload = _dealt(seed, "episodes", workload_cards(target, given, episodic=True))
     named = [kind.name() for kind in faults_named(Plan(episodes=given.get("episodes", ())))]
     least = max((Episode.parse(text).least_members for text in given.get("episodes", ())), default=1)
     sizes = [size for size in EPISODE_SIZES if size >= least]
@@ -249,6 +242,23 @@ def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Seq
     defaults = replace(SIMULATED, faults=DEFAULT.faults) if spec.features.virtual_time else DEFAULT
     chosen |= {"target": target, "seed": seed, "nodes": nodes}
     return replace(defaults, **chosen)
+
+
+def workload_cards(target: str, given: Mapping[str, Any], episodic: bool) -> Mapping[str, int]:
+    """Returns the workloads that a run with or without episodes may have, and how often each comes."""
+    if named := given.get("workload") or read_profile(given.get("profile", "")).workload:
+        return {named: 1}
+    if "episodes" in given:
+        return {Sizes.name(): 1}
+    features = TargetSpec.parse(target).features
+    confined = not (features.managed or given.get("disposable"))
+    if episodic:
+        return {
+            name: times for name, times in EPISODE_CARDS.items() if name in CONFINED_CARDS or not confined
+        }
+    if features.virtual_time:
+        return SIMULATED_CARDS
+    return CONFINED_CARDS if confined else CARDS
 
 
 def _crowds(workload: str) -> tuple[int, ...]:

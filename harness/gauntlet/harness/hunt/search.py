@@ -60,7 +60,7 @@ class Search:
         run = partial(self._in_turn, place=place)
         outcome = await (run(plan) if self.budget is None else self.budget.spend(plan, run))
         if outcome.coverage and self.directory is not None:
-            self.directory.add_coverage(outcome.coverage)
+            self.directory.add_coverage(outcome)
         return replace(outcome, coverage="")
 
     @property

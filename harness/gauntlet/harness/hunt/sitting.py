@@ -8,6 +8,7 @@ import secrets
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,7 @@ from gauntlet.harness.confinement.room import affordable
 from gauntlet.harness.engine.observer import Stop, Stopped
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.errors import HarnessError, counted
-from gauntlet.harness.hunt.aim import Table
+from gauntlet.harness.hunt.aim import Aim
 from gauntlet.harness.hunt.budget import Budget
 from gauntlet.harness.hunt.directory import HUNT, HuntDirectory
 from gauntlet.harness.hunt.draw import (
@@ -28,12 +29,17 @@ from gauntlet.harness.hunt.draw import (
     found_programs,
     has_episodes,
     settable,
+    workload_cards,
 )
 from gauntlet.harness.hunt.findings import counts
 from gauntlet.harness.hunt.search import Search, every
 from gauntlet.harness.hunt.simulate import warm_up
+from gauntlet.harness.hunt.steered_aim import SteeredAim
+from gauntlet.harness.hunt.steering import Steering
+from gauntlet.harness.hunt.table import Table
 from gauntlet.harness.hunt.workers import Workers, WorkersLost
 from gauntlet.harness.instrumented.build import can_build
+from gauntlet.harness.instrumented.patch import Patch
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RUNS
 from gauntlet.harness.settings.terms import MIB, disposable_warning
@@ -62,6 +68,7 @@ def hunt_for(
     fail_fast: bool,
     say: Say,
     shrink: bool = True,
+    patch: Patch | None = None,
 ) -> tuple[HuntDirectory, Search, bool]:
     """The last of the three says whether it was interrupted."""
     if out is not None and (out / HUNT).exists():
@@ -72,6 +79,8 @@ def hunt_for(
         out = out or RUNS / f"hunt-{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
         directory = _begin(out, seconds or SECONDS, given, jobs, dask, say)
     try:
+        if patch is not None:
+            directory.steer_by(patch)
         plan = next(_plans(directory.asked))
         budget = plan.write_budget
         if plan.confined:  # in a loop of its own, whose threads have ended before the workers are forked
@@ -160,21 +169,36 @@ def _draws_delays(plan: Plan, dask: str | None, say: Say) -> bool:
 
 
 def _plans(
-    asked: Mapping[str, Any], done: Collection[int] = (), table: Table | None = None
+    asked: Mapping[str, Any],
+    done: Collection[int] = (),
+    table: Table | None = None,
+    steering: Steering | None = None,
 ) -> Iterator[Plan]:
     """Of one seed after the other, without those that had their run. Episodes are drawn only with a table."""
     given = dict(asked["given"])
     target, first = given.pop("target"), given.pop("first")
     given = {name: tuple(value) if isinstance(value, list) else value for name, value in given.items()}
+
+    def draw(seed: int, workload: str = "", *, episodic: bool) -> Plan:
+        values = {**given, "workload": workload} if workload else given
+        if episodic:
+            return for_episodes(seed, target, values, asked["settings"])
+        return drawn(seed, target, values, asked["settings"], asked.get("delays", False))
+
     for seed in itertools.count(first):
         if seed in done:
             continue
-        if "episodes" in given and "application" not in given:
-            yield for_episodes(seed, target, given, asked["settings"])
-        elif table is not None and asked.get("episodes") and has_episodes(seed, target, given):
-            yield table.with_episodes(for_episodes(seed, target, given, asked["settings"]))
+        if "application" in given or "episodes" in given:
+            yield draw(seed, episodic="application" not in given)
+            continue
+        episodic = table is not None and bool(asked.get("episodes")) and has_episodes(seed, target, given)
+        if steering is not None and steering.steers(seed):
+            cards = workload_cards(target, given, episodic)
+            plan = steering.plan(seed, cards, partial(draw, episodic=episodic))
+            yield SteeredAim(steering, plan).with_episodes() if episodic else plan
         else:
-            yield drawn(seed, target, given, asked["settings"], asked.get("delays", False))
+            plan = draw(seed, episodic=episodic)
+            yield Aim(table, plan).with_episodes() if table is not None and episodic else plan
 
 
 async def _go(
@@ -217,7 +241,8 @@ async def _go(
             _set_terms(search, directory.asked, budget, say)
             done = {each.plan.seed for each in directory.outcomes}
             await search.write_missing_reports()
-            await search.seek(_plans(directory.asked, done, directory.table), more, found_one)
+            plans = _plans(directory.asked, done, directory.table, directory.steering)
+            await search.seek(plans, more, found_one)
             if more() and not search.within_budget:
                 say("the search ends early, because its --write-budget is used up")
             if not shrink:

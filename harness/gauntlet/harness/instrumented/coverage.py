@@ -6,6 +6,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from posixpath import dirname
 from tempfile import TemporaryDirectory
@@ -19,6 +20,8 @@ PROFILE: Final = "coverage.out"
 _MODE: Final = "mode: set\n"
 _LINE: Final = re.compile(r"((\S+):(\d+)\.\d+,(\d+)\.\d+ (\d+)) (\d+)")
 _GENERATED: Final = (".pb.go", ".pb.gw.go")
+_VERSIONED_MODULE: Final = re.compile(r"(.+?)/v\d+/")
+_FOLDERS_FOR_VERSIONS: Final = ("client",)  # modules that have a folder for each major version
 _META_HASH: Final = slice(24, 40)  # of a metadata file; Go wants it in the names of the files
 
 
@@ -42,8 +45,7 @@ class Profile:
             if (found := _LINE.fullmatch(line.strip())) is None:
                 raise ValueError(f"{line[:80]!r} is not a line of a coverage profile")
             if found[2].startswith("go.etcd.io/") and not found[2].endswith(_GENERATED):
-                file = found[2].removeprefix("go.etcd.io/").removeprefix("etcd/").replace("/v3/", "/", 1)
-                block = Block(file, int(found[3]), int(found[4]), int(found[5]), found[1])
+                block = Block(_source_file(found[2]), int(found[3]), int(found[4]), int(found[5]), found[1])
                 reached[block] = reached.get(block, False) or found[6] != "0"
         return cls(reached)
 
@@ -84,6 +86,16 @@ class Profile:
         return sum(each.statements for each in blocks if self.reached[each]), sum(
             each.statements for each in blocks
         )
+
+
+@cache
+def _source_file(import_path: str) -> str:
+    """Returns the path in the repository. The major version in a module's path is usually no folder."""
+    path = import_path.removeprefix("go.etcd.io/").removeprefix("etcd/")
+    module = _VERSIONED_MODULE.match(path)
+    if module is None or module[1] in _FOLDERS_FOR_VERSIONS:
+        return path
+    return f"{module[1]}/{path[module.end() :]}"
 
 
 def collect(members: Path) -> Profile:

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 @option(
     "--since",
     metavar="REF",
-    help="With a checkout: list the lines changed since this git ref and not reached.",
+    help="With a checkout: aim at what has changed since this git ref, and list what was not reached.",
 )
 @plan_options(*(name for name in FIELDS if OPTIONS[name].in_hunts), defaults=None)
 @output("--out", metavar="DIR", type=a_file, help="A new folder, or a hunt to resume. Else in gauntlet-runs.")
@@ -76,9 +76,11 @@ def hunt(
     if seconds == math.inf:
         raise click.BadParameter("--for must be finite")
     given = _with_the_projects_settings(asked, out)
-    patch = _patch(since, given.get("target"), out) if since else None
+    patch = _patch(since, given.get("target"), out)
     given |= {"coverage": True} if since else {}
-    directory, search, interrupted = hunt_for(seconds, out, given, jobs, dask, fail_fast, say, not no_shrink)
+    directory, search, interrupted = hunt_for(
+        seconds, out, given, jobs, dask, fail_fast, say, not no_shrink, patch
+    )
     findings = search.findings
     missed = [*patch.report(directory.coverage)] if patch else []
     page = directory.write_index(findings, missed)
@@ -131,13 +133,17 @@ def _error(message: str, repairs: list[str]) -> HarnessError:
     return HarnessError("; ".join([message, *(repair for repair in repairs if repair not in message)]))
 
 
-def _patch(since: str, target: str | None, out: Path | None) -> Patch:
+def _patch(since: str | None, target: str | None, out: Path | None) -> Patch | None:
+    """Returns what has changed since the ref. A hunt that is resumed without one has that of before."""
     from gauntlet.harness.hunt.directory import HUNT, read_asked
     from gauntlet.harness.instrumented.build import Build
     from gauntlet.harness.instrumented.patch import Patch
 
-    if target is None and out and (out / HUNT).exists():
-        target = read_asked(out)["given"]["target"]
+    if out and (out / HUNT).exists():
+        saved = read_asked(out)
+        since, target = since or saved.get("since"), target or saved["given"]["target"]
+    if not since:
+        return None
     for word in TargetSpec.parse(target or "").etcds:
         if checkout := Build(word).checkout:
             return Patch.since(checkout, since)
