@@ -148,6 +148,11 @@ def test_flags_are_spelled_as_the_help_has_them():
         ("", 3, "neither a hunt's findings/NAME nor a run"),
         ("--fix", 3, "--fix goes with --checkout"),
         ("--checkout .", 128, "not a checkout of etcd"),
+        ("--checkout . --releases 3.5.0..3.5.2", 128, "--releases without"),
+        ("--jobs 0 --checkout=.", 128, "--jobs"),
+        ("--checkout . --fixed", 128, "--fix"),
+        ("--checkout", 128, "--checkout"),
+        ("--jobs 0", 3, "--jobs"),
     ],
 )
 def test_bad_input(options, code, words, tmp_path, capsys, monkeypatch):
