@@ -31,7 +31,8 @@ from gauntlet.harness.known_bugs.fitting import LEAVES_DAMAGE, fitting_bugs
 from gauntlet.harness.known_bugs.table import BY_REFERENCE
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.records.schema import Members
+from gauntlet.harness.records.runs import RunSummary
+from gauntlet.harness.records.schema import Members, Played
 from porcupine.search import Verdict
 
 SAVED = Path(__file__).parent / "saved"
@@ -172,7 +173,9 @@ def hunt(path: Path, outcomes: list[Outcome]) -> Findings:
     class Pretending(Workers):
         async def attempt(self, plan, place):
             place.mkdir(parents=True)
-            return replace(next(waiting), plan=plan, directory=place)
+            outcome = next(waiting)
+            summary = outcome.summary and replace(outcome.summary, path=place)
+            return replace(outcome, plan=plan, directory=place, summary=summary)
 
         async def write_report(self, finding: Finding, folder: Path) -> None:
             (folder / REPORT).write_text(f"# {finding.symptom.label}\n")
@@ -224,8 +227,27 @@ def test_a_finding_stays_in_the_folder_that_an_earlier_release_gave_it(tmp_path)
 @pytest.mark.integration
 def test_the_index_counts_and_marks_every_kind_of_finding(tmp_path):
     known = replace(run(Symptom(KNOWN, "etcd#18089")), verdict=Verdict.UNKNOWN)
-    hunt(tmp_path, [known, run((GAP, "etcd#17529")), run(LEASE)])
+    outcomes = [known, *[run((GAP, "etcd#17529"))] * 3, run(LEASE)]
+    hunt(
+        tmp_path,
+        [replace(outcome, summary=RunSummary(tmp_path, outcome.verdict.value)) for outcome in outcomes],
+    )
     page = (tmp_path / "index.html").read_text()
-    assert "3 runs, 1 new finding, 1 grave known bug, 1 other known bug, 1 inconclusive on" in page
+    assert "5 runs, 1 new finding, 1 grave known bug, 1 other known bug, 1 inconclusive" in page
     assert page.index(">new<") < page.index(">known, grave<") < page.index(">known<")
-    assert "<b>1</b> <span>unknown</span>" in page
+    assert "<b>4</b> <span>invalid</span></li><li><b>1</b> <span>unknown</span>" in page
+
+
+def test_the_index_says_what_was_searched(tmp_path):
+    site, other = "lock:mvcc.store.Write+3", "lock:mvcc.store.Read+1"
+    episode = f"sizes.put,trap={site},do=kill"
+    played = Played(
+        episode, 0, visits={"leader": {site: 1, other: 2}}, sprung=True, acted=True, complete=True
+    )
+    with closing(HuntDirectory.create(tmp_path, ASKED)) as directory:
+        plan = replace(OLD, nodes=1, episodes=(episode,))
+        directory.table.tries[f"alone {site} kill"] = 1  # as when it is drawn
+        directory.note(Outcome(plan, Verdict.VALID, episodes=(played,)))
+        page = directory.write_index(directory.findings()).read_text()
+    for number, what in ((1, "stimuli"), (2, "sites reached"), (1, "sites tried"), (1, "aimed actions")):
+        assert f"<b>{number}</b> <span>{what}</span>" in page

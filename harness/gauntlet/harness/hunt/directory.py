@@ -344,7 +344,7 @@ class HuntDirectory:
         given = self.asked["given"]
         new = findings.new(bool(given.get("strict")))
         verdict = "invalid" if new else "unknown" if findings.proves_little or not findings.runs else "valid"
-        said = f"{counts(findings)} on {self.tested}"
+        said = f"{self.tested}: {counts(findings)}"
         words = ["gauntlet", "hunt", "--for", f"{self.asked['seconds']:.0f}s"]
         saved = redacted_values(given)
         command = saved.pop("application", ())

@@ -39,7 +39,7 @@ def write_index(
     """`runs`: the oldest first. findings, result, searched: of a hunt, as HTML; its runs are no two alike,
     and have no trends. HarnessError where the page cannot be written."""
     page = folder / "index.html"
-    rows = by_test(folder, runs)
+    rows = runs if result else by_test(folder, runs)  # a hunt's runs may share the folder of their finding
     ranked = sorted(rows, key=lambda run: _RANKS.get(run.state, 1))[::-1]
     counts = Counter(run.state for run in rows)
     numbers = "".join(

@@ -66,8 +66,8 @@ def hunt(
     With `-- COMMAND`, as for run, the seed chooses the faults, and a finding is shrunk to the fault that
     causes it, for up to ten minutes. If the command listens on fixed ports or shares files, give --jobs 1.
 
-    Exit codes: 0 nothing new, 1 a finding that is no known bug, 2 most runs are inconclusive or failed, 3 the
-    harness failed or was interrupted.
+    Exit codes: 0 nothing new, 1 a new finding or a grave known bug, 2 most runs are inconclusive or failed,
+    3 the harness failed or was interrupted.
     """
 
     from gauntlet.harness.cli.terminal import hunt_result
