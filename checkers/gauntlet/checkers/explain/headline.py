@@ -220,7 +220,7 @@ def _plainly(explanation: Explanation) -> str:
     if not told or explanation.get("code") == Code.UNREQUESTED_WRITE.id:  # it names the writes before that
         return sentence
     if explanation.get("guarantee") in (*OF_MEMBERS, "alarms"):  # a list is too long for a headline
-        return sentence
+        return f"{label}: {sentence}"
     if any("watcher" in record for record in explanation.get("records") or ()):
         return sentence.partition(", though ")[0]  # its operation is the write, which is not wrong
     if explanation.get("code") == Code.WRITE_APPLIED_TWICE.id:
