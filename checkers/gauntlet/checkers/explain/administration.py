@@ -118,7 +118,7 @@ def _changes_of_user(calls: Sequence[Operation], user: str) -> list[Operation]:
         if rpc.endswith(("Get", "List")):
             return False
         if rpc.startswith("Auth/User"):
-            return request.get("user", request.get("name")) == user
+            return user in (request.get("user"), request.get("name"))
         if rpc.startswith("Auth/Role"):
             return request.get("role", request.get("name")) in roles
         return rpc in ("Auth/AuthEnable", "Auth/AuthDisable")

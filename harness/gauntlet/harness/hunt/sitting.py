@@ -213,9 +213,9 @@ async def _go(
     """Until the time is up, or somebody asks to stop: then the second is true."""
     loop, stop = asyncio.get_running_loop(), Stop()
     search = Search(workers, say, directory, bool(directory.asked["given"].get("strict")))
-    findings, until = search.findings, directory.asked["seconds"]
+    findings, until = search.findings, float(directory.asked["seconds"])
     before, exact = findings.runs, Plan(directory.asked["given"]["target"]).spec.features.controls_goroutines
-    searched_from = until - (directory.asked.get("extended_by") or until)
+    searched_from = until - float(directory.asked.get("extended_by") or until)
 
     def found_one() -> bool:
         return fail_fast and bool(findings.new(search.strict))

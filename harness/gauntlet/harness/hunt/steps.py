@@ -87,7 +87,7 @@ class _Step(NamedTuple):
 def stock_script(run: RunDirectory, about: Explanation, lines: Sequence[Line], until_ns: int) -> list[str]:
     """Returns the lines of the script, or none. about: the finding. lines: of the history."""
     stored = run.read_plan()
-    plan, versions = Plan.from_json(stored), stored.get("etcd_versions") or ()
+    plan, versions = Plan.from_json(stored), stored.get("etcd_versions") or []
     if len(versions) != 1 or not plan.spec.etcds or plan.spec.features.behind_proxy:
         return []
     if plan.tls or plan.auth or stored.get("delayed_at"):
