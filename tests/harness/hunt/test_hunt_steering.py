@@ -69,7 +69,14 @@ def test_a_function_without_a_site_is_approached_by_the_sites_of_its_file(tmp_pa
     assert Counter(episode.stimulus for episode in episodes_of(plans)).most_common(1)[0][0] == "lease.grant"
 
 
-def test_coverage_finds_a_rare_workload_and_a_resumed_hunt_keeps_it(tmp_path):
+def test_the_first_run_begins_with_what_the_patch_names(tmp_path):
+    plans = [hunt(tmp_path / str(seed), 1, {"first": seed})[0] for seed in range(1, 9)]
+    beginnings = Counter((plan.workload, Episode.parse(plan.episodes[0]).stimulus) for plan in plans)
+    assert beginnings["lease", "lease.revoke"] >= 3
+
+
+@pytest.mark.nightly
+def test_coverage_finds_a_rare_workload_and_a_resumed_hunt_keeps_to_it(tmp_path):
     def reaches(plan):
         return plan.workload == "queue"
 
@@ -88,6 +95,15 @@ def test_coverage_finds_a_flag_and_a_size(tmp_path):
         tmp_path / "plain", 50, {"workload": "kv", "duration": 1.0, "faults": "none"}, patch=Patch({})
     )
     assert sum(map(reaches, plans)) > 2 * sum(map(reaches, unsteered)) > 0
+
+
+def test_what_the_runs_have_shown_is_there_for_the_next_sitting(tmp_path):
+    plans = hunt(tmp_path, 6, {"nodes": 1, **FEW_FAULTS}, reaches=lambda plan: plan.workload == "lease")
+    with closing(HuntDirectory(tmp_path)) as directory:
+        directory.steer_by(PATCH)
+        lifts = {plan.workload: directory.steering.lift(f"workload {plan.workload}") for plan in plans}
+    assert lifts.pop("lease") > 0.5
+    assert set(lifts.values()) == {0}
 
 
 @pytest.mark.parametrize(("since", "ref"), [(None, PATCH.base), ("other", "other")])

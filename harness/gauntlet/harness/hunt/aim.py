@@ -104,10 +104,18 @@ class Aim:
         only_hinders = episode.stimulus in self.routes.faults and not self.routes.restarts(episode.stimulus)
         return LOAD_IN_A_FAULT if only_hinders and self.plan.nodes > 1 else UNDER_LOAD
 
+    def urgency(self, name: str) -> int:
+        """Returns how soon a stimulus is surveyed, among those that have had as many surveys."""
+        if name.startswith(f"{self.plan.workload}."):  # few other runs have this step
+            return 1
+        if self.routes.faults.get(name) == {Effect.CLIENTS}:  # a member runs little code for it
+            return -1
+        return 0
+
     def _survey_if_due(self) -> Episode | None:
         if not self.plan.spec.features.controls_goroutines:
             return None
-        name, at = min(self.routes.known, key=lambda stimulus: self._rank_for_a_survey(*stimulus))
+        name, at = min(self.routes.known, key=lambda stimulus: self._survey_order(*stimulus))
         share = SURVEYS if self._surveys(name, at) else self.first_surveys
         if self.weights and self.random.random() >= share:
             return None
@@ -119,10 +127,9 @@ class Aim:
         own = self.table.stimulus(self.plan, name, at).surveys
         return own or (0.5 if self.routes.known[name, at].complete else 0.0)
 
-    def _rank_for_a_survey(self, name: str, at: str) -> tuple[float, bool, float]:
-        """Among equals, faults of clients come last: they make a member run little code of its own."""
+    def _survey_order(self, name: str, at: str) -> tuple[float, int, float]:
         effort = self._surveys(name, at) * self.routes.known[name, at].price
-        return effort, self.routes.faults.get(name) == {Effect.CLIENTS}, self.random.random()
+        return effort, -self.urgency(name), self.random.random()
 
     def _weigh_places(self) -> dict[Place, float]:
         routes, seen = self.routes, self.table.seen.get(self.plan.workload)

@@ -39,6 +39,7 @@ from gauntlet.harness.hunt.steering import Steering
 from gauntlet.harness.hunt.table import Table
 from gauntlet.harness.hunt.workers import Workers, WorkersLost
 from gauntlet.harness.instrumented.build import can_build
+from gauntlet.harness.instrumented.coverage import find_covdata
 from gauntlet.harness.instrumented.patch import Patch
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RUNS
@@ -89,6 +90,8 @@ def hunt_for(
                 say(f"warning: {warning}")
         if plan.spec.features.virtual_time and dask is None:
             warm_up()
+        if plan.coverage and dask is None:
+            find_covdata()  # once, for the processes of all runs
         workers = _workers(directory.asked["given"], jobs or directory.asked.get("jobs"), dask)
         search, interrupted = asyncio.run(_go(directory, fail_fast, workers, budget, say, out, shrink))
     finally:

@@ -1,12 +1,12 @@
 """Chooses the episodes of a run that a patch steers.
 
 Rules:
-1. A stimulus is *relevant* by its share of the sites near the patch, and by its lift (steering.py). So a
-   changed function needs no site of its own.
+1. A stimulus is *relevant* by its share of the sites near the patch, by its lift, and a little by its name
+   (steering.py). So a changed function needs no site of its own.
 2. Each distance from the patch has a fixed share of the weight, however many sites it has. The sites of a
    changed function say when it runs. Those of its file say which stimuli make the state that it works on.
-3. An episode puts a trap near the patch, or anywhere on the way of a relevant stimulus, or lets relevant
-   stimuli run undisturbed, or lets them run while a follower is away and has to take a snapshot.
+3. An episode puts a trap near the patch, or anywhere on the way of a relevant stimulus, or runs one such
+   stimulus undisturbed, or several in a row, or runs them while a follower is away and must take a snapshot.
 4. A recovery follows between two audits, which shows state that was not saved or not restored.
 """
 
@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final, TypeVar
 
 from gauntlet.harness.faults.episode import FOLLOWER, LEADER, Episode
@@ -35,14 +36,16 @@ SHARES: Final = {
 }
 RECOVERIES: Final = {"kill": 1.0, "power": 1.5, "restart": 0.3, SNAPSHOT: 0.7}
 RECOVERED_AGAIN: Final = 0.3  # the share of episodes that have restarted their member already
-NEAR, ON_THE_WAY, UNDISTURBED, WHILE_AWAY = 0.4, 0.25, 0.2, 0.15  # the weights of rule 3
+NEAR, ON_THE_WAY, UNDISTURBED, IN_A_ROW, WHILE_AWAY = 0.4, 0.2, 0.1, 0.15, 0.15  # the weights of rule 3
+LONGEST_ROW: Final = 4  # actions
 IN_A_FAULT: Final = 0.5  # the least share under load: what a fault has set up may be gone by the audit
+# Shares of surveys while a stimulus has had none, before and after one has led to a changed function.
+SURVEYS_WHILE_LOOKING, SURVEYS_ONCE_FOUND = 0.6, 0.25
+NAMED: Final = 0.1  # the relevance of all stimuli that the patch names, together
 IRRELEVANT: Final = 1e-4  # the least weight of a stimulus
 
 
 class SteeredAim(Aim):
-    first_surveys = 0.4
-
     def __init__(self, steering: Steering, plan: Plan) -> None:
         super().__init__(steering.table, plan)
         self._steering = steering
@@ -51,11 +54,12 @@ class SteeredAim(Aim):
             if (distance := steering.distance(place.site)) is not None:
                 self._near[distance][place] = best.chance**0.5 * affordable(best.price)
         self._relevance = self._weigh_stimuli()
+        self.first_surveys = SURVEYS_ONCE_FOUND if Distance.CHANGED in self._near else SURVEYS_WHILE_LOOKING
 
     def experiment(self) -> Episode:
         if not any(self._relevance.values()):
             return super().experiment()
-        ways = {self._undisturbed: UNDISTURBED}
+        ways = {self._undisturbed: UNDISTURBED, self._in_a_row: IN_A_ROW}
         if self._near:
             ways[self._trap_near_the_patch] = NEAR
         if self.weights:
@@ -84,6 +88,9 @@ class SteeredAim(Aim):
         only_hinders = episode.stimulus in self.routes.faults and not self.routes.restarts(episode.stimulus)
         return max(share, IN_A_FAULT) if only_hinders else share
 
+    def urgency(self, name: str) -> int:
+        return super().urgency(name) + (2 if self._steering.is_named(name) else 0)
+
     def _trap_near_the_patch(self) -> Episode:
         distance = self._one_of({distance: SHARES[distance] for distance in self._near})
         stimuli = {name: IRRELEVANT + relevance for name, relevance in self._relevance.items()}
@@ -103,16 +110,20 @@ class SteeredAim(Aim):
     def _undisturbed(self) -> Episode:
         return self._at_any_role(self._one_of(self._relevance))
 
+    def _in_a_row(self) -> Episode:
+        return replace(self._undisturbed(), do=self._relevant_actions())
+
     def _while_a_follower_is_away(self) -> Episode:
+        return Episode(SNAPSHOT, FOLLOWER, on=LEADER, do=self._relevant_actions())
+
+    def _relevant_actions(self) -> tuple[str, ...]:
+        """Draws stimuli that change the state, and leave the recovery to what follows."""
         weights = {
             name: IRRELEVANT + relevance
             for name, relevance in self._relevance.items()
             if name != SNAPSHOT and not self.routes.restarts(name)
         }
-        if not weights:
-            return Episode(SNAPSHOT, FOLLOWER)
-        actions = tuple(self._one_of(weights) for _ in range(self.random.randint(1, 3)))
-        return Episode(SNAPSHOT, FOLLOWER, on=LEADER, do=actions)
+        return tuple(self._one_of(weights) for _ in range(self.random.randint(1, LONGEST_ROW)))
 
     def _at_any_role(self, stimulus: str) -> Episode:
         return Episode(stimulus, self.random.choice(self.routes.roles))
@@ -127,6 +138,9 @@ class SteeredAim(Aim):
             for name, owned in self.routes.owned.items():
                 share = sum(owned[place] for place in places if place in owned) / len(places)
                 relevance[name] += SHARES[distance] * share
+        named = [name for name in relevance if self._steering.is_named(name)]
+        for name in named:
+            relevance[name] += NAMED / len(named)
         lifts = {name: self._steering.lift(name) ** 3 for name in relevance}
         for name, lift in lifts.items():
             relevance[name] += lift / max(1.0, sum(lifts.values()))

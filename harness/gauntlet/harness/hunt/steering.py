@@ -7,14 +7,18 @@ Rules:
 3. A steered run gets a workload by its lift, and those that have had no run yet come first. Then it is one
    of several plans that seeds would draw, chosen by the lift of its size, flags and faults. So it keeps to
    all that was asked for.
-4. A share of the runs is not steered, because a patch can do its harm far from its lines.
+4. Before any run has shown it, a workload or stimulus is likely to matter if its name shares a word with a
+   changed function or its file, as `defragment` does with `defragdb`.
+5. A share of the runs is not steered, because a patch can do its harm far from its lines.
 """
 
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from pathlib import PurePosixPath
 from random import Random
 from typing import Final
 
@@ -29,7 +33,10 @@ from gauntlet.harness.plan import Plan
 STEERED: Final = 0.75  # the share of runs
 CANDIDATES: Final = 12  # plans
 PULL: Final = 8.0  # a feature multiplies a plan's weight by exp(PULL * lift²)
-UNTRIED: Final = 30.0  # the factor for a workload that has had no run, and for a single member to try it on
+UNTRIED: Final = 10.0  # the factor for a workload or a size that has had no run
+NAMED: Final = 20.0  # the further factor for such a workload, if the patch has its name
+STEM: Final = 5  # letters of a word that are compared
+CHEAP_TRY: Final = 3.0  # that for a single member, where the workload has had none
 CHANGED_BLOCK: Final = 1.0
 OTHER_BLOCK: Final = 0.7  # of a changed function
 SITES: Final = {
@@ -38,7 +45,7 @@ SITES: Final = {
     Distance.SAME_FILE: 0.6,
     Distance.SAME_PACKAGE: 0.4,
 }
-_EVERY_RUN: Final = "all"
+_EVERY_RUN: Final = "every run"
 
 
 class Steering:
@@ -46,6 +53,8 @@ class Steering:
 
     def __init__(self, patch: Patch, table: Table) -> None:
         self.patch, self.table = patch, table
+        names = (f"{function.name} {PurePosixPath(function.file).stem}" for function in patch.functions)
+        self._stems = _stems(" ".join(names))
         self._lifts: dict[str, float] = {}
         self._importances: dict[str, float] = {}
 
@@ -63,6 +72,10 @@ class Steering:
         plans = [draw(seed * CANDIDATES + number, workload) for number in range(CANDIDATES)]
         [chosen] = random.choices(plans, list(map(self._weight_of_plan, plans)))
         return replace(chosen, seed=seed)
+
+    def is_named(self, name: str) -> bool:
+        """Says whether the patch shares a word with the name of a workload, a fault, or a step's method."""
+        return not self._stems.isdisjoint(_stems(name.rpartition(".")[2]))
 
     def distance(self, site: str) -> Distance | None:
         """Returns how far the site is from the patch, or None if it is not near."""
@@ -83,7 +96,7 @@ class Steering:
         if not outcome.plan.episodes:
             stimuli = set(outcome.plan.faults.split(","))
         plan = outcome.plan.redacted()
-        for feature in (_EVERY_RUN, _workload(plan.workload), _size(plan), *plan.flags, *stimuli):
+        for feature in {_EVERY_RUN, _workload(plan.workload), _size(plan), *plan.flags, *stimuli}:
             tally = self.table.tallies.setdefault(feature, Tally())
             tally.runs += 1
             for goal in goals:
@@ -102,20 +115,25 @@ class Steering:
         every = self.table.tallies[_EVERY_RUN]
         others = every.runs - tally.runs
         for goal, runs in tally.reached.items():
-            # Each side gets one run against the feature, so that a few runs prove little.
-            with_it = runs / (tally.runs + 1)
-            without_it = (every.reached[goal] - runs + 1) / (others + 1)
+            # Each side gets half a run against the feature, so that a few runs prove little.
+            with_it = runs / (tally.runs + 0.5)
+            without_it = (every.reached[goal] - runs + 0.5) / (others + 0.5)
             yield self._importance(goal) * (with_it - without_it)
 
+    def _weight(self, feature: str) -> float:
+        return _pull(self.lift(feature)) if feature in self.table.tallies else UNTRIED
+
     def _weight_of_workload(self, name: str) -> float:
-        return _pull(self.lift(_workload(name))) if _workload(name) in self.table.tallies else UNTRIED
+        if _workload(name) not in self.table.tallies and self.is_named(name):
+            return UNTRIED * NAMED
+        return self._weight(_workload(name))
 
     def _weight_of_plan(self, plan: Plan) -> float:
         best_flag = max(map(self.lift, plan.flags), default=0.0)
         best_fault = max(map(self.lift, plan.faults.split(",")))
-        weight = _pull(self.lift(_size(plan))) * _pull(best_flag) * _pull(best_fault)
+        weight = self._weight(_size(plan)) * _pull(best_flag) * _pull(best_fault)
         if plan.nodes == 1 and _workload(plan.workload) not in self.table.tallies:
-            weight *= UNTRIED
+            weight *= CHEAP_TRY
         return weight
 
     def _blocks_reached(self, profile: Profile) -> Iterator[str]:
@@ -145,6 +163,10 @@ class Steering:
             return CHANGED_BLOCK
         functions = (function for function in self.patch.functions if function.file == file)
         return OTHER_BLOCK if any(found.first <= lines[0] <= found.last for found in functions) else 0.0
+
+
+def _stems(text: str) -> set[str]:
+    return {word[:STEM].lower() for word in re.findall(r"[A-Z]?[a-z]{3,}", text)}
 
 
 def _pull(lift: float) -> float:

@@ -17,8 +17,9 @@ from gauntlet.harness.records.rundir import write_lines
 from gauntlet.harness.tools.build import find_go, run_go
 
 PROFILE: Final = "coverage.out"
+_PURPOSE: Final = "a coverage profile"
 _MODE: Final = "mode: set\n"
-_LINE: Final = re.compile(r"((\S+):(\d+)\.\d+,(\d+)\.\d+ (\d+)) (\d+)")
+_BLOCK: Final = re.compile(r"(\S+):(\d+)\.\d+,(\d+)\.\d+ (\d+)")
 _GENERATED: Final = (".pb.go", ".pb.gw.go")
 _VERSIONED_MODULE: Final = re.compile(r"(.+?)/v\d+/")
 _FOLDERS_FOR_VERSIONS: Final = ("client",)  # modules that have a folder for each major version
@@ -42,11 +43,11 @@ class Profile:
         """ValueError."""
         reached: dict[Block, bool] = {}
         for line in filter(None, text.splitlines()[1:]):
-            if (found := _LINE.fullmatch(line.strip())) is None:
+            description, _, count = line.strip().rpartition(" ")
+            if not count.isdecimal():
                 raise ValueError(f"{line[:80]!r} is not a line of a coverage profile")
-            if found[2].startswith("go.etcd.io/") and not found[2].endswith(_GENERATED):
-                block = Block(_source_file(found[2]), int(found[3]), int(found[4]), int(found[5]), found[1])
-                reached[block] = reached.get(block, False) or found[6] != "0"
+            if block := _block(description):
+                reached[block] = reached.get(block, False) or count != "0"
         return cls(reached)
 
     @classmethod
@@ -88,7 +89,16 @@ class Profile:
         )
 
 
-@cache
+@cache  # a hunt reads the same blocks after every run
+def _block(description: str) -> Block | None:
+    """Returns None for a block that is generated or not etcd's. ValueError."""
+    if (found := _BLOCK.fullmatch(description)) is None:
+        raise ValueError(f"{description[:80]!r} is not a block of a coverage profile")
+    if not found[1].startswith("go.etcd.io/") or found[1].endswith(_GENERATED):
+        return None
+    return Block(_source_file(found[1]), int(found[2]), int(found[3]), int(found[4]), description)
+
+
 def _source_file(import_path: str) -> str:
     """Returns the path in the repository. The major version in a module's path is usually no folder."""
     path = import_path.removeprefix("go.etcd.io/").removeprefix("etcd/")
@@ -98,9 +108,14 @@ def _source_file(import_path: str) -> str:
     return f"{module[1]}/{path[module.end() :]}"
 
 
+@cache
+def find_covdata() -> str:
+    """Returns Go's program that reads counters. `go tool` takes longer to find it than it takes to run."""
+    return run_go([find_go(_PURPOSE), "tool", "-n", "covdata"], Path("/"), _PURPOSE, GOWORK="off").strip()
+
+
 def collect(members: Path) -> Profile:
     """Merges the counters that processes of one binary have left in this folder, and removes them."""
-    purpose = "a coverage profile"
     with TemporaryDirectory(dir=members) as name:
         folder = Path(name).absolute()
         for number, counters in enumerate(members.glob("*.counters"), 1):
@@ -110,10 +125,7 @@ def collect(members: Path) -> Profile:
             counters.rename(folder / f"covcounters.{digest}.{number}.1")
         if not any(folder.iterdir()):
             return Profile({})
-        run_go(
-            [find_go(purpose), "tool", "covdata", "textfmt", "-i=.", f"-o={PROFILE}"],
-            folder,
-            purpose,
-            GOWORK="off",
-        )
+        if not Path(find_covdata()).exists():  # Go has cleaned its cache
+            find_covdata.cache_clear()
+        run_go([find_covdata(), "textfmt", "-i=.", f"-o={PROFILE}"], folder, _PURPOSE)
         return Profile.read(folder)
