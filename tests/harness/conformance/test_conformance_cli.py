@@ -21,7 +21,7 @@ from gauntlet.harness import cli
         ("--against nonsense --case put_then_get", "unknown target 'nonsense'"),
         ("--target etcd:/nowhere/etcd", "/nowhere/etcd does not exist"),
         ("--target endpoints:nonsense", "is not HOST:PORT"),
-        ("--random 10", "give --against as well"),
+        ("--random 10 --target endpoints:127.0.0.1:1", "give a target that we start"),
         ("--random 0 --against reference", "--random"),
         ("--random 10 --against endpoints:127.0.0.1:1", "give a target that we start"),
         ("--toxiproxy nonsense", "there are: auto, real, embedded"),

@@ -11,7 +11,6 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import CONNECT_SECONDS
 from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import REGISTRY
-from gauntlet.harness.conformance.random.machine import Duel, fight
 from gauntlet.harness.conformance.runner import Status, compare, run_case
 
 pytestmark = pytest.mark.nightly
@@ -98,24 +97,3 @@ def test_a_comparison_of_equals_is_a_pass(stage: Any) -> None:
         results = [stage.runner.run(run_case(case, arena, "t")) for arena in arenas]
         compared = compare(case, results[0], results[1], ["one", "other"])
         assert compared.status is Status.PASS, compared.detail
-
-
-def test_random_steps_find_a_planted_difference_and_make_it_short(stage: Any) -> None:
-    duel = Duel((stage.arena(), stage.arena(forget_prev_kv)), stage.runner)
-    duel.shrink_seconds = 5.0  # the rest is left to polishing, whose steps are counted
-    found = fight(duel, 1000, 1, ("put", "put_2", "delete", "range", "grant", "members"))
-    assert not found.same
-    assert found.difference is not None
-    kinds = [type(getattr(step, "request", step)).__name__ for step in found.difference.steps]
-    assert kinds == ["PutRequest", "DeleteRangeRequest"]
-    assert "prev_kvs" in found.difference.answers[0]
-    assert "prev_kvs" not in found.difference.answers[1]
-    source = found.text[found.text.index("@case(") :]
-    compile(source, "pasted", "exec")
-    assert "await t.outcome(pb.PutRequest(" in source
-
-
-def test_random_steps_on_equals_find_nothing(stage: Any) -> None:
-    found = fight(Duel((stage.arena(), stage.arena(honest)), stage.runner), 80, 5)
-    assert found.same, found.text
-    assert found.steps == 80

@@ -23,8 +23,6 @@ from gauntlet.harness.conformance.case import (
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_error
 from gauntlet.harness.conformance.normalise import Normaliser
 from gauntlet.harness.conformance.page import as_html
-from gauntlet.harness.conformance.random.paste import case_source, source
-from gauntlet.harness.conformance.random.steps import NOW, Step, resolve
 from gauntlet.harness.conformance.report import as_json, as_text
 from gauntlet.harness.conformance.runner import Outcome, Result, Status, compare, difference, run_case
 from gauntlet.harness.conformance.talk import Exchange, Place, Talk
@@ -247,33 +245,6 @@ def test_html_report_puts_what_needs_a_look_first_and_links_known_bugs() -> None
     assert "Nothing failed or differed" in page
     assert page.index("kv.old") < page.index("<details>") < page.index("<code>good</code>")
     assert '<a href="https://example.org/a/1">https://example.org/a/1</a>: it &lt;forgets&gt;' in page
-
-
-# ---- random steps as text ----
-
-
-def test_revisions_are_resolved_inside_nested_requests() -> None:
-    inner = pb.RequestOp(request_range=pb.RangeRequest(key=b"a", revision=NOW + 3))
-    request = pb.TxnRequest(success=[pb.RequestOp(request_txn=pb.TxnRequest(success=[inner]))])
-    found = resolve(request, 50)
-    assert isinstance(found, pb.TxnRequest)
-    assert found.success[0].request_txn.success[0].request_range.revision == 53
-    assert request.success[0].request_txn.success[0].request_range.revision == NOW + 3
-
-
-def test_pasted_source_makes_the_same_request() -> None:
-    request = pb.TxnRequest(
-        compare=[pb.Compare(key=b"a", target=pb.Compare.VALUE, value=b"\x00")],
-        success=[pb.RequestOp(request_put=pb.PutRequest(key=b"k" * 300, lease=5, prev_kv=True))],
-    )
-    assert eval(source(request), {"pb": pb}) == request
-
-
-def test_pasted_case_compiles() -> None:
-    steps = [Step(pb.RangeRequest(key=b"a", revision=NOW + 2), connection=1)]
-    text = case_source("difference_1", steps, [("one", "A{}"), ("other", "B{}")])
-    compile(text, "pasted", "exec")
-    assert "pb.RangeRequest(key=b'a', revision=t.base + 2), via=\"/1\")" in text
 
 
 def test_the_document_shows_the_known_bugs() -> None:

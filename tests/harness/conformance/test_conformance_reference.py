@@ -21,6 +21,7 @@ from gauntlet.harness.conformance.runner import Outcome, Status, run_suite
 
 assert cases.__name__
 
+WRITTEN = [case for case in REGISTRY.all() if not case.draw]  # test_sequences.py has the others
 TESTS = Path(__file__).parents[2]
 
 ERRORS: dict[str, RpcError] = {
@@ -59,7 +60,7 @@ UNREACHED = {
 
 @pytest.fixture(scope="module")
 def outcome() -> Outcome:
-    return asyncio.run(run_suite("reference", REGISTRY.all()))
+    return asyncio.run(run_suite("reference", WRITTEN))
 
 
 @pytest.mark.integration
@@ -71,7 +72,7 @@ def test_every_case_passes(outcome: Outcome) -> None:
         "maintenance.cancelling_no_downgrade_is_refused",
         "errors.range_stream_is_not_implemented",
     }
-    assert outcome.count(Status.PASS) == len(REGISTRY.all()) - 3
+    assert outcome.count(Status.PASS) == len(WRITTEN) - 3
 
 
 @pytest.mark.integration

@@ -53,6 +53,7 @@ _START_SECONDS = 60.0
 _TOKEN_SECONDS = 15.0  # for which cases begin with the same token, unless it is refused
 _PATIENT = ("--election-timeout=3000",)  # no case expects an election, and a busy machine would bring one
 ROOT, PASSWORD = "root", "root-password"
+NEEDS_REAL_TIME = "needs a target that is not simulated"
 
 
 class NotPossible(Exception):
@@ -71,8 +72,7 @@ class Arena:
         root: str = "",
         traits: Sequence[str] = (),
     ) -> None:
-        """TargetSpecError for a target in simulated time: there a loop has one cluster. root: the run's
-        prefix, where this target is compared with a confined one."""
+        """root: the run's prefix, where this target is compared with a confined one."""
         self._terms = terms = terms or Terms()
         if terms.mistake:
             raise TargetSpecError(terms.mistake)
@@ -81,8 +81,6 @@ class Arena:
         self._claim: Claim | None = None
         self._claimed: contextlib.AsyncExitStack | None = None
         self._features = TargetSpec.parse(spec).features
-        if self._features.virtual_time:
-            raise TargetSpecError("the simulated target is the reference node: use --target reference here")
         self.spec, self._traits = spec, traits
         self.settings = read_settings(command=command_of(TargetSpec.parse(spec)))  # those that it shows
         self.version: Version | None = None
@@ -105,6 +103,8 @@ class Arena:
 
     async def place(self, needs: Needs) -> Place:
         """A cluster as needed, started if need be. NotPossible; TargetError when it does not start."""
+        if self._features.virtual_time:  # where a loop has only one cluster
+            raise NotPossible(NEEDS_REAL_TIME)
         if not self.ours:
             if not needs.plain:
                 raise NotPossible("needs a cluster of its own")

@@ -8,6 +8,8 @@ Rules:
    to). So cases run in any order and any selection.
 3. It declares what it needs: since which version the promise exists (and, rarely, until which), how many
    members, which flags, which files. A target that cannot give that is not failed, it is told so.
+4. A case of the area "sequences" has no such function. It draws steps from the seed, and starts a cluster
+   of its own for them (package `sequences`).
 """
 
 from __future__ import annotations
@@ -20,10 +22,14 @@ from typing import TYPE_CHECKING
 from gauntlet.harness.settings.spec import Version
 
 if TYPE_CHECKING:
+    from gauntlet.harness.conformance.sequences.steps import Script
     from gauntlet.harness.conformance.talk import Talk
 
 Body = Callable[["Talk"], Awaitable[None]]
+Draw = Callable[[int, bool], "Script"]
+"""Gets the seed, and whether two targets are compared."""
 
+SEQUENCES = "sequences"
 AREAS = (
     "kv",
     "txn",
@@ -41,6 +47,7 @@ AREAS = (
     "errors",
     "kubernetes",
     "v2",
+    SEQUENCES,
 )
 PROFILES = {
     "etcd": AREAS,  # all that every etcd promises
@@ -91,13 +98,14 @@ class Needs:
 class Case:
     area: str
     title: str  # the function's name
-    body: Body
+    body: Body | None  # None: it has `draw`
     text: str  # one sentence for the report
     since: Version
     until: Version | None  # the first version that does not promise it any more
     needs: Needs
     timeout: float  # seconds
     compared: bool  # False: what it sees depends on time; `--against` then leaves its answers out
+    draw: Draw | None = None
 
     @property
     def name(self) -> str:
@@ -181,3 +189,11 @@ def case(
         return body
 
     return enter
+
+
+def sequence(title: str, text: str, draw: Draw) -> None:
+    """Enters a generated sequence in the table."""
+    since, needs = Version.parse("3.5"), Needs(fresh=True)
+    REGISTRY.add(
+        Case(SEQUENCES, title, None, text, since, None, needs, timeout=0.0, compared=True, draw=draw)
+    )

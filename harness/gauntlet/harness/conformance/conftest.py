@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.conformance.arena import Arena
 from gauntlet.harness.conformance.case import Case
-from gauntlet.harness.conformance.runner import Result, as_profiled, run_case
+from gauntlet.harness.conformance.runner import Result, as_profiled, run_case, run_sequence
+from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.plan import Plan, describe_target
 from gauntlet.harness.settings.profile import Profile, read_profile
 from gauntlet.harness.settings.pytest_layers import for_conformance
@@ -36,10 +37,13 @@ class Bench:
         self._runner = Runner()
         self.profile = profile or Profile()
         self._arena = Arena(spec, folder, toxiproxy, terms, traits=self.profile.all_traits)
-        self._nonce = f"{seed:x}"
+        self._search, self._seed = Search([spec], toxiproxy), seed
 
     def run(self, case: Case) -> Result:
-        work = run_case(case, self._arena, self._nonce)
+        if case.draw:
+            work = run_sequence(case, [self._arena], self._search, self._seed, self.profile)
+        else:
+            work = run_case(case, self._arena, f"{self._seed:x}")
         run = self._runner.run
         return as_profiled(
             run_until_interrupted(work, run) if self._arena.confined else run(work), self.profile

@@ -52,6 +52,8 @@ def as_text(outcome: Outcome, passed_over: Sequence[str] = ()) -> str:
         if of_it:
             lines += ["", f"{status.value}:"]
             lines += _by_cause(of_it, in_full=status.bad)
+    if partial := [result for result in outcome.results if result.status is Status.PASS and result.detail]:
+        lines += ["", "passed, with a part left out:", *_by_cause(partial, in_full=False)]
     bad = sum(result.status.bad for result in outcome.results)
     verdict = "PASSED:" if outcome.ok else f"FAILED: {bad} of"
     lines += ["", f"target: {head(outcome)}", *passed_over]
@@ -80,7 +82,7 @@ def _by_cause(results: Sequence[Result], in_full: bool) -> Iterator[str]:
     for result in results:
         alike[cause_of(result.detail) if in_full else result.detail].append(result)
     for first, *others in sorted(alike.values(), key=len, reverse=True):
-        yield f"  {first.case.name}: {first.detail}"
+        yield f"  {first.case.name}: {first.detail}".replace("\n", "\n    ")
         names = [each.case.name for each in (others if in_full else others[:NAMED])]
         yield from (f"    likewise {name}" for name in names)
         if len(others) > len(names):

@@ -16,11 +16,13 @@ from pathlib import Path
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.confinement.guard import LEAST_LEASES, OverBudget, Refused, lease_ids
 from gauntlet.harness.conformance import probes
-from gauntlet.harness.conformance.arena import Arena, NotPossible
+from gauntlet.harness.conformance.arena import NEEDS_REAL_TIME, Arena, NotPossible
 from gauntlet.harness.conformance.case import Case, Needs
 from gauntlet.harness.conformance.expect import Mismatch, words
 from gauntlet.harness.conformance.external import needs_disposable, needs_quiet, obstacle
 from gauntlet.harness.conformance.interference import compacted_since, written_since, written_while_idle
+from gauntlet.harness.conformance.sequences.search import Search
+from gauntlet.harness.conformance.sequences.trial import NEEDS_ALL_SERVICES
 from gauntlet.harness.conformance.talk import Exchange, Place, Talk
 from gauntlet.harness.known_bugs.matching import failing
 from gauntlet.harness.settings.profile import Profile
@@ -212,6 +214,7 @@ async def _talk(case: Case, place: Place, nonce: str, root: str) -> Talk:
 
 async def _attempt(case: Case, talk: Talk) -> str:
     """Why the case failed, or nothing."""
+    assert case.body is not None
     try:
         async with asyncio.timeout(case.timeout):
             await case.body(talk)
@@ -232,6 +235,47 @@ async def _attempt(case: Case, talk: Talk) -> str:
     finally:
         await talk.close()
     return ""
+
+
+async def run_sequence(
+    case: Case, arenas: Sequence[Arena], search: Search, seed: int, profile: Profile
+) -> Result:
+    """A generated case, on clusters of its own. The arenas only tell what their targets are."""
+    assert case.draw is not None
+    started = time.monotonic()
+    if why := search.obstacle():
+        return Result(case, Status.NOT_POSSIBLE, why)
+    if profile != Profile():
+        return Result(
+            case, Status.NOT_POSSIBLE, "sequences need a store that behaves as etcd, without a profile"
+        )
+    script = search.suited(case.draw(seed, search.is_comparison))
+    try:
+        for arena in arenas:
+            if arena.version is None and not TargetSpec.parse(arena.spec).features.virtual_time:
+                await arena.place(Needs())
+            if arena.version is not None and not case.offered_by(arena.version):
+                return Result(case, Status.NOT_OFFERED, case.offered_text())
+            if not arena.whole:
+                raise NotPossible(NEEDS_ALL_SERVICES)
+        judgement = await search.judge(script)
+    except NotPossible as error:
+        return Result(case, Status.NOT_POSSIBLE, str(error))
+    except TargetError as error:
+        if not all(search.versions.get(arena.spec) or arena.version for arena in arenas):
+            raise  # it has never started
+        if any(TargetSpec.parse(arena.spec).features.any_program for arena in arenas):
+            return Result(case, Status.NOT_POSSIBLE, f"it does not start with {' '.join(script.flags)}")
+        return Result(case, Status.FAIL, f"the target does not start: {error}", time.monotonic() - started)
+    status, detail = Status.PASS, "; ".join(judgement.omissions)
+    if judgement.failure:
+        status = Status.DIFFERENT if judgement.is_difference else Status.FAIL
+        detail = await search.report(script, judgement, ["--case", case.name, "--seed", str(seed)])
+    elif judgement.undecided:
+        status, detail = Status.NOT_POSSIBLE, judgement.undecided
+    elif judgement.known_bugs:
+        status, detail = Status.KNOWN, "; ".join(filter(None, [", ".join(judgement.known_bugs), detail]))
+    return Result(case, status, redact(detail), time.monotonic() - started)
 
 
 def as_profiled(result: Result, profile: Profile) -> Result:
@@ -323,16 +367,21 @@ async def run_suite(
     """All the cases; `tell` is called after each. The results come in the order of the cases.
 
     `jobs` cases run at once, each on clusters of its own: no two are ever on the same member. Somebody's
-    cluster is there only once, so there it is one case after the other.
+    cluster is there only once, so there it is one case after the other; and so it is in simulated time.
+    Generated sequences come first, and by themselves: their checks would keep other cases waiting.
     """
     started = time.monotonic()
     seed = secrets.randbelow(2**31) if seed is None else seed
     nonce = f"{seed:x}"
     chosen = list(cases)
     specs = [target] if against is None else [target, against]
-    work = deque(shares(chosen))
-    if not all(TargetSpec.parse(spec).features.managed for spec in specs):
+    sequences = deque(case for case in chosen if case.draw)
+    work = deque(shares([case for case in chosen if not case.draw]))
+    features = [TargetSpec.parse(spec).features for spec in specs]
+    is_simulated = any(feature.virtual_time for feature in features)
+    if is_simulated or not all(feature.managed for feature in features):
         jobs = 1
+    search = Search(specs, toxiproxy)
     terms, profile = terms or Terms(), profile or Profile()
     root = new_run_prefix(terms.prefix) if any(map(terms.confine, specs)) else ""
     if (
@@ -349,23 +398,36 @@ async def run_suite(
                 Arena(spec, folder / f"{job}-{number}", toxiproxy, terms, root, profile.all_traits)
                 for number, spec in enumerate(specs)
             ]
-            for job in range(min(jobs, len(work)))
+            for job in range(min(jobs, max(1, len(work))))
         ]
         arenas = lanes[0]
         try:
-            await together(arena.place(Needs()) for arena in arenas)
+            if not is_simulated:
+                await together(arena.place(Needs()) for arena in arenas)
             names = [f"{redact(arena.spec)} ({arena.version_text})" for arena in arenas]
+
+            def note(result: Result) -> None:
+                result = results[result.case.name] = as_profiled(result, profile)
+                tell(result)
+
+            async def run_sequences() -> None:
+                while sequences:
+                    note(await run_sequence(sequences.popleft(), arenas, search, seed, profile))
 
             async def run(lane: list[Arena]) -> None:
                 while work:
                     for case in work.popleft():
+                        if is_simulated:
+                            note(Result(case, Status.NOT_POSSIBLE, NEEDS_REAL_TIME))
+                            continue
                         found = await asyncio.gather(
                             *(run_case(case, arena, nonce, len(lane) > 1) for arena in lane)
                         )
-                        result = found[0] if len(found) == 1 else compare(case, found[0], found[1], names)
-                        result = results[case.name] = as_profiled(result, profile)
-                        tell(result)
+                        note(found[0] if len(found) == 1 else compare(case, found[0], found[1], names))
 
+            async with asyncio.TaskGroup() as running:
+                for _ in range(jobs):
+                    running.create_task(run_sequences())
             async with asyncio.TaskGroup() as running:
                 for lane in lanes:
                     running.create_task(run(lane))
@@ -373,7 +435,7 @@ async def run_suite(
             raise errors.exceptions[0] from errors
         finally:
             await shielded(together(arena.close() for lane in lanes for arena in lane))
-    versions = [arena.version_text for arena in arenas]
+    versions = [arena.version_text or search.versions.get(arena.spec, "") for arena in arenas]
     return Outcome(
         target=redact(target),
         version=versions[0],

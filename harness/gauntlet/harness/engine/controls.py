@@ -15,6 +15,7 @@ from gauntlet.harness.engine.audit import Audit
 from gauntlet.harness.engine.clients import ClientPool
 from gauntlet.harness.engine.load import Load
 from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.faults.leader import LeaderObserver
 from gauntlet.workloads.client import Avoided, Client, compare, put
@@ -36,6 +37,8 @@ class Controls:
     follow_members: Callable[[], Awaitable[None]]
     """Has to be called after a member was added or removed."""
     audit: Audit
+    clock: RunClock
+    """That of the history."""
 
     def connect(self, member: str) -> Client:
         """Returns a new client whose calls count as the load's."""

@@ -546,6 +546,7 @@ class Play:
                     self._application,
                     self._follow_members,
                     self._audit,
+                    self.clock,
                 )
                 await controls.wait_for_load()
                 await script(controls)

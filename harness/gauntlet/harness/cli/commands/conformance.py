@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import nullcontext
@@ -23,7 +22,6 @@ from gauntlet.harness.errors import HarnessError, printable, unknown
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.terms import Terms
 from gauntlet.harness.text.redaction import redact
-from gauntlet.harness.tools.interrupt import answered_by, interrupted
 
 if TYPE_CHECKING:
     from gauntlet.harness.conformance.case import Case
@@ -66,8 +64,8 @@ PRINTED = Path("-")  # as the file of --json
     help="Print the result as JSON, or write it to this file.",
 )
 @option("--html", metavar="FILE", type=a_file, help="Write an HTML report to this file.")
-@option("--random", metavar="N", type=int, callback=at_least_one, help="Compare N random steps, not cases.")
-@plan_options("seed", group="Options", help="Seed for names and random steps; random by default.")
+@option("--random", metavar="N", type=int, callback=at_least_one, help="Take N generated steps, not cases.")
+@plan_options("seed", group="Options", help="Seed for names and generated steps; random by default.")
 @option("--jobs", metavar="N", type=int, callback=at_least_one, help="Cases at once, on separate members.")
 @option("--list", "list_cases", is_flag=True, help="Print the cases and exit.")
 @plan_options(*TERMS)
@@ -126,7 +124,7 @@ def conformance(
         for name, flag in of_cases.items():
             if settings.is_typed(name) and (name, json) != ("json", PRINTED):
                 settings.pass_over_option(flag, only_cases)
-        return _compare_at_random(target, against, random, seed, toxiproxy, json == PRINTED)
+        return _take_random_steps([target, *others], random, seed, toxiproxy, json == PRINTED)
     console = Console(stderr=json == PRINTED)
 
     progress, counts = console.status("starting"), Counter[str]()
@@ -189,20 +187,18 @@ def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> lis
     return found if areas or globs else found + probes((*profile.traits, *profile.lacks))
 
 
-def _compare_at_random(
-    target: str, against: str | None, steps: int, seed: int, toxiproxy: str, as_json: bool
-) -> int:
-    """0 when both gave the same answers."""
-    if against is None:
-        raise HarnessError("--random compares two targets: give --against as well")
+def _take_random_steps(targets: Sequence[str], steps: int, seed: int, toxiproxy: str, as_json: bool) -> int:
+    """0 when every response was as the model says, and the same on both targets if there are two."""
+    from gauntlet.harness.conformance.arena import NotPossible
+    from gauntlet.harness.conformance.sequences.search import Search, run_random
+    from gauntlet.harness.tools.tasks import run_until_interrupted
+
     try:
-        from gauntlet.harness.conformance.random.machine import run_random
-    except ModuleNotFoundError as error:
-        if error.name != "hypothesis":
-            raise
-        raise HarnessError("--random needs the package hypothesis") from error
-    with answered_by(interrupted), tempfile.TemporaryDirectory(prefix="gauntlet-conformance-") as scratch:
-        found = run_random(target, against, steps, seed, Path(scratch), toxiproxy)
+        found = run_until_interrupted(
+            run_random(Search(targets, toxiproxy, across_releases=True), steps, seed)
+        )
+    except NotPossible as error:
+        raise HarnessError(f"--random is not possible here: {error}") from error
     if as_json:
         print_json({"same": found.same, "seed": seed, "text": redact(found.text)})
     else:

@@ -1,1 +1,0 @@
-"""Random sequences of requests, sent to two targets whose answers must agree."""

@@ -1,0 +1,136 @@
+"""The clients through which a sequence sends its requests: one for each member and user."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from contextlib import suppress
+from typing import Any, Final
+
+from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.api.messages import services
+from gauntlet.harness.engine.clients import CONNECT_SECONDS
+from gauntlet.harness.engine.controls import Controls
+from gauntlet.harness.faults.fault import ROOT
+from gauntlet.harness.tools.tasks import ended
+from gauntlet.workloads.client import OLD_TOKEN, PATHS, Client, Stream
+
+_SCAN_SECONDS: Final = 60.0  # for a response that comes in pieces
+
+
+class Callers:
+    """A user keeps a token until a member refuses it, so a request also tries what should have ended it."""
+
+    def __init__(self, controls: Controls) -> None:
+        self._controls = controls
+        self._clients: dict[tuple[str, str, bool], Client] = {}  # by member, user, and use of the gateway
+        self._streams: dict[Client, tuple[Stream, asyncio.Task[None]]] = {}  # of watches, with their readers
+        self._passwords: dict[str, str] = {}
+        self._has_root = self._auth_is_on = False
+
+    async def connect(self, member: str) -> Client:
+        """Returns a new client, which is root while authentication is on."""
+        client = self._controls.connect(member)
+        await self._controls.clients.wait_for_connection(client, CONNECT_SECONDS)
+        return client
+
+    async def _client(self, member: str, user: str, by_gateway: bool) -> Client:
+        by_gateway = by_gateway and self._controls.run.target.gateway is not None
+        identity = member, user, by_gateway
+        if identity not in self._clients:
+            client = self._controls.clients.by_gateway(member) if by_gateway else await self.connect(member)
+            if user != ROOT:
+                client.logout()
+            self._clients[identity] = client
+        return self._clients[identity]
+
+    async def call(
+        self, rpc: str, request: Any, member: str, user: str = ROOT, by_gateway: bool = False
+    ) -> Any:
+        """Returns the response, all pieces of one that is streamed, or None for a request on a watch."""
+        client = await self._client(member, user, by_gateway)
+        await self._log_in(client, user)
+        try:
+            response = await self._send(client, rpc, request)
+        except RpcError as error:
+            if error.message not in OLD_TOKEN or not client.user:
+                raise
+            await self._log_in(client, user)
+            response = await self._send(client, rpc, request)
+        if rpc in ("Auth/UserAdd", "Auth/UserChangePassword"):
+            self._passwords[request.name] = request.password
+        return response
+
+    async def _log_in(self, client: Client, user: str) -> None:
+        """Root's clients do that by themselves. A user who cannot log in goes on without a token."""
+        if user != ROOT and self._auth_is_on and (client.needs_token or client.user != user):
+            await self._close_stream(client)  # which keeps the token that it was opened with
+            with suppress(RpcError):
+                await client.try_login(user, self._passwords.get(user, ""))
+
+    async def _send(self, client: Client, rpc: str, request: Any) -> Any:
+        if rpc == "Watch/Watch":
+            return await self._send_on_stream(client, request)
+        if rpc == "Lease/LeaseKeepAlive":
+            try:
+                return pb.LeaseKeepAliveResponse(TTL=await client.renew(request.ID))
+            finally:
+                await client.close()  # a stream keeps the token that it was opened with
+        if rpc == "KV/Compact":  # which has to wait until the run has seen what it discards
+            return await client.compact(request.revision, physical=request.physical)
+        if services[PATHS[rpc]].unary:
+            return await client.call(rpc, request)
+        return await client.collect(rpc, request, timeout=_SCAN_SECONDS)
+
+    async def _send_on_stream(self, client: Client, request: pb.WatchRequest) -> None:
+        if client in self._streams and self._streams[client][1].done():
+            await self._close_stream(client)
+        if client not in self._streams:
+            stream = await client.open("Watch/Watch")
+            self._streams[client] = stream, asyncio.create_task(_read(stream), name="watch of a sequence")
+        await self._streams[client][0].send(request)
+
+    async def _close_stream(self, client: Client) -> None:
+        if client in self._streams:
+            stream, reader = self._streams.pop(client)
+            await ended(reader)
+            await stream.close()
+
+    async def switch_auth(self, on: bool, member: str) -> None:
+        if on == self._auth_is_on:
+            return
+        if not self._has_root:
+            await self.call("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT), member)
+            await self.call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT), member)
+            await self.call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT), member)
+            self._has_root = True
+        if on:
+            await self.call("Auth/AuthEnable", pb.AuthEnableRequest(), member)
+        else:
+            await self.call("Auth/AuthDisable", pb.AuthDisableRequest(), member)
+        self._auth_is_on = on
+        self._controls.clients.as_root(on)
+        for (_, user, _), client in self._clients.items():
+            if user != ROOT:
+                client.logout()
+
+    async def reconnect(self, members: Collection[str]) -> None:
+        """Waits until the clients of restarted members have connections again. They keep their tokens."""
+        for identity, old in list(self._clients.items()):
+            if old.member in members:
+                await self._close_stream(old)
+                del self._clients[identity]
+                (await self._client(*identity)).use_token_of(old)
+                await self._controls.clients.release([old])
+
+    async def close(self) -> None:
+        for client in list(self._streams):
+            await self._close_stream(client)
+
+
+async def _read(stream: Stream) -> None:
+    """Receives until the stream ends, which puts its responses into the history."""
+    with suppress(RpcError):
+        while await stream.receive() is not None:
+            pass

@@ -1,0 +1,114 @@
+"""Finds the first step to which two targets responded differently.
+
+Watches and the audit are left to the model, which judges each target by itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.conformance.normalise import Normaliser
+from gauntlet.harness.conformance.sequences.steps import Call, Script, Step
+from gauntlet.harness.conformance.sequences.trial import Trial
+from gauntlet.harness.known_bugs.matching import meets
+from gauntlet.harness.known_bugs.table import KNOWN_BUGS
+from google.protobuf.message import Message
+
+
+class Difference(NamedTuple):
+    """`taken`: the number of steps up to the one that shows it."""
+
+    taken: int
+    responses: tuple[str, str]
+
+
+def for_any_release(script: Script) -> Script:
+    """Returns it without the requests that a run leaves out on some release, so both targets get the same."""
+    is_avoided = meets(KNOWN_BUGS)
+    entries = [
+        entry
+        for entry in script.entries
+        if not (isinstance(step := entry.step, Call) and is_avoided(step.rpc, step.request, step.user))
+    ]
+    return replace(script, entries=entries)
+
+
+def first_difference(script: Script, one: Trial, other: Trial) -> Difference | None:
+    """Looks no further than the first step whose effect is uncertain on either target."""
+    steps = script.steps[: min(one.player.exact, other.player.exact)]
+    texts = (_texts(steps, trial.player.outcomes, script.nodes) for trial in (one, other))
+    for taken, (left, right) in enumerate(zip(*texts, strict=False), start=1):
+        if left != right:
+            return Difference(taken, (left, right))
+    return None
+
+
+def _texts(steps: Sequence[Step], outcomes: Sequence[object], nodes: int) -> Iterator[str]:
+    names = Normaliser(0)
+    names.shows_hashes = True
+    for step, outcome in zip(steps, outcomes, strict=False):
+        if isinstance(outcome, pb.LeaseGrantResponse):
+            names.known_leases.add(outcome.ID)
+        if isinstance(step, Call) and _is_left_open(step, nodes):
+            yield ""
+        elif isinstance(outcome, list):
+            yield _text_of_pieces(outcome, names)
+        elif isinstance(outcome, Message):
+            yield names.outcome(_without_timing(outcome, nodes))
+        else:
+            yield names.outcome(outcome)
+
+
+def _is_left_open(step: Call, nodes: int) -> bool:
+    """A follower's own state may be behind. Keys that sort as equal come in any order, and etcd has a known
+    bug with `keys_only`. The model judges all of these."""
+    request: Any = step.request
+    if isinstance(request, pb.HashKVRequest) and request.revision:  # a compaction may be under way
+        return True
+    if nodes > 1 and isinstance(request, pb.LeaseLeasesRequest | pb.HashKVRequest | pb.StatusRequest):
+        return True
+    if nodes > 1 and isinstance(request, pb.MemberListRequest) and not request.linearizable:
+        return True
+    return any(
+        read.keys_only or read.sort_target or (read.serializable and nodes > 1)
+        for read in _ranges_in(request)
+    )
+
+
+def _ranges_in(request: Any) -> Iterator[pb.RangeRequest]:
+    if isinstance(request, pb.RangeRequest):
+        yield request
+    elif isinstance(request, pb.TxnRequest):
+        for operation in (*request.success, *request.failure):
+            if kind := operation.WhichOneof("request"):
+                yield from _ranges_in(getattr(operation, kind))
+
+
+def _without_timing(response: Any, nodes: int) -> Message:
+    copy: Message = type(response)()
+    copy.CopyFrom(response)
+    if isinstance(copy, pb.LeaseTimeToLiveResponse) and copy.TTL > 0:
+        copy.TTL = copy.grantedTTL
+    if isinstance(copy, pb.AlarmResponse):  # which etcd lists in no order
+        copy.alarms.sort(key=lambda alarm: (alarm.memberID, alarm.alarm))
+    if nodes > 1 and isinstance(copy, pb.LeaseTimeToLiveResponse):
+        copy.ClearField("header")
+    return copy
+
+
+def _text_of_pieces(pieces: Sequence[Any], names: Normaliser) -> str:
+    """How a response is cut into pieces is the member's choice. Of a backup, only the shape can agree."""
+    if not pieces:
+        return "nothing"
+    if isinstance(pieces[0], pb.SnapshotResponse):
+        size = sum(len(piece.blob) for piece in pieces)
+        return (
+            f"a backup of whole pages and a checksum: {size % 512 == 32}, {pieces[-1].remaining_bytes} left"
+        )
+    whole = type(pieces[0])()
+    for piece in pieces:
+        whole.MergeFrom(piece)
+    return names.message(whole)

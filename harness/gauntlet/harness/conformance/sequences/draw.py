@@ -1,0 +1,245 @@
+"""Draws whole sequences from a seed.
+
+A sequence of states has rounds. Each prepares some changes, makes them, puts a member through a recovery,
+and then audits and uses the state. Its rounds together make every change that there is, so each change
+meets the sequence's recovery.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import count
+from random import Random
+from typing import Final
+
+from gauntlet.harness.conformance.sequences import large, options
+from gauntlet.harness.conformance.sequences.arbitrary import Arbitrary
+from gauntlet.harness.conformance.sequences.changes import CHANGES, Change, Changes, Names
+from gauntlet.harness.conformance.sequences.steps import (
+    FIRST,
+    Audit,
+    AwaitExpiry,
+    AwaitSpace,
+    Call,
+    Contend,
+    Entry,
+    Follow,
+    Lead,
+    Leave,
+    Restart,
+    Return,
+    Script,
+    Step,
+    SwitchAuth,
+    Wait,
+    call,
+)
+
+ROUNDS: Final = 4
+MEMBERS: Final = ("m1", "m2", "m3")
+_ARBITRARY_STEPS: Final = 60  # before each round that has any
+_COMMIT_SECONDS: Final = 0.15  # etcd commits its database ten times a second
+_FLAGS: Final = ("--bcrypt-cost=4", "--strict-reconfig-check=false")
+_QUICK_ELECTIONS: Final = ("--heartbeat-interval=20", "--election-timeout=200")  # one voter has no rivals
+_SHORT_LOG: Final = ("--snapshot-count=10",)
+_RARE_COMMITS: Final = ("--backend-batch-interval=10m",)
+_MANY_COMMITS: Final = ("--backend-batch-limit=1",)
+_WRITE: Final = call("KV/Put", key=b"last")
+
+
+@dataclass(frozen=True, slots=True)
+class Interlude:
+    """What `member` goes through in one round: `before` the changes are made, and in `stages` after them.
+    Its state is probed after each stage."""
+
+    stages: Sequence[Sequence[Step]]
+    member: str = FIRST
+    before: Sequence[Step] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Recovery:
+    """One way in which a member has to get its state back. `interlude` gets the number of the round."""
+
+    about: str
+    interlude: Callable[[int], Interlude]
+    nodes: int = 1
+    flags: tuple[str, ...] = ()
+
+
+def _crash_before_a_commit(_round: int) -> Interlude:
+    return Interlude([[Restart("kill")]])
+
+
+def _crash_after_a_commit(_round: int) -> Interlude:
+    return Interlude([[Wait(_COMMIT_SECONDS), Restart("kill")]])
+
+
+def _loss_of_power(round: int) -> Interlude:
+    return Interlude([[Restart("power", under_load=round % 2 == 1)]])
+
+
+def _maintenance(round: int) -> Interlude:
+    """Each comes while the last write is not committed to the database."""
+    maintenance = [_WRITE, call("Maintenance/Snapshot"), _WRITE, call("Maintenance/Defragment")]
+    return Interlude([maintenance, [Restart("kill" if round else "restart")]])
+
+
+def _snapshot(round: int) -> Interlude:
+    """The member leads afterwards, because only a leader responds about leases. A sender is restarted before
+    its next turn: for 30 s it would keep its log, and send no second snapshot."""
+    sender, member = MEMBERS[round % 3], MEMBERS[(round + 1) % 3]
+    before: list[Step] = [Restart("kill", (sender,))] if round >= 3 else []
+    before += [Lead(sender), Leave("isolate", member)]
+    return Interlude([[Return(by_snapshot=True)], [Lead(member)]], member, before)
+
+
+def _snapshot_and_crash(round: int) -> Interlude:
+    """It crashes after the snapshot, and in every other round before it too."""
+    sender, member = MEMBERS[round % 3], MEMBERS[(round + 1) % 3]
+    before: list[Step] = [Lead(sender), Leave("isolate" if round % 2 else "kill", member)]
+    crash = Restart("kill", (member,), under_load=True)
+    return Interlude([[Return(by_snapshot=True), crash, Lead(member)]], member, before)
+
+
+def _new_leader(round: int) -> Interlude:
+    old, new = MEMBERS[round % 3], MEMBERS[(round + 1) % 3]
+    ways = (
+        Interlude([[Lead(new)]], new, [Lead(old)]),
+        Interlude([[Return(by_snapshot=False), Lead(new)]], new, [Lead(old), Leave("isolate", new)]),
+        Interlude([[Restart("power", MEMBERS, under_load=True), Lead(new)]], new, [Lead(old)]),
+        Interlude([[Restart("kill", (old,)), Lead(new)]], new, [Lead(old)]),
+    )
+    return ways[round]
+
+
+RECOVERIES: Final = {
+    "a_snapshot": Recovery("a running member installs a snapshot", _snapshot, 3, _SHORT_LOG),
+    "a_snapshot_and_a_crash": Recovery(
+        "a member installs a snapshot and crashes", _snapshot_and_crash, 3, (*_SHORT_LOG, *_MANY_COMMITS)
+    ),
+    "a_new_leader": Recovery("another member takes the lead", _new_leader, 3),
+    "a_crash_before_a_commit": Recovery(
+        "a member applies its log again", _crash_before_a_commit, flags=_RARE_COMMITS
+    ),
+    "a_crash_after_a_commit": Recovery(
+        "a member reads its database", _crash_after_a_commit, flags=_SHORT_LOG
+    ),
+    "a_loss_of_power": Recovery("a member loses what it has not synced", _loss_of_power),
+    "maintenance": Recovery(
+        "a member sends a backup, defragments and restarts", _maintenance, flags=_RARE_COMMITS
+    ),
+}
+
+
+class _Builder:
+    """Collects the entries of a sequence.
+
+    `is_compared`: two targets get it, so nothing may happen at a moment of a member's choosing.
+    """
+
+    def __init__(self, seed: int, name: str, is_compared: bool) -> None:
+        self.random = Random(f"{seed}:{name}")
+        self.is_compared = is_compared
+        self.round = 0
+        self._seed = self.random.randrange(2**31)
+        self._entries: list[Entry] = []
+        self._parts = count()
+
+    def new_part(self) -> int:
+        return next(self._parts)
+
+    def add(self, steps: Iterable[Step], part: int | None = None, member: str = "") -> None:
+        """`part`: a new one by default. `member` gets the requests, if one is given."""
+        part = self.new_part() if part is None else part
+        for step in steps:
+            if member and isinstance(step, Call | Follow | Contend | AwaitExpiry):
+                self._entries.append(Entry(replace(step, member=member), self.round, part))
+            elif self.is_compared and isinstance(step, Restart):
+                self._entries.append(Entry(replace(step, under_load=False), self.round, part))
+            else:
+                self._entries.append(Entry(step, self.round, part))
+
+    def add_parts(self, parts: Iterable[Iterable[Step]]) -> None:
+        for steps in parts:
+            self.add(steps)
+
+    def script(self, nodes: int = 1, flags: tuple[str, ...] = ()) -> Script:
+        elections = _QUICK_ELECTIONS if nodes == 1 else ()
+        return Script(self._entries, self._seed, nodes, (*_FLAGS, *elections, *flags))
+
+
+def _deal(random: Random) -> list[list[Changes]]:
+    """Returns the changes of each round. Together they are all, and every kind is spread evenly."""
+    rounds: list[list[Changes]] = [[] for _ in range(ROUNDS)]
+    for changes in CHANGES.values():
+        for place, change in enumerate(random.sample(changes, len(changes)), random.randrange(ROUNDS)):
+            rounds[place % ROUNDS].append(change)
+    return rounds
+
+
+def _round(
+    builder: _Builder, changes: Sequence[Change], interlude: Interlude, auth: tuple[bool, bool]
+) -> None:
+    """`auth`: whether authentication is on before the changes, and after them."""
+    member, parts = interlude.member, [(builder.new_part(), change) for change in changes]
+    builder.add([SwitchAuth(auth[0])])
+    builder.add(step for step in interlude.before if not isinstance(step, Leave))
+    for part, change in parts:
+        builder.add([*change.prepare, *change.probe], part, member)
+    builder.add(step for step in interlude.before if isinstance(step, Leave))
+    for part, change in sorted(parts, key=lambda entry: entry[1].turn):
+        waits = [step for step in change.use if isinstance(step, AwaitExpiry) and builder.is_compared]
+        builder.add([*change.make, *waits, *change.probe], part, member)
+    builder.add([SwitchAuth(auth[1])])
+    for stage in interlude.stages:
+        builder.add_parts([step] for step in stage)
+        for part, change in parts:
+            builder.add(change.probe, part, member)
+    builder.add([Audit(member)])
+    builder.add([SwitchAuth(True)])
+    for part, change in reversed(parts):
+        builder.add(change.use, part, member)
+
+
+def states(name: str, seed: int, is_compared: bool = False, with_arbitrary: bool = False) -> Script:
+    """Every change, crossed with the recovery of this name. `with_arbitrary`: any requests come between."""
+    builder, recovery = _Builder(seed, name, is_compared), RECOVERIES[name]
+    random = builder.random
+    names, arbitrary = Names(random), Arbitrary(random, is_compared)
+    switches = random.sample([(True, True), (True, True), (False, True), (True, False)], ROUNDS)
+    for builder.round, dealt in enumerate(_deal(random)):
+        names.shuffle()
+        if with_arbitrary:
+            builder.add_parts([arbitrary.step()] for _ in range(_ARBITRARY_STEPS))
+        interlude = recovery.interlude(builder.round)
+        _round(builder, [change(names) for change in dealt], interlude, switches[builder.round])
+    return builder.script(recovery.nodes, recovery.flags)
+
+
+def pairs_of_options(seed: int, is_compared: bool = False) -> Script:
+    builder = _Builder(seed, "options", is_compared)
+    builder.add(options.store())
+    for parts in (options.comparisons, options.reads, options.writes, options.watches):
+        builder.add_parts(parts(builder.random))
+    return builder.script()
+
+
+def large_store(seed: int, is_compared: bool = False) -> Script:
+    builder = _Builder(seed, "large", is_compared)
+    builder.add_parts(large.fill(builder.random))
+    builder.add_parts([[call("Maintenance/Defragment")], [Restart("kill")], [call("Maintenance/Snapshot")]])
+    builder.add_parts([large.read(), large.stream(), large.crowd(), *large.discard()])
+    builder.add_parts([[Restart("kill")], [AwaitSpace()], [Audit()]])
+    return builder.script()
+
+
+def endless(seed: int, is_compared: bool) -> Iterator[Script]:
+    """Yields sequences of every sort in turn, each from a seed of its own."""
+    random = Random(seed)
+    while True:
+        for name in random.sample(list(RECOVERIES), len(RECOVERIES)):
+            yield states(name, random.randrange(2**31), is_compared, with_arbitrary=True)
+        yield pairs_of_options(random.randrange(2**31), is_compared)
+        yield large_store(random.randrange(2**31), is_compared)

@@ -1,0 +1,170 @@
+"""Judges sequences on one target or two, and reports the first failure in its shortest form."""
+
+from __future__ import annotations
+
+import shlex
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+from gauntlet.harness.conformance.sequences.compare import first_difference, for_any_release
+from gauntlet.harness.conformance.sequences.draw import endless
+from gauntlet.harness.conformance.sequences.shrink import OutOfTime, shrink
+from gauntlet.harness.conformance.sequences.steps import Entry, Script
+from gauntlet.harness.conformance.sequences.trial import Trial, try_script
+from gauntlet.harness.errors import counted
+from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.targets.base import TargetSpecError
+from porcupine.search import Verdict
+
+SHRINK_SECONDS: Final = 60.0
+MOST_SHOWN: Final = 60  # steps
+
+
+@dataclass(frozen=True, slots=True)
+class Judgement:
+    """`failure` is empty if there is none. `taken`: the number of steps up to the one that showed it."""
+
+    trials: Sequence[Trial]
+    failure: str = ""
+    taken: int = 0
+    is_difference: bool = False
+
+    @property
+    def undecided(self) -> str:
+        """Why the checks came to no verdict, or nothing."""
+        return next((trial.why for trial in self.trials if trial.verdict is Verdict.UNKNOWN), "")
+
+    @property
+    def known_bugs(self) -> list[str]:
+        return list(dict.fromkeys(bug for trial in self.trials for bug in trial.known_bugs))
+
+    @property
+    def omissions(self) -> list[str]:
+        return list(dict.fromkeys(what for trial in self.trials for what in trial.player.omissions))
+
+
+@dataclass(slots=True)
+class Search:
+    """`targets`: one, or two whose responses are compared as well. `across_releases`: also if they are of
+    different minor releases. All failures share the `shrink_seconds`."""
+
+    targets: Sequence[str]
+    toxiproxy: str = "auto"
+    across_releases: bool = False
+    shrink_seconds: float = SHRINK_SECONDS
+    versions: dict[str, str] = field(default_factory=dict)
+    """By target, once it has run."""
+
+    @property
+    def is_comparison(self) -> bool:
+        return len(self.targets) > 1
+
+    def obstacle(self) -> str:
+        """Returns why a target cannot take sequences, as far as its name tells; or nothing."""
+        for target in self.targets:
+            features = TargetSpec.parse(target).features
+            if not features.managed:
+                return "sequences change everything and crash members; give a target that we start"
+            if features.behind_proxy:
+                return "sequences need members without a proxy in front"
+            if not features.takes_flags:
+                return "sequences need members that take etcd's flags"
+        return ""
+
+    def suited(self, script: Script) -> Script:
+        return for_any_release(script) if self.is_comparison else script
+
+    async def judge(self, script: Script) -> Judgement:
+        """A difference counts only if a second try shows it too: timing may have been the reason."""
+        judgement = await self._judge_once(script)
+        return await self._judge_once(script) if judgement.is_difference else judgement
+
+    async def _judge_once(self, script: Script) -> Judgement:
+        trials = []
+        for target in self.targets:
+            trials.append(trial := await try_script(script, target, self.toxiproxy))
+            self.versions[target] = trial.version
+            if trial.verdict is Verdict.INVALID:
+                whose = f"{trial.name}: " if self.is_comparison else ""
+                return Judgement(trials, whose + trial.why, trial.taken)
+        releases = {tuple(trial.version.split(".")[:2]) for trial in trials}
+        is_comparable = self.is_comparison and (self.across_releases or len(releases) == 1)
+        if is_comparable and (difference := first_difference(script, *trials)):
+            lines = [f"different responses to {script.steps[difference.taken - 1]}"]
+            lines += [
+                f"  {trial.name}: {text}" for trial, text in zip(trials, difference.responses, strict=True)
+            ]
+            return Judgement(trials, "\n".join(lines), difference.taken, is_difference=True)
+        return Judgement(trials)
+
+    async def report(self, script: Script, judgement: Judgement, arguments: Sequence[str]) -> str:
+        """Shrinks a failure and describes it. `arguments` choose this sequence on the command line."""
+        began = time.monotonic()
+        deadline, self.shrink_seconds = began + self.shrink_seconds, 0.0  # for failures that come meanwhile
+
+        async def fails(entries: Sequence[Entry]) -> int | None:
+            nonlocal judgement
+            if time.monotonic() >= deadline:
+                raise OutOfTime
+            tried = await self._judge_once(replace(script, entries=entries))
+            if not tried.failure:
+                return None
+            judgement = tried
+            return tried.taken
+
+        entries = await shrink(script.entries, judgement.taken, fails)
+        left = deadline - time.monotonic()
+        self.shrink_seconds += max(0.0, left)
+        lines = [judgement.failure, "", self._heading(script, len(entries), is_shortest=left > 0)]
+        if len(entries) > MOST_SHOWN:
+            entries = entries[: judgement.taken][-MOST_SHOWN // 3 :]
+            lines.append("  ... and before the failure:")
+        lines += [f"  {entry.step}" for entry in entries]
+        return "\n".join([*lines, f"repeat: {self._command(arguments)}"])
+
+    def _heading(self, script: Script, steps: int, is_shortest: bool) -> str:
+        cluster = f"{counted(script.nodes, 'member')} with {' '.join(script.flags)}"
+        note = "" if is_shortest else " (the time for shrinking ran out)"
+        return f"{steps} of {counted(len(script.entries), 'step')}{note}, on {cluster}:"
+
+    def _command(self, arguments: Sequence[str]) -> str:
+        against = ["--against", self.targets[1]] if self.is_comparison else []
+        return shlex.join(["gauntlet", "conformance", "--target", self.targets[0], *against, *arguments])
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """The end of `--random`. `same`: nothing failed or differed."""
+
+    same: bool
+    text: str
+
+
+async def run_random(search: Search, steps: int, seed: int) -> Found:
+    """Takes so many steps, or fewer if one fails. TargetSpecError if a target cannot take any."""
+    if why := search.obstacle():
+        raise TargetSpecError(why)
+    taken = sequences = 0
+    notes: dict[str, None] = {}
+    for drawn in endless(seed, search.is_comparison):
+        script = search.suited(drawn)
+        script = replace(script, entries=script.entries[: steps - taken])
+        judgement = await search.judge(script)
+        if judgement.failure:
+            arguments = ["--random", str(steps), "--seed", str(seed)]
+            return Found(False, await search.report(script, judgement, arguments))
+        notes |= dict.fromkeys(f"known bug: {bug}" for bug in judgement.known_bugs)
+        notes |= dict.fromkeys(f"left out: {what}" for what in judgement.omissions)
+        if judgement.undecided:
+            notes[f"undecided: {judgement.undecided}"] = None
+        taken, sequences = taken + len(script.entries), sequences + 1
+        if taken >= steps:
+            break
+    names = " and ".join(trial.name for trial in judgement.trials)
+    result = "no difference" if search.is_comparison else "as the model says"
+    summary = (
+        f"{counted(taken, 'step')} in {counted(sequences, 'sequence')} on {names}: {result} (seed {seed})"
+    )
+    return Found(True, "\n".join([summary, *notes]))

@@ -1,0 +1,279 @@
+"""The steps of a sequence. They are data, and mean the same on every target.
+
+Rules:
+1. Any step can be left out and the others can still be taken, so a sequence can be shrunk.
+2. A request names no real revision, member ID or address. It has the stand-ins below, which `resolve`
+   replaces when the request is sent.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, Final, Literal
+
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.api.messages import services
+from gauntlet.harness.faults.fault import ROOT
+from gauntlet.workloads.client import PATHS
+from google.protobuf import text_format
+from google.protobuf.message import Message
+
+NOW: Final = 1 << 40
+"""`NOW - 3` is three revisions before the store's newest."""
+COMPACTED: Final = 1 << 41
+"""`COMPACTED + 1` is the revision after the last compaction."""
+_REACH: Final = 1 << 20  # the largest distance from either of them
+LEARNER: Final = 1 << 44
+"""The ID of the learner that was added last."""
+VACANT: Final = tuple(f"vacant-{number}:1" for number in range(8))
+"""Addresses at which no member is ever started."""
+
+FIRST: Final = "m1"
+_MEMBER_FIELDS: Final = frozenset(("ID", "memberID", "targetID"))
+_LONGEST_TEXT: Final = 300  # characters of a request in a report
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """One request. Those of `Watch/Watch` go to a stream that stays open.
+
+    `user` is root by default, who logs in only while authentication is on. An empty one never logs in.
+    """
+
+    rpc: str
+    request: Message
+    member: str = FIRST
+    user: str = ROOT
+    by_gateway: bool = False
+
+    def __str__(self) -> str:
+        words = text_format.MessageToString(self.request, as_one_line=True).split(" ")
+        request = " ".join(_name_of(int(word)) if word.isdigit() else word for word in words)
+        if len(request) > _LONGEST_TEXT:
+            request = f"{request[:_LONGEST_TEXT]} ..."
+        user = "" if self.user == ROOT else f" as {self.user or 'nobody'}"
+        return f"{self.member}: {self.rpc} {{{request}}}{user}{' in JSON' if self.by_gateway else ''}"
+
+
+@dataclass(frozen=True, slots=True)
+class Follow:
+    """Begins a watch that resumes after a lost connection, as those of etcd's clients do."""
+
+    key: bytes
+    range_end: bytes
+    member: str = FIRST
+
+    def __str__(self) -> str:
+        return f"{self.member}: watch from {self.key!r} to {self.range_end!r}, and resume when cut off"
+
+
+@dataclass(frozen=True, slots=True)
+class Contend:
+    """A call of the lock or election service for one lease. A contender may be left waiting for its turn."""
+
+    action: Literal["lock", "unlock", "campaign", "proclaim", "resign"]
+    name: str
+    lease: int
+    member: str = FIRST
+
+    def __str__(self) -> str:
+        return f"{self.member}: {self.action} {self.name!r} with lease {self.lease}"
+
+
+@dataclass(frozen=True, slots=True)
+class AwaitExpiry:
+    """Waits until a short lease has ended."""
+
+    lease: int
+    member: str = FIRST
+
+    def __str__(self) -> str:
+        return f"{self.member}: wait until lease {self.lease} has expired"
+
+
+@dataclass(frozen=True, slots=True)
+class AwaitSpace:
+    """If the store is compacted to a single key, waits until it uses little space."""
+
+    def __str__(self) -> str:
+        return "wait until the compaction has freed the space of the deleted keys"
+
+
+@dataclass(frozen=True, slots=True)
+class Http:
+    """A request that changes nothing. The model does not know it, so only a comparison judges it."""
+
+    method: str
+    path: str
+    body: bytes | None = None
+    member: str = FIRST
+
+    def __str__(self) -> str:
+        return f"{self.member}: {self.method} {self.path} {(self.body or b'').decode()}".rstrip()
+
+
+@dataclass(frozen=True, slots=True)
+class SwitchAuth:
+    """Turns authentication on or off, unless it is already. The user root is made when first needed."""
+
+    on: bool
+
+    def __str__(self) -> str:
+        return f"turn authentication {'on' if self.on else 'off'}"
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    seconds: float
+
+    def __str__(self) -> str:
+        return f"wait {self.seconds:g} s"
+
+
+@dataclass(frozen=True, slots=True)
+class Lead:
+    """Hands the leadership to a member."""
+
+    member: str
+
+    def __str__(self) -> str:
+        return f"make {self.member} the leader"
+
+
+@dataclass(frozen=True, slots=True)
+class Restart:
+    """Takes members down by a fault, and starts them again. `under_load`: a client writes meanwhile."""
+
+    fault: Literal["kill", "power", "restart"]
+    members: tuple[str, ...] = (FIRST,)
+    under_load: bool = False
+
+    def __str__(self) -> str:
+        how = {"kill": "kill", "power": "cut the power of", "restart": "stop"}[self.fault]
+        return f"{how} {', '.join(self.members)}{' during writes' if self.under_load else ''}, and restart"
+
+
+@dataclass(frozen=True, slots=True)
+class Leave:
+    """Takes a member away until `Return`. Requests for it go to another member meanwhile."""
+
+    fault: Literal["isolate", "kill"]
+    member: str
+
+    def __str__(self) -> str:
+        return f"{self.fault} {self.member}"
+
+
+@dataclass(frozen=True, slots=True)
+class Return:
+    """Brings that member back. `by_snapshot`: only after the others have dropped the entries it lacks."""
+
+    by_snapshot: bool
+
+    def __str__(self) -> str:
+        return f"bring it back, to catch up from {'a snapshot' if self.by_snapshot else 'the log'}"
+
+
+@dataclass(frozen=True, slots=True)
+class Audit:
+    """Reads and uses all state at every member. `member` also has to replay its history to a watch."""
+
+    member: str = FIRST
+
+    def __str__(self) -> str:
+        return f"audit, after the recovery of {self.member}"
+
+
+Step = (
+    Call
+    | Follow
+    | Contend
+    | AwaitExpiry
+    | AwaitSpace
+    | Http
+    | SwitchAuth
+    | Wait
+    | Lead
+    | Restart
+    | Leave
+    | Return
+    | Audit
+)
+
+
+def call(rpc: str, user: str = ROOT, /, **fields: Any) -> Call:
+    """Returns the step for a request with these fields, as in `call("KV/Put", key=b"a")`."""
+    return Call(rpc, services[PATHS[rpc]].request(**fields), user=user)
+
+
+def watch(user: str = ROOT, /, **fields: Any) -> Call:
+    """Returns the step that creates a watcher with these fields."""
+    return Call("Watch/Watch", pb.WatchRequest(create_request=pb.WatchCreateRequest(**fields)), user=user)
+
+
+@dataclass(frozen=True, slots=True)
+class Entry:
+    """A step in its sequence. The steps of one `part` belong together, as do the parts of one `round`."""
+
+    step: Step
+    round: int
+    part: int
+
+
+@dataclass(frozen=True, slots=True)
+class Script:
+    """A sequence, and the cluster that it is for."""
+
+    entries: Sequence[Entry]
+    seed: int
+    nodes: int = 1
+    flags: tuple[str, ...] = ()
+
+    @property
+    def steps(self) -> list[Step]:
+        return [entry.step for entry in self.entries]
+
+
+@dataclass(frozen=True, slots=True)
+class Values:
+    """What the stand-ins mean at one moment. `addresses`: by those of `VACANT`."""
+
+    revision: int
+    compacted: int
+    learner: int
+    addresses: Mapping[str, str]
+
+
+def resolve(request: Message, values: Values) -> Any:
+    """Returns a copy of the request without stand-ins."""
+    copy = type(request)()
+    copy.CopyFrom(request)
+    _resolve(copy, values)
+    return copy
+
+
+def _resolve(message: Message, values: Values) -> None:
+    for field, value in message.ListFields():
+        if field.message_type is not None:
+            for inner in value if field.is_repeated else [value]:
+                _resolve(inner, values)
+        elif field.name == "peerURLs":
+            for place, url in enumerate(value):
+                scheme, _, address = url.partition("://")
+                if address in values.addresses:
+                    value[place] = f"{scheme}://{values.addresses[address]}"
+        elif field.name in _MEMBER_FIELDS and value == LEARNER:
+            setattr(message, field.name, values.learner)
+        elif isinstance(value, int):
+            for stand_in, revision in ((NOW, values.revision), (COMPACTED, values.compacted)):
+                if abs(value - stand_in) < _REACH:
+                    setattr(message, field.name, max(1, revision + value - stand_in))
+
+
+def _name_of(number: int) -> str:
+    """Returns a number as text, or the name of the stand-in that it is."""
+    for stand_in, name in ((NOW, "NOW"), (COMPACTED, "COMPACTED")):
+        if abs(number - stand_in) < _REACH:
+            return name if number == stand_in else f"{name}{number - stand_in:+}"
+    return "LEARNER" if number == LEARNER else str(number)

@@ -1,0 +1,134 @@
+"""One sequence on a new cluster of one target, as a scripted run: recorded, and then judged."""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_right
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+from gauntlet.harness.analysis.pipeline import judge
+from gauntlet.harness.conformance.arena import NotPossible
+from gauntlet.harness.conformance.sequences.player import Player
+from gauntlet.harness.conformance.sequences.steps import Contend, Leave, Script
+from gauntlet.harness.engine.observer import Observer, Stop
+from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.recording import recording
+from gauntlet.harness.plan import NO_WORKLOAD, Plan
+from gauntlet.harness.provision.cluster import lacks, provide
+from gauntlet.harness.provision.needs import Needs
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.run import RunResult
+from gauntlet.harness.runner.soak import Soak
+from gauntlet.harness.targets import Target
+from gauntlet.harness.targets.links import PEER
+from gauntlet.harness.tools.tasks import shielded
+from gauntlet.harness.tools.watchdog import scratch
+from porcupine.search import Verdict
+
+NEEDS_ALL_SERVICES: Final = "sequences need all of etcd's services"
+_CALL_SECONDS: Final = 10.0
+_START_SECONDS: Final = 60.0
+
+
+@dataclass(frozen=True, slots=True)
+class Trial:
+    """`why`: what the checks have found, unless the verdict is valid. `taken`: the number of steps up to the
+    one during which that showed. `player` has the responses."""
+
+    target: str
+    version: str
+    verdict: Verdict
+    why: str
+    taken: int
+    known_bugs: list[str]
+    player: Player
+
+    @property
+    def name(self) -> str:
+        return f"{self.target} ({self.version})"
+
+
+async def try_script(script: Script, target: str, toxiproxy: str = "auto") -> Trial:
+    """NotPossible if the target cannot be made to take the steps; TargetError if it does not start."""
+    steps = script.steps
+    actions = {step.action for step in steps if isinstance(step, Contend)}
+    plan = Plan(
+        target,
+        nodes=script.nodes,
+        seed=script.seed,
+        toxiproxy=toxiproxy,
+        timeout=_CALL_SECONDS,
+        workload=NO_WORKLOAD,
+        faults="none",
+        scripted=True,
+        unattended=True,
+        checks=tuple(
+            check for check, action in (("lock", "lock"), ("election", "campaign")) if action in actions
+        ),
+    )
+    player = Player(steps, script.seed)
+    with scratch("gauntlet-sequence-") as folder:
+        cluster = _cluster_for(script, plan, folder / "run" / "members")
+        directory = await _record(plan, cluster, player, folder / "run")
+        if plan.spec.features.virtual_time:
+            results = judge(directory)
+        else:  # other sequences go on meanwhile
+            results = await shielded(asyncio.to_thread(judge, directory))
+    result = RunResult(directory, results)
+    verdict, why = result.verdict, _why(result)
+    if player.complaint and verdict is not Verdict.INVALID:
+        verdict, why = Verdict.INVALID, player.complaint
+    at_ns = result.diagnosis and result.diagnosis.at_ns
+    return Trial(
+        target=target,
+        version=next(iter(cluster.versions.values()), ""),
+        verdict=verdict,
+        why=why,
+        taken=bisect_right(player.began_ns, at_ns) if at_ns else len(player.began_ns),
+        known_bugs=list(dict.fromkeys(bug for check in result.record.checks for bug in check.known_bugs)),
+        player=player,
+    )
+
+
+def _why(result: RunResult) -> str:
+    """Returns what is wrong, without the paths of a run that is not kept."""
+    if result.verdict is Verdict.VALID:
+        return ""
+    if result.verdict is Verdict.UNKNOWN:
+        return result.headline
+    return "\n".join([result.explanation or "\n".join(result.reasons), *result.last_words])
+
+
+def _cluster_for(script: Script, plan: Plan, folder: Path) -> Target:
+    features = plan.spec.features
+    leaves = any(isinstance(step, Leave) for step in script.steps)
+    needs = Needs(
+        flags=script.flags,
+        short_log=leaves and any(flag.startswith("--snapshot-count") for flag in script.flags),
+        links=frozenset([PEER] if leaves else []),
+    )
+    # In simulated time, `episodes` gives a quick network and quick disks.
+    cluster = provide(plan, needs, folder, start_timeout=_START_SECONDS, episodes=features.virtual_time)
+    if lacking := lacks(cluster, needs):
+        raise NotPossible(lacking)
+    return cluster
+
+
+async def _record(plan: Plan, cluster: Target, player: Player, path: Path) -> RunDirectory:
+    prepared = prepare(plan, cluster)
+    with recording(prepared, path) as directory:
+        try:
+            await cluster.start()
+            if not cluster.whole:
+                raise NotPossible(NEEDS_ALL_SERVICES)
+            await Soak(prepared, directory, Observer(), Stop(), script=player.play).run()
+            for member in cluster.members.values():  # a graceful stop takes seconds
+                if member.running:
+                    await member.kill()
+        finally:
+            await shielded(cluster.stop())
+    # A scripted run allows for what earlier tests have left, which weakens its checks. This cluster was new.
+    directory.update_plan(facts=directory.read_plan()["facts"] | {"used_before": False})
+    return RunDirectory.open(path)

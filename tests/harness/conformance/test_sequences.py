@@ -1,0 +1,247 @@
+"""Generated sequences: what they contain, that a right store passes, and that a forgetful one is caught."""
+
+import asyncio
+import json
+from collections import Counter
+from dataclasses import replace
+from itertools import combinations
+from random import Random
+
+import pytest
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness import cli
+from gauntlet.harness.conformance import cases
+from gauntlet.harness.conformance.case import REGISTRY, SEQUENCES
+from gauntlet.harness.conformance.runner import Status, run_suite
+from gauntlet.harness.conformance.sequences import draw, options
+from gauntlet.harness.conformance.sequences.changes import CHANGES
+from gauntlet.harness.conformance.sequences.search import Search
+from gauntlet.harness.conformance.sequences.shrink import OutOfTime, shrink
+from gauntlet.harness.conformance.sequences.steps import (
+    COMPACTED,
+    LEARNER,
+    NOW,
+    VACANT,
+    Call,
+    Entry,
+    Restart,
+    Script,
+    Values,
+    Wait,
+    call,
+    resolve,
+)
+from gauntlet.harness.settings.profile import Profile
+from gauntlet.reference import backend
+from gauntlet.reference.server import database, storage
+from gauntlet.reference.services.maintenance import MaintenanceService
+from gauntlet.simulation.target import SimulatedTarget
+from gauntlet.workloads.client import get, txn
+
+assert cases.__name__
+
+SEED = 1
+FORGOTTEN = {
+    "keys": (backend.KEY, "KV/Put"),
+    "leases": (backend.LEASE, "Lease/LeaseGrant"),
+    "alarms": (backend.ALARM, "Maintenance/Alarm"),
+    "learners": (backend.MEMBERS, "Cluster/MemberAdd"),
+    "users": (backend.AUTH_USERS, "Auth/UserAdd"),
+    "roles": (backend.AUTH_ROLES, "Auth/RoleAdd"),
+}
+"""The bucket that has each kind of state, and the call that makes some."""
+
+
+def forget(monkeypatch, kind, only_in_snapshots=False):
+    """A member that loads a database drops its records of this kind, apart from root and the voters."""
+    bucket, load = FORGOTTEN[kind][0], backend.load
+
+    def load_and_forget(reader):
+        loaded = load(reader)
+        for key, value in list(loaded.view()[bucket].pairs()):
+            if key != b"root" and (kind != "learners" or b'"isLearner":true' in value):
+                loaded.delete(bucket, key)
+        return loaded
+
+    monkeypatch.setattr(storage, "load", load_and_forget)
+    if not only_in_snapshots:
+        monkeypatch.setattr(database, "load", load_and_forget)
+
+
+def judge(script, *targets):
+    return asyncio.run(Search(targets or ["simulated"]).judge(script))
+
+
+def first_round(script):
+    return replace(script, entries=[entry for entry in script.entries if entry.round == 0])
+
+
+# What is drawn.
+
+
+@pytest.mark.parametrize("case", REGISTRY.select([SEQUENCES]), ids=lambda case: case.title)
+def test_the_seed_decides_a_sequence(case):
+    assert case.draw(SEED, False) == case.draw(SEED, False) != case.draw(SEED + 1, False)
+
+
+@pytest.mark.parametrize("recovery", draw.RECOVERIES)
+def test_every_change_meets_every_recovery(recovery, monkeypatch):
+    made = Counter()
+
+    def counted(change):
+        return lambda names: made.update([change]) or change(names)
+
+    every = [change for changes in CHANGES.values() for change in changes]
+    for kind, changes in CHANGES.items():
+        monkeypatch.setitem(CHANGES, kind, list(map(counted, changes)))
+    draw.states(recovery, SEED)
+    assert made == Counter(every)
+
+
+@pytest.mark.parametrize(
+    "request_type", [pb.RangeRequest, pb.PutRequest, pb.DeleteRangeRequest, pb.WatchCreateRequest]
+)
+def test_every_two_options_are_set_together(request_type):
+    drawn = [request_type(**fields) for fields in options.pairs(request_type, Random(SEED))]
+    found = {frozenset(field.name for field, _ in request.ListFields()) for request in drawn}
+    names = [field.name for field in request_type.DESCRIPTOR.fields if field.name != "key"]
+    assert found >= set(map(frozenset, combinations(names, 2)))
+
+
+def test_stand_ins_are_resolved_at_any_depth_and_shown_by_name():
+    values = Values(revision=50, compacted=20, learner=7, addresses={VACANT[0]: "127.0.0.1:9"})
+    step = call("KV/Txn", failure=[txn(success=[get("a", revision=NOW - 3, min_mod_revision=COMPACTED)])])
+    read = resolve(step.request, values).failure[0].request_txn.success[0].request_range
+    assert (read.revision, read.min_mod_revision) == (47, 20)
+    assert "revision: NOW-3 min_mod_revision: COMPACTED" in str(step)
+    update = resolve(pb.MemberUpdateRequest(ID=LEARNER, peerURLs=[f"http://{VACANT[0]}"]), values)
+    assert update == pb.MemberUpdateRequest(ID=7, peerURLs=["http://127.0.0.1:9"])
+
+
+# Shrinking.
+
+
+def entries_of(count):
+    return [Entry(Wait(number), round=number // 100, part=number // 10) for number in range(count)]
+
+
+@pytest.mark.parametrize("needed", [{215, 251, 258}, {3, 140, 399}, {0}])
+def test_shrinking_keeps_only_what_the_failure_needs(needed):
+    async def fails(entries):
+        numbers = [entry.step.seconds for entry in entries]
+        return numbers.index(max(needed)) + 1 if needed <= set(numbers) else None
+
+    shortest = asyncio.run(shrink(entries_of(400), max(needed) + 1, fails))
+    assert [entry.step.seconds for entry in shortest] == sorted(needed)
+
+
+def test_shrinking_that_runs_out_of_time_gives_what_it_has():
+    async def fails(entries):
+        if len(entries) < 100:
+            raise OutOfTime
+        return 50
+
+    assert asyncio.run(shrink(entries_of(400), 250, fails)) == entries_of(400)[200:300]
+
+
+# On a simulated cluster.
+
+
+@pytest.mark.integration
+def test_a_right_store_passes_and_other_cases_are_not_possible(capsys):
+    chosen = ["--case", "*_a_crash_after_a_commit", "--case", "kv.put_then_get"]
+    assert cli.call(["conformance", "--target", "simulated", *chosen, "--seed", "1", "--json"]) == 0
+    rows = json.loads(capsys.readouterr().out)["cases"]
+    assert [(row["status"], row["detail"]) for row in rows] == [
+        ("not possible", "needs a target that is not simulated"),
+        ("pass", ""),
+    ]
+
+
+@pytest.mark.integration
+def test_what_a_crash_loses_is_shrunk_to_a_few_steps(monkeypatch):
+    forget(monkeypatch, "leases")
+    script, search = (
+        first_round(draw.states("a_crash_after_a_commit", SEED)),
+        Search(["simulated"], shrink_seconds=600),
+    )
+
+    async def report():
+        return await search.report(script, await search.judge(script), ["--seed", "1"])
+
+    text = asyncio.run(report())
+    *steps, command = text.rpartition(":\n")[2].splitlines()
+    assert command == "repeat: gauntlet conformance --target simulated --seed 1"
+    assert len(steps) <= 6, text
+    assert "Lease/LeaseGrant" in steps[0]
+    assert "  kill m1, and restart" in steps
+
+
+@pytest.mark.integration
+def test_what_a_snapshot_loses_is_found(monkeypatch):
+    forget(monkeypatch, "roles", only_in_snapshots=True)
+    judgement = judge(first_round(draw.states("a_snapshot", SEED)))
+    assert "m2" in judgement.failure
+    assert not judgement.omissions
+
+
+@pytest.mark.integration
+def test_a_comparison_finds_what_the_model_leaves_open(monkeypatch):
+    steps = [call("KV/Put", key=b"a"), Restart("kill"), call("Maintenance/HashKV"), call("KV/Put", key=b"b")]
+    script = Script([Entry(step, 0, part) for part, step in enumerate(steps)], SEED)
+    assert not judge(script, "simulated", "simulated").failure
+    clusters, hash_kv, start = [], MaintenanceService.hash_kv, SimulatedTarget.start
+
+    def differs_in_every_other_cluster(self, context, request, reply):
+        def altered(response):
+            response.hash ^= len(clusters) % 2
+            reply(response)
+
+        hash_kv(self, context, request, altered)
+
+    def note_cluster(target):
+        clusters.append(target)
+        return start(target)
+
+    monkeypatch.setattr(SimulatedTarget, "start", note_cluster)
+    monkeypatch.setattr(MaintenanceService, "hash_kv", differs_in_every_other_cluster)
+    judgement = judge(script, "simulated", "simulated")
+    assert judgement.is_difference
+    assert judgement.failure.startswith("different responses to m1: Maintenance/HashKV")
+
+
+@pytest.mark.integration
+def test_random_steps_need_no_second_target(capsys):
+    assert cli.call(["conformance", "--target", "simulated", "--random", "80", "--seed", "1"]) == 0
+    assert "80 steps in 1 sequence on simulated (3.7.4): as the model says" in capsys.readouterr().out
+
+
+@pytest.mark.integration
+def test_a_store_with_a_profile_gets_no_sequence():
+    suite = run_suite("simulated", REGISTRY.select([SEQUENCES]), profile=Profile(lacks=("Lock/Lock",)))
+    results = asyncio.run(suite).results
+    assert {result.status for result in results} == {Status.NOT_POSSIBLE}
+    assert all("profile" in result.detail for result in results)
+
+
+@pytest.mark.parametrize("target", ["endpoints:127.0.0.1:1", "proxy:reference"])
+def test_some_targets_get_no_sequence(target):
+    assert Search(["reference", target]).obstacle()
+    assert not Search(["reference"]).obstacle()
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("recovery", draw.RECOVERIES)
+@pytest.mark.parametrize("kind", FORGOTTEN)
+def test_every_kind_of_state_that_a_recovery_loses_is_found(kind, recovery, monkeypatch):
+    forget(monkeypatch, kind, only_in_snapshots=recovery == "a_snapshot")
+    script = draw.states(recovery, SEED)
+    assert any(isinstance(step, Call) and step.rpc == FORGOTTEN[kind][1] for step in script.steps)
+    assert judge(script).failure
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("target", ["simulated", "reference", "simulated:etcd:3.7.4", "etcd:3.7.4"])
+def test_every_sequence_passes(target):
+    outcome = asyncio.run(run_suite(target, REGISTRY.select([SEQUENCES]), seed=SEED))
+    assert [result.detail for result in outcome.results if result.status.bad or not result.status.ran] == []
