@@ -68,7 +68,13 @@ start() {{
   echo $! >$1.pid
 }}
 stop() {{ kill -$1 $(cat $2.pid); wait $(cat $2.pid) || true; rm $2.pid; }}
-ready() {{ for try in $(seq 20); do etcdctl --endpoints=$1 endpoint health && return; sleep 1; done; }}
+ready() {{  # its log shows that the port is not another cluster's
+  for try in $(seq 30); do
+    grep -q 'ready to serve' $1.log && etcdctl --endpoints=$2 endpoint health && return
+    sleep 1
+  done
+  tail $1.log; exit 1
+}}
 trap 'kill -KILL $(cat *.pid)' EXIT"""
 
 
@@ -139,7 +145,7 @@ def script(
             serving.clear()  # an election may follow
         elif step.member not in serving:
             serving.add(step.member)
-            text.append(f"ready ${step.member}")
+            text.append(f"ready {step.member} ${step.member}")
         text += step.command.split("\n")
     return text
 
