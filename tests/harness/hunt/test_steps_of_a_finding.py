@@ -29,7 +29,7 @@ HISTORY = [
     call("KV/Txn", 3, TXN, answer(3, succeeded=True)),
     call("KV/DeleteRange", 4, {"key": "/c", "range_end": "\0"}, answer(4, deleted=1)),
     call("KV/Compact", 5, {"revision": 4, "physical": True}, answer(4)),
-    call("Maintenance/Defragment", 6, {}, answer(4)),
+    call("Maintenance/Defragment", 6, {}, answer(4), took=1.1),  # its response comes after the kill
     call("KV/Range", 9, {"key": "/b"}, answer(4)),
     call("Lease/LeaseRevoke", 10, {"ID": 77}, answer(5)),
     call("KV/Range", 11, {"key": "\0", "range_end": "\0"}, answer(1)),
@@ -82,6 +82,7 @@ def test_a_flag_is_given_only_to_a_release_that_has_it(steps, version, has_flag)
             {"history": [*HISTORY, line]}
             for line in (
                 call("KV/Put", 6.9, {"key": "/a", "value": "its outcome is unknown"}),
+                call("KV/Range", 7.5, {"key": "/a"}, error="its member is down"),
                 call("KV/Put", 0, {"key": "/a", "value": "$(id)"}, answer(2)),
                 call("KV/Put", 0, {"key": "/a", "ignore_value": True}, answer(2)),
                 call("KV/Put", 0, {"key": "/a", "value": "1"}, answer(2)) | {"user": "ann"},

@@ -129,7 +129,8 @@ def script(
     until_ns: int,
 ) -> list[str]:
     """Raises Incomplete. etcd: the words that start a member, without its name and URLs."""
-    steps = [*_fault_steps(faults, until_ns), *_request_steps(about, lines, until_ns)]
+    faults = [fault for fault in faults if fault.start_ns <= until_ns and not fault.evidence.refused]
+    steps = [*_fault_steps(faults, until_ns), *_request_steps(about, lines, faults, until_ns)]
     if len(steps) > MOST_STEPS or any(step.member not in ("", *members) for step in steps):
         raise Incomplete
     text = [
@@ -152,8 +153,6 @@ def script(
 
 def _fault_steps(faults: Sequence[FaultRecord], until_ns: int) -> Iterator[_Step]:
     for fault in faults:
-        if fault.evidence.refused or fault.start_ns > until_ns:
-            continue
         if fault.name not in _FAULTS:
             raise Incomplete
         begin, end = _FAULTS[fault.name]
@@ -162,7 +161,9 @@ def _fault_steps(faults: Sequence[FaultRecord], until_ns: int) -> Iterator[_Step
             yield from (_Step(fault.end_ns, end.format(member=member)) for member in fault.targets)
 
 
-def _request_steps(about: Explanation, lines: Sequence[Line], until_ns: int) -> Iterator[_Step]:
+def _request_steps(
+    about: Explanation, lines: Sequence[Line], faults: Sequence[FaultRecord], until_ns: int
+) -> Iterator[_Step]:
     """Concurrent requests come in the order of their responses."""
     named = set(about.get("operations") or ())
     calls = [line for line in lines if "call_ns" in line and line["call_ns"] <= until_ns]
@@ -180,7 +181,19 @@ def _request_steps(about: Explanation, lines: Sequence[Line], until_ns: int) -> 
         command = _command(line, leases)
         if is_named:
             command = f"# #{line['id']} above: {_outcome(line)}\n{command}"
-        yield _Step(line.get("return_ns") or line["call_ns"], command, line["member"])
+        yield _Step(_moment(line, faults), command, line["member"])
+
+
+def _moment(line: Line, faults: Sequence[FaultRecord]) -> int:
+    """Returns a time of the call at which its member was running. A response can outlive its member."""
+    at_ns: int = line.get("return_ns") or line["call_ns"]
+    for fault in faults:
+        is_down = fault.start_ns <= at_ns and (fault.end_ns is None or at_ns < fault.end_ns)
+        if line["member"] in fault.targets and (is_down or at_ns == fault.start_ns):
+            if line["call_ns"] >= fault.start_ns:
+                raise Incomplete
+            return fault.start_ns - 1
+    return at_ns
 
 
 def _lease_variables(calls: Sequence[Line], until_ns: int) -> dict[int, str]:
