@@ -85,8 +85,9 @@ def test_changed_lines_and_functions(checkout, old, new, lines, functions):
     assert [function.name for function in patch.functions] == [f"store.Store.{name}" for name in functions]
 
 
-def test_what_is_near_a_changed_function(checkout):
-    assert patched(checkout, "return nil", "return err").distances == {
+@pytest.mark.parametrize(("old", "new"), [("return nil", "return err"), ("\ts.disk.Save(key)\n", "")])
+def test_what_is_near_a_changed_function(checkout, old, new):
+    assert patched(checkout, old, new).distances == {
         "store.Store.Put": Distance.CHANGED,
         **dict.fromkeys(("store.Store.flush", "disk.disk.Save", "client.Serve"), Distance.ONE_CALL),
         **dict.fromkeys(("store.Store.Len", "store.unused"), Distance.SAME_FILE),

@@ -36,9 +36,10 @@ class Actions:
     def __init__(self, table: Table, routes: Routes, random: Random) -> None:
         self._table, self._routes, self._random = table, routes, random
         self._stimuli = [name for name in routes.names if not routes.restarts(name) and name not in KINDS]
-        self._kinds = [kind for kind in KINDS if kind in routes.faults]
-        if self._stimuli:
-            self._kinds.append(STIMULUS)
+        faults = [kind for kind in KINDS if kind in routes.faults]
+        self.kinds = {kind: KINDS[kind] * affordable(routes.price(kind)) for kind in faults}
+        """The weights of the kinds of action that this run can use at any place."""
+        self.kinds[STIMULUS] = KINDS[STIMULUS]
         self._objects = _shares_by_object(routes)
         self._tried: defaultdict[tuple[object, str], float] = defaultdict(float)
         for pair, tries in table.tries.items():
@@ -54,26 +55,26 @@ class Actions:
 
     def least_tried(self, weights: Mapping[Place, float]) -> tuple[Place, str]:
         """Draws one of the places, and a kind of action."""
-        pairs = [(place, kind) for place in weights for kind in self._kinds_at(place)]
-        due = [
-            (weights[place] * KINDS[kind] / (1 + self._tried[self._counted_as(place, kind), kind])) ** 2
-            for place, kind in pairs
-        ]
-        return self._random.choices(pairs, due)[0]
+        due = {
+            (place, kind): (weight * share / (1 + self._tried[self._counted_as(place, kind), kind])) ** 2
+            for place, weight in weights.items()
+            for kind, share in self._kinds_at(place).items()
+        }
+        return self._random.choices(list(due), list(due.values()))[0]
 
     def of_kind(self, kind: str, place: Place, stimulus: str) -> tuple[str, ...]:
         """Draws the actions of an episode with this stimulus."""
         random = self._random
         if kind == STIMULUS:
             row = self._related(place, stimulus, random.choice(COUNTS))
-            return (*row, "kill") if "kill" in self._kinds and random.random() < FINAL_KILL else row
-        if kind == "pause" and self._stimuli:
+            return (*row, "kill") if "kill" in self.kinds and random.random() < FINAL_KILL else row
+        if kind == "pause":
             return (kind, *self._related(place, stimulus, random.randrange(2)))
         return (kind,)
 
-    def _kinds_at(self, place: Place) -> list[str]:
+    def _kinds_at(self, place: Place) -> dict[str, float]:
         may_fail = is_file_site(place.site) and FAILING_DISK in self._routes.faults
-        return [*self._kinds, FAIL] if may_fail else self._kinds
+        return self.kinds | {FAIL: KINDS[FAIL]} if may_fail else self.kinds
 
     def _counted_as(self, place: Place, kind: str) -> object:
         """Returns what is equal for all places at which this kind of action has the same effect."""

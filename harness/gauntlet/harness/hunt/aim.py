@@ -20,13 +20,13 @@ from typing import Final
 
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.episode import FAIL, Episode, is_file_site
-from gauntlet.harness.hunt.actions import CRASHES, KINDS, Actions
+from gauntlet.harness.hunt.actions import CRASHES, Actions
 from gauntlet.harness.hunt.routes import Place, Routes, affordable
 from gauntlet.harness.hunt.table import Table, role_in
 from gauntlet.harness.plan import Plan
 
 EPISODES: Final = 10  # of a run
-SMALL_SIMULATION: Final = 20  # the same for up to three simulated members, whose start and end cost most
+SIMULATED_EPISODES: Final = {1: 20, 3: 15, 5: 8}  # by the members; there a run's start and end cost most
 ALIKE: Final = 1.6  # the factor within which two sites of a stimulus are as common, and so come together
 FEW: Final = 10  # sites; a smaller group is as likely to be chance
 OF_FILES: Final = 1.3  # the weight of such a site; there the disk's content changes
@@ -53,7 +53,9 @@ class Aim:
 
     def with_episodes(self) -> Plan:
         plan = self.plan
-        count = SMALL_SIMULATION if plan.spec.features.controls_goroutines and plan.nodes <= 3 else EPISODES
+        count = EPISODES
+        if plan.spec.features.controls_goroutines:
+            count = SIMULATED_EPISODES.get(plan.nodes, EPISODES)
         return replace(plan, episodes=tuple(str(self._next()) for _ in range(count)))
 
     def _next(self) -> Episode:
@@ -90,7 +92,7 @@ class Aim:
         """Draws what happens to the member between two audits, if anything."""
         crashes = [name for name in CRASHES if name in self.routes.faults]
         if crashes and self.random.random() < (RESTARTED_AGAIN if self.restarts(episode) else RESTARTED):
-            return self.random.choices(crashes, [KINDS[name] for name in crashes])[0]
+            return self.random.choices(crashes, [self.actions.kinds[name] for name in crashes])[0]
         return ""
 
     def restarts(self, episode: Episode) -> bool:
@@ -101,8 +103,9 @@ class Aim:
         """Returns the chance that the clients go on during this episode, which has actions."""
         if episode.do[0] == "pause":
             return 1.0
-        only_hinders = episode.stimulus in self.routes.faults and not self.routes.restarts(episode.stimulus)
-        return LOAD_IN_A_FAULT if only_hinders and self.plan.nodes > 1 else UNDER_LOAD
+        if self.plan.nodes > 1 and self.routes.only_hinders(episode.stimulus):
+            return LOAD_IN_A_FAULT
+        return UNDER_LOAD
 
     def urgency(self, name: str) -> int:
         """Returns how soon a stimulus is surveyed, among those that have had as many surveys."""

@@ -84,6 +84,10 @@ class Routes:
     def restarts(self, name: str) -> bool:
         return Effect.RESTART in self.faults.get(name, ())
 
+    def only_hinders(self, name: str) -> bool:
+        """Says whether the stimulus is a fault under which members keep running."""
+        return name in self.faults and not self.restarts(name)
+
     def price(self, name: str) -> float:
         return max(self.known[name, at].price for at in self.roles)
 

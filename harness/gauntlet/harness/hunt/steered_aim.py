@@ -34,7 +34,7 @@ SHARES: Final = {
     Distance.SAME_FILE: 0.25,
     Distance.SAME_PACKAGE: 0.1,
 }
-RECOVERIES: Final = {"kill": 1.0, "power": 1.5, "restart": 0.3, SNAPSHOT: 0.7}
+RECOVERIES: Final = {"kill": 1.0, "power": 1.5, "restart": 0.2, SNAPSHOT: 1.0}
 RECOVERED_AGAIN: Final = 0.3  # the share of episodes that have restarted their member already
 NEAR, ON_THE_WAY, UNDISTURBED, IN_A_ROW, WHILE_AWAY = 0.4, 0.2, 0.1, 0.15, 0.15  # the weights of rule 3
 LONGEST_ROW: Final = 4  # actions
@@ -69,13 +69,13 @@ class SteeredAim(Aim):
         return self._one_of(ways)()
 
     def recovery(self, episode: Episode) -> str:
-        """A recovery that reaches the patch comes more often. A survey has one as seldom as elsewhere."""
+        """A recovery that reaches the patch comes more often. Surveys of other stimuli get fewer."""
         weights = {
-            name: weight * (1 + len(RECOVERIES) * self._relevance[name])
+            name: weight * affordable(self.routes.price(name)) * (1 + len(RECOVERIES) * self._relevance[name])
             for name, weight in RECOVERIES.items()
             if name in self.routes.faults
         }
-        is_relevant = episode.do or self._relevance[episode.stimulus] * len(self._relevance) > 1
+        is_relevant = episode.do or self._relevance[episode.stimulus] > 1 / len(self._relevance)
         if not (weights and is_relevant):
             return super().recovery(episode)
         has_recovered = self.restarts(episode) or episode.stimulus == SNAPSHOT
@@ -85,8 +85,7 @@ class SteeredAim(Aim):
 
     def share_under_load(self, episode: Episode) -> float:
         share = super().share_under_load(episode)
-        only_hinders = episode.stimulus in self.routes.faults and not self.routes.restarts(episode.stimulus)
-        return max(share, IN_A_FAULT) if only_hinders else share
+        return max(share, IN_A_FAULT) if self.routes.only_hinders(episode.stimulus) else share
 
     def urgency(self, name: str) -> int:
         return super().urgency(name) + (2 if self._steering.is_named(name) else 0)

@@ -34,9 +34,10 @@ STEERED: Final = 0.75  # the share of runs
 CANDIDATES: Final = 12  # plans
 PULL: Final = 8.0  # a feature multiplies a plan's weight by exp(PULL * lift²)
 UNTRIED: Final = 10.0  # the factor for a workload or a size that has had no run
-NAMED: Final = 20.0  # the further factor for such a workload, if the patch has its name
-STEM: Final = 5  # letters of a word that are compared
+UNTRIED_LATER: Final = 4.0  # the same once some run has reached a changed line
 CHEAP_TRY: Final = 3.0  # that for a single member, where the workload has had none
+NAMED: Final = 30.0  # that for a workload whose name the patch has; it fades with the workload's runs
+STEM: Final = 5  # letters of a word that are compared
 CHANGED_BLOCK: Final = 1.0
 OTHER_BLOCK: Final = 0.7  # of a changed function
 SITES: Final = {
@@ -121,12 +122,16 @@ class Steering:
             yield self._importance(goal) * (with_it - without_it)
 
     def _weight(self, feature: str) -> float:
-        return _pull(self.lift(feature)) if feature in self.table.tallies else UNTRIED
+        if feature in self.table.tallies:
+            return _pull(self.lift(feature))
+        reached = self.table.tallies.get(_EVERY_RUN, Tally()).reached
+        return UNTRIED_LATER if CHANGED_BLOCK in map(self._importance, reached) else UNTRIED
 
     def _weight_of_workload(self, name: str) -> float:
-        if _workload(name) not in self.table.tallies and self.is_named(name):
-            return UNTRIED * NAMED
-        return self._weight(_workload(name))
+        weight = self._weight(_workload(name))
+        if self.is_named(name):
+            weight *= 1 + NAMED / (1 + self.table.tallies.get(_workload(name), Tally()).runs)
+        return weight
 
     def _weight_of_plan(self, plan: Plan) -> float:
         best_flag = max(map(self.lift, plan.flags), default=0.0)

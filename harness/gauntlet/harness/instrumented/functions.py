@@ -45,6 +45,10 @@ def package_name(path: str) -> str:
     return basename(path.removesuffix("/v3"))
 
 
+def identifiers_in(code: str) -> frozenset[str]:
+    return frozenset(re.findall(r"\w+", _COMMENT_OR_STRING.sub("", code))) - _OF_A_MUTEX
+
+
 def functions_in(file: str, source: str) -> Iterator[Function]:
     package = package_name(dirname(file))
     imports = frozenset(map(package_name, _IMPORT.findall(source)))
@@ -55,10 +59,9 @@ def functions_in(file: str, source: str) -> Iterator[Function]:
         end = start
         if not _COMMENT_OR_STRING.sub("", line).rstrip().endswith("}"):
             end = next((at for at in range(start, len(lines)) if lines[at].rstrip() == "}"), len(lines) - 1)
-        body = _COMMENT_OR_STRING.sub("", "\n".join(lines[start : end + 1])[head.end() :])
+        body = "\n".join(lines[start : end + 1])[head.end() :]
         name = ".".join(filter(None, (package, *head.groups())))
-        identifiers = frozenset(re.findall(r"\w+", body)) - _OF_A_MUTEX
-        yield Function(name, file, start + 1, end + 1, identifiers, imports)
+        yield Function(name, file, start + 1, end + 1, identifiers_in(body), imports)
 
 
 class CallGraph:

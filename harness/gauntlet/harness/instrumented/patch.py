@@ -5,14 +5,14 @@ from __future__ import annotations
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from pathlib import Path
 from posixpath import dirname
 from typing import Final
 
 from gauntlet.harness.instrumented.coverage import Profile
-from gauntlet.harness.instrumented.functions import CallGraph, Function, functions_in
+from gauntlet.harness.instrumented.functions import CallGraph, Function, functions_in, identifiers_in
 from gauntlet.harness.tools.cache import ToolError, ask
 
 NO_PROOF: Final = "a reached line is no proof: it may go wrong only in a state or an order that no run had"
@@ -30,7 +30,7 @@ class Distance(IntEnum):
     """How far a function is from a patch."""
 
     CHANGED = 0
-    ONE_CALL = 1  # it calls a changed function, or is called by one
+    ONE_CALL = 1  # it calls a changed function, or one calls it or did so before the patch
     SAME_FILE = 2
     SAME_PACKAGE = 3
 
@@ -79,7 +79,10 @@ class Patch:
                 lines[hunk.file] |= _changed_lines(hunk, sources[hunk.file], functions[hunk.file])
         everything = [function for in_file in functions.values() for function in in_file]
         graph = CallGraph(everything)
-        changed = list(dict.fromkeys(_changed_functions(lines, functions, graph)))
+        changed = [
+            _with_deleted_calls(function, hunks)
+            for function in dict.fromkeys(_changed_functions(lines, functions, graph))
+        ]
         return cls(dict(lines), base, changed, _distances(changed, everything, graph))
 
     def report(self, profile: Profile) -> Iterator[str]:
@@ -159,6 +162,13 @@ def _changed_functions(
                 yield from around
             elif declared := _DECLARED.match(line):
                 yield from graph.users(declared[1], file)
+
+
+def _with_deleted_calls(function: Function, hunks: Iterable[_Hunk]) -> Function:
+    lines = range(function.first, function.last + 1)
+    inside = (hunk for hunk in hunks if hunk.file == function.file and hunk.start in lines)
+    deleted = identifiers_in("\n".join(line for hunk in inside for line in hunk.deleted))
+    return replace(function, identifiers=function.identifiers | deleted)
 
 
 def _distances(
