@@ -79,6 +79,16 @@ def test_file_operations_fail_where_disks_may(faults, fails):
     assert failing == ({"sync:wal.WAL.sync+1"} if fails else set())
 
 
+@pytest.mark.parametrize(("workload", "fault"), [("auth", "switch-auth"), ("membership", "grow")])
+def test_no_fault_is_drawn_that_the_workload_would_refuse(workload, fault):
+    def is_drawn(workload):
+        _, episodes = hunt({}, {"nodes": 3, "workload": workload, "faults": f"kill,{fault}"}, runs=4)
+        return any(fault in episode.named for episode in episodes)
+
+    assert is_drawn("kv")
+    assert not is_drawn(workload)
+
+
 def test_sites_of_metrics_get_no_trap():
     gauges = [
         "lock:mvcc.init.func2+1",

@@ -17,6 +17,7 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.engine import stimuli
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.episode import FOLLOWER, LEADER, ROLES
+from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.hunt.sites import is_of_metrics
 from gauntlet.harness.hunt.table import ALONE, Stimulus, Table, role_in
 from gauntlet.harness.plan import Plan
@@ -55,10 +56,11 @@ class Routes:
     def __init__(self, table: Table, plan: Plan) -> None:
         self._table, self._plan = table, plan
         target = provide(Options(plan.target, nodes=plan.nodes))
+        reserved = _reserved_by_workloads(plan)
         kinds = [
             kind
             for kind in parse_faults(plan.faults)
-            if not kind.refusal(target.capabilities, target.member_names)
+            if not kind.refusal(target.capabilities, target.member_names) and kind.changes not in reserved
             # A single member that crashes just after it has removed its last peer may wait for that for ever.
             if plan.nodes > 1 or not kind.spares
         ]
@@ -115,6 +117,12 @@ class Routes:
 def affordable(price: float) -> float:
     """Returns the factor by which a stimulus with this price is used less."""
     return min(1.0, DEAR / price)
+
+
+def _reserved_by_workloads(plan: Plan) -> set[str]:
+    """Returns what only the run's clients may change. A fault that changes it too would be refused."""
+    workloads = plan.client_workloads()
+    return {MEMBERS for kind in workloads if kind.spares} | {USERS for kind in workloads if kind.makes_users}
 
 
 def _repeats(table: Table) -> dict[str, float]:
