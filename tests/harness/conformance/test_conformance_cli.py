@@ -22,6 +22,7 @@ from gauntlet.harness import cli
         ("--target etcd:/nowhere/etcd", "/nowhere/etcd does not exist"),
         ("--target endpoints:nonsense", "is not HOST:PORT"),
         ("--random 10 --target endpoints:127.0.0.1:1", "give a target that we start"),
+        ("--target simulated --area kv", "takes only the area sequences"),
         ("--random 0 --against reference", "--random"),
         ("--random 10 --against endpoints:127.0.0.1:1", "give a target that we start"),
         ("--toxiproxy nonsense", "there are: auto, real, embedded"),

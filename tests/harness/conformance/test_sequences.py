@@ -218,7 +218,7 @@ def test_random_steps_need_no_second_target(capsys):
 
 @pytest.mark.integration
 def test_a_store_with_a_profile_gets_no_sequence():
-    suite = run_suite("simulated", REGISTRY.select([SEQUENCES]), profile=Profile(lacks=("Lock/Lock",)))
+    suite = run_suite("reference", REGISTRY.select([SEQUENCES]), profile=Profile(lacks=("Lock/Lock",)))
     results = asyncio.run(suite).results
     assert {result.status for result in results} == {Status.NOT_POSSIBLE}
     assert all("profile" in result.detail for result in results)

@@ -28,7 +28,7 @@ from gauntlet.harness.known_bugs.matching import failing
 from gauntlet.harness.settings.profile import Profile
 from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.settings.terms import DISPOSABLE, Terms, new_run_prefix
-from gauntlet.harness.targets.base import TargetError
+from gauntlet.harness.targets.base import TargetError, TargetSpecError
 from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.tools.watchdog import scratch
@@ -383,6 +383,8 @@ async def run_suite(
         jobs = 1
     search = Search(specs, toxiproxy)
     terms, profile = terms or Terms(), profile or Profile()
+    if is_simulated and (not sequences or profile != Profile()):
+        raise TargetSpecError("a simulated target takes only the area sequences, without a profile")
     root = new_run_prefix(terms.prefix) if any(map(terms.confine, specs)) else ""
     if (
         root

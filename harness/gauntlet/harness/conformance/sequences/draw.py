@@ -96,9 +96,10 @@ def _snapshot(round: int) -> Interlude:
 
 
 def _snapshot_and_crash(round: int) -> Interlude:
-    """It crashes after the snapshot, and in every other round before it too."""
+    """It is down during the changes, and crashes again after the snapshot. That restart lets it send the next
+    one."""
     sender, member = MEMBERS[round % 3], MEMBERS[(round + 1) % 3]
-    before: list[Step] = [Lead(sender), Leave("isolate" if round % 2 else "kill", member)]
+    before: list[Step] = [Lead(sender), Leave("kill", member)]
     crash = Restart("kill", (member,), under_load=True)
     return Interlude([[Return(by_snapshot=True), crash, Lead(member)]], member, before)
 
@@ -107,7 +108,7 @@ def _new_leader(round: int) -> Interlude:
     old, new = MEMBERS[round % 3], MEMBERS[(round + 1) % 3]
     ways = (
         Interlude([[Lead(new)]], new, [Lead(old)]),
-        Interlude([[Return(by_snapshot=False), Lead(new)]], new, [Lead(old), Leave("isolate", new)]),
+        Interlude([[Return(by_snapshot=False), Lead(new)]], new, [Lead(old), Leave("kill", new)]),
         Interlude([[Restart("power", MEMBERS, under_load=True), Lead(new)]], new, [Lead(old)]),
         Interlude([[Restart("kill", (old,)), Lead(new)]], new, [Lead(old)]),
     )

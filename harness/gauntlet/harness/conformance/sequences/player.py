@@ -269,7 +269,10 @@ class Player:
         names = list(self._target.members)
         if refusal := kind.refusal(self._target.capabilities, names):
             raise Refused(refusal)
-        params = params_of(kind, {"members": list(members)}, names, self._random)
+        given: dict[str, Any] = {"members": list(members)}
+        if kind is Power and not self._target.spec.features.virtual_time:
+            given["again"] = -1  # no client writes during the second loss
+        params = params_of(kind, given, names, self._random)
         return await self._controls.blocks.begin(kind, params)
 
     async def _end(self, fault: Fault) -> None:

@@ -103,11 +103,11 @@ def _why(result: RunResult) -> str:
 
 def _cluster_for(script: Script, plan: Plan, folder: Path) -> Target:
     features = plan.spec.features
-    leaves = any(isinstance(step, Leave) for step in script.steps)
+    absences = {step.fault for step in script.steps if isinstance(step, Leave)}
     needs = Needs(
         flags=script.flags,
-        short_log=leaves and any(flag.startswith("--snapshot-count") for flag in script.flags),
-        links=frozenset([PEER] if leaves else []),
+        short_log=bool(absences) and any(flag.startswith("--snapshot-count") for flag in script.flags),
+        links=frozenset([PEER] if "isolate" in absences else []),
     )
     # In simulated time, `episodes` gives a quick network and quick disks.
     cluster = provide(plan, needs, folder, start_timeout=_START_SECONDS, episodes=features.virtual_time)
