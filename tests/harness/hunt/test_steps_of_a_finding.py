@@ -119,4 +119,6 @@ def test_stock_etcd_runs_every_step(steps, nodes, tmp_path):
     *_, leased, everything = (json.loads(line) for line in done.stdout.splitlines() if line.startswith("{"))
     assert (leased["header"]["revision"], len(leased["kvs"][0]["value"])) == (4, len(LONG) * 4 // 3)  # base64
     assert (everything["header"]["revision"], everything["count"]) == (5, 1)
+    hashes = [json.loads(line)[0]["HashKV"] for line in done.stdout.splitlines() if line.startswith("[")]
+    assert [response["header"]["revision"] for response in hashes] == [5] * nodes
     assert (tmp_path / "m1.log").read_text().count("starting an etcd server") == 2

@@ -148,6 +148,11 @@ def script(
             serving.add(step.member)
             text.append(f"ready {step.member} ${step.member}")
         text += step.command.split("\n")
+    unhealed = [fault for fault in faults if fault.end_ns is None or fault.end_ns > until_ns]
+    text.append("# the revision and the hash with which each member ends")
+    for member in members:
+        if not any(member in fault.targets for fault in unhealed):
+            text += (f"ready {member} ${member}", f"etcdctl --endpoints=${member} endpoint hashkv -w json")
     return text
 
 
