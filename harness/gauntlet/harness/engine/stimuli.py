@@ -10,6 +10,7 @@ from gauntlet.harness.faults import Command, known_faults, parse_faults
 from gauntlet.harness.faults.admin import Repeated
 from gauntlet.harness.faults.episode import FAIL, Episode
 from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.haste import sometimes_hasty
 from gauntlet.harness.faults.plan import LONG, PlannedFault
 from gauntlet.harness.faults.process import Kill, ProcessFault, Restart
 from gauntlet.harness.faults.recovery import SnapshotRecovery
@@ -89,4 +90,4 @@ def aimed(kind: type[Fault], id: str, members: list[str], random: Random, electi
         alone = issubclass(kind, ProcessFault) and random.random() < ALONE
         params["members"] = members[: 1 if alone else len(params["members"])]
     seconds = election * random.choice(DOWN if issubclass(kind, (Kill, Restart)) else ELECTIONS)
-    return PlannedFault(id, kind, 0.0, min(seconds, kind.seconds[1]), params)
+    return PlannedFault(id, kind, 0.0, min(seconds, kind.seconds[1]), sometimes_hasty(kind, params, random))

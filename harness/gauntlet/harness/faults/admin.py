@@ -13,7 +13,7 @@ from typing import Any, Final
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
-from gauntlet.harness.faults.administrator import Administrator, NotYet
+from gauntlet.harness.faults.administrator import Administrator, NotYet, hastily, is_hasty
 from gauntlet.harness.faults.fault import MEMBERS, ROOT, USERS, Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.targets.base import FILES, PROCESS, NotServing
@@ -33,7 +33,7 @@ class AdminFault(Fault):
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
-        self.admin = Administrator(context)
+        self.admin = Administrator(context, hasty=is_hasty(params))
 
     async def start(self) -> None:
         if not self.target.whole:
@@ -242,7 +242,7 @@ class Grow(AdminFault):
         self.members = [each.name for each in spares[:wanted]]
         try:
             for spare in spares[:wanted]:
-                self._newcomers.append(newcomer := Newcomer(spare, self.context))
+                self._newcomers.append(newcomer := Newcomer(spare, self.context, is_hasty(self.params)))
                 self.proof.append(f"{await newcomer.add()} voters with {spare.name}")
                 self._voting += 1
             await asyncio.sleep(self.seconds[0])
@@ -265,7 +265,8 @@ class Grow(AdminFault):
             newcomer.check()
 
     def words(self) -> str:
-        return f"cluster growing to {len(self.target.members) + int(self.params['newcomers'])} members"
+        size = len(self.target.members) + int(self.params["newcomers"])
+        return f"cluster growing to {size} members{hastily(self.params)}"
 
 
 class SwitchAuth(AdminFault):
@@ -343,4 +344,4 @@ class SwitchAuth(AdminFault):
                 raise
 
     def words(self) -> str:
-        return f"members' authentication switched {'off' if self._was_on else 'on'}"
+        return f"members' authentication switched {'off' if self._was_on else 'on'}{hastily(self.params)}"

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.faults.fault import FaultContext
+from gauntlet.harness.faults.fault import FaultContext, Params
 from gauntlet.harness.targets.base import Member, NotServing
 
 if TYPE_CHECKING:
@@ -17,6 +17,17 @@ T = TypeVar("T")
 
 SECONDS: Final = 40.0  # for a change: it takes a quorum, and one of members five seconds without a break
 AGAIN: Final = 0.5  # seconds between two tries
+HASTY_AGAIN: Final = 0.02  # the same at first in a hasty procedure; it doubles with every try
+HASTY: Final = "hasty"  # the parameter of a procedure that haste.py describes
+
+
+def is_hasty(params: Params) -> bool:
+    return bool(params.get(HASTY))
+
+
+def hastily(params: Params) -> str:
+    """Returns the end of a procedure's `words`."""
+    return ", hastily" if is_hasty(params) else ""
 
 
 class NotYet(Exception):
@@ -24,13 +35,17 @@ class NotYet(Exception):
 
 
 class Administrator:
-    """One call to a member at a time, each a line of the history. `without` is asked only by name."""
+    """One call to a member at a time, each a line of the history. `without` is asked only by name.
 
-    def __init__(self, context: FaultContext, without: Member | None = None) -> None:
+    A `hasty` one sends each call to the next member. Once a try has failed it stays with one for the whole of
+    each try, or a single member that clients cannot reach would spoil them all."""
+
+    def __init__(self, context: FaultContext, without: Member | None = None, hasty: bool = False) -> None:
         self._context = context
         self._without = without
         self._clients: dict[str, Client] = {}
         self._turn = 0
+        self._hasty = self._moves_on = hasty
 
     @property
     def reachable(self) -> list[str]:
@@ -50,6 +65,8 @@ class Administrator:
         from gauntlet.api.messages import services  # lists of faults do without
         from gauntlet.workloads.client import PATHS
 
+        if self._moves_on and not member:
+            self._turn += 1
         return await self.client(member).call(rpc, services[PATHS[rpc]].request(**fields))
 
     async def id_of(self, member: str) -> int:
@@ -61,6 +78,8 @@ class Administrator:
         """Tries while it raises RpcError or NotYet, so it must bear being done twice. NotServing in the end,
         with the words of `otherwise`."""
         deadline = asyncio.get_running_loop().time() + seconds
+        pause = HASTY_AGAIN if self._hasty else AGAIN
+        self._moves_on = self._hasty
         while True:
             try:
                 return await change()
@@ -68,4 +87,6 @@ class Administrator:
                 if asyncio.get_running_loop().time() > deadline:
                     raise NotServing(f"{otherwise}: {error}") from error
                 self._turn += 1  # clients may be cut off from one of them
-                await asyncio.sleep(AGAIN)
+                self._moves_on = False
+                await asyncio.sleep(pause)
+                pause = min(2 * pause, AGAIN)

@@ -25,10 +25,10 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.faults.administrator import SECONDS, Administrator, NotYet
+from gauntlet.harness.faults.administrator import SECONDS, Administrator, NotYet, hastily, is_hasty
 from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.membership import Newcomer
-from gauntlet.harness.faults.process import until_it_serves
+from gauntlet.harness.faults.process import until_it_responds, until_it_serves
 from gauntlet.harness.targets.base import LOCAL_FILES, RESTORED, NotServing
 from gauntlet.harness.targets.data import DATABASE
 from gauntlet.harness.targets.links import PEER
@@ -154,7 +154,8 @@ class Disaster(Fault):
         await self.target.links.release(f"{self.id}-{member.name}")
 
     async def _serve(self, member: LocalMember) -> None:
-        if not await until_it_serves(member, SECONDS):
+        wait = until_it_responds if is_hasty(self.params) else until_it_serves
+        if not await wait(member, SECONDS):
             log = "\n".join(member.log_tail())
             raise NotServing(f"{member.name} does not serve after {self.name()}", log, member.name)
         await self._admit_clients(member)
@@ -236,7 +237,8 @@ class Restore(Disaster):
             await self._serve(member)
 
     def words(self) -> str:
-        return f"cluster restored from a {'snapshot' if self._streamed else 'database file'}"
+        source = "snapshot" if self._streamed else "database file"
+        return f"cluster restored from a {source}{hastily(self.params)}"
 
 
 class ForceNewCluster(Disaster):
@@ -252,8 +254,8 @@ class ForceNewCluster(Disaster):
         await self._serve(source)
         for member in self._local.values():
             if member is not source:
-                await Newcomer(member, self.context).add()
+                await Newcomer(member, self.context, is_hasty(self.params)).add()
                 await self._serve(member)
 
     def words(self) -> str:
-        return "new cluster forced from one member"
+        return f"new cluster forced from one member{hastily(self.params)}"

@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
-from gauntlet.harness.faults.administrator import Administrator
+from gauntlet.harness.faults.administrator import Administrator, hastily, is_hasty
 from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused, as_meant
 from gauntlet.harness.faults.membership import Replacement
 from gauntlet.harness.faults.process import Kill, ProcessFault, until_it_serves
@@ -241,7 +241,7 @@ class LostDisk(Replacing):
 
     async def take_down(self, name: str) -> None:
         member = self.target.members[name]
-        self._replacement = Replacement(member, self.context)
+        self._replacement = Replacement(member, self.context, is_hasty(self.params))
         await member.kill()
         try:
             await self._replacement.remove()
@@ -256,7 +256,7 @@ class LostDisk(Replacing):
         return self._replacement.removed > 0
 
     def words(self) -> str:
-        return f"{self.who} replaced"
+        return f"{self.who} replaced{hastily(self.params)}"
 
 
 class SlowDisk(Fault):

@@ -1,6 +1,7 @@
 """Changes of a cluster's members, as etcd's manual has them.
 
 An answer may be lost, so each step begins with the list of members, which says what is left to do.
+A hasty change (haste.py) goes by the last response instead, until something fails.
 """
 
 from __future__ import annotations
@@ -22,10 +23,11 @@ COMPARE_SECONDS: Final = 5.0
 class _Change:
     """Of one member, through the others."""
 
-    def __init__(self, member: Member, context: FaultContext) -> None:
+    def __init__(self, member: Member, context: FaultContext, hasty: bool = False) -> None:
         self.member = member
         self._target = context.target
-        self._admin = Administrator(context, without=member)
+        self._hasty = hasty
+        self._admin = Administrator(context, without=member, hasty=hasty)
 
     async def _members(self, through: str = "") -> Any:
         return (await self._admin.ask("Cluster/MemberList", through, linearizable=True)).members
@@ -34,13 +36,17 @@ class _Change:
         """Whoever has its address, or None."""
         return next((each for each in await self._members() if self.member.peer_url in each.peerURLs), None)
 
-    async def _join(self) -> None:
-        """Starts it with an empty disk, once all others know it."""
+    async def _join(self, added: Any = None) -> None:
+        """Starts it with an empty disk, once all others know it. A hasty change starts it at once if it has
+        just got the response `added`."""
         from gauntlet.workloads.membership import cluster  # lists of faults do without
 
         member = self.member
-        for other in self._admin.reachable:
-            members = await self._members(other)
+        if self._hasty and added is not None:
+            members = added.members
+        else:
+            for other in self._admin.reachable:
+                members = await self._members(other)
         for each in members:  # a cluster takes one URL twice for a member, and then nobody can join it
             if len(urls := sorted(set(each.peerURLs))) < len(each.peerURLs):
                 await self._admin.ask("Cluster/MemberUpdate", ID=each.ID, peerURLs=urls)
@@ -59,6 +65,7 @@ class Replacement(_Change):
 
     removed = 0  # its ID, once it is no member any more
     _asked = 0  # its ID, once it may be removed
+    _has_tried_to_add = False
     _seconds = SECONDS
 
     async def remove(self) -> None:
@@ -91,14 +98,17 @@ class Replacement(_Change):
         self.removed = self._asked
 
     async def _add(self) -> None:
-        listed = await self._listed()
+        trusts_the_removal = self._hasty and self.removed and not self._has_tried_to_add
+        self._has_tried_to_add = True
+        listed = None if trusts_the_removal else await self._listed()
         if self._asked in (0, listed and listed.ID):
             if self.member.pid is None:
                 await self.member.restart()
             return
+        added = None
         if listed is None:
-            await self._admin.ask("Cluster/MemberAdd", peerURLs=[self.member.peer_url])
-        await self._join()
+            added = await self._admin.ask("Cluster/MemberAdd", peerURLs=[self.member.peer_url])
+        await self._join(added)
 
 
 class Newcomer(_Change):
@@ -157,17 +167,19 @@ class Newcomer(_Change):
 
         url, listed = self.member.peer_url, await self._listed()
         self.check()
+        added = None
         if listed is None:
             if self._started:
                 raise NotServing(f"a client has removed {self.member.name}")
             if any(each.isLearner for each in await self._members()):
                 raise NotServing("a client has added a learner, and etcd takes only one")
-            listed = (await self._admin.ask("Cluster/MemberAdd", peerURLs=[url], isLearner=True)).member
+            added = await self._admin.ask("Cluster/MemberAdd", peerURLs=[url], isLearner=True)
+            listed = added.member
         if not self._started or self.member.turned_away:
             async with self._admin.client().operation(PROCESS, url, "start"):
-                await self._join()
+                await self._join(added)
             self._started = True
-        if not listed.name:
+        if not (listed.name or self._hasty):
             raise NotYet("it has not served")
         if listed.isLearner:
             await self._admin.ask("Cluster/MemberPromote", ID=listed.ID)

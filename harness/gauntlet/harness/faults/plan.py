@@ -12,6 +12,7 @@ Rules:
    than what is longer. A short run has fewer of them, and at least one.
 6. A plan may begin with the decisive faults (decisive.py), each in a phase of its own. Other faults join
    those phases if they neither prolong nor weaken them.
+7. Some procedures are hasty (haste.py). That is drawn apart, so it changes nothing else in a seed's plan.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from typing import Any
 from gauntlet.harness.faults.catalogue import FaultKind
 from gauntlet.harness.faults.decisive import DecisiveFault, decisive_faults, is_mild
 from gauntlet.harness.faults.fault import Fault, as_meant
+from gauntlet.harness.faults.haste import sometimes_hasty
 from gauntlet.harness.faults.legacy import ALIASES, for_cluster_of
 from gauntlet.harness.targets.capabilities import Capabilities
 
@@ -163,7 +165,16 @@ def make_plan(
             phase if number in undisturbed and not is_mild(kind) else drawing.joined(phase, kind)
             for number, phase in enumerate(phases)
         ]
+    haste = Random(f"{seed}:haste")
+    phases = [_with_haste(phase, haste) for phase in phases]
     return FaultPlan(tuple(phases), refused, seed, duration, tuple(first.fault.name() for first in decisive))
+
+
+def _with_haste(phase: Phase, random: Random) -> Phase:
+    faults = (
+        replace(fault, params=sometimes_hasty(fault.fault, fault.params, random)) for fault in phase.faults
+    )
+    return replace(phase, faults=tuple(faults))
 
 
 class _Drawing:

@@ -28,8 +28,10 @@ from typing import Any
 
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.errors import unknown
+from gauntlet.harness.faults.administrator import HASTY
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.fault import LEADER, Causes, Fault, as_meant
+from gauntlet.harness.faults.haste import PROCEDURES
 from gauntlet.harness.faults.legacy import for_cluster_of
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
@@ -150,6 +152,8 @@ def usual_values(kind: type[Fault], members: Sequence[str]) -> dict[str, list[An
     for _ in range(DRAWS):
         for name, value in kind.draw(random, members).items():
             usual[name].append(value)
+    if kind in PROCEDURES:
+        usual[HASTY] = [False, True]
     return dict(usual)
 
 

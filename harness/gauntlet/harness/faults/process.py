@@ -13,7 +13,7 @@ from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
-from gauntlet.harness.faults.administrator import Administrator, NotYet
+from gauntlet.harness.faults.administrator import Administrator, NotYet, hastily, is_hasty
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused, as_meant
 from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, TargetError
@@ -76,6 +76,16 @@ async def until_it_serves(member: Member, seconds: float = SERVES_SECONDS) -> bo
         async with asyncio.timeout(seconds):
             while member.pid is not None and not await member.is_healthy():  # noqa: ASYNC110 - one has to ask
                 await asyncio.sleep(0.1)
+            return member.pid is not None
+    return False
+
+
+async def until_it_responds(member: Member, seconds: float = SERVES_SECONDS) -> bool:
+    """The same for its first response, which is all that a hasty procedure waits for."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            while member.pid is not None and not await member.ask_version():  # noqa: ASYNC110 - as above
+                await asyncio.sleep(0.02)
             return member.pid is not None
     return False
 
@@ -154,7 +164,9 @@ class Restart(ProcessFault):
         self.change(member)
         if self.params["rolling"]:
             await self.bring_back(name)
-            if await until_it_serves(member):
+            if is_hasty(self.params):
+                await until_it_responds(member)
+            elif await until_it_serves(member):
                 as_meant(self).spans[name] = began, now()
 
     def change(self, member: Member) -> None:
@@ -168,7 +180,7 @@ class Restart(ProcessFault):
         return all(state is None for state in self.states().values())
 
     def words(self) -> str:
-        return f"{self.who} restarted{' in turn' if self.params['rolling'] else ''}"
+        return f"{self.who} restarted{' in turn' if self.params['rolling'] else ''}{hastily(self.params)}"
 
 
 class Upgrade(Restart):
@@ -203,7 +215,7 @@ class Upgrade(Restart):
         return self._upgraded
 
     def words(self) -> str:
-        return f"{self.who} upgraded"
+        return f"{self.who} upgraded{hastily(self.params)}"
 
 
 class Downgrade(Restart):
@@ -217,7 +229,7 @@ class Downgrade(Restart):
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
-        self._admin = Administrator(context)
+        self._admin = Administrator(context, hasty=is_hasty(params))
         self._older = ""
         self._agreed = self._asked = False
 
@@ -239,6 +251,8 @@ class Downgrade(Restart):
         if not self._agreed:
             await self._agree()
             self._agreed = True
+        if self._asked and is_hasty(self.params):
+            await self._until_done(partial(self._stored, name, _version(self._older)[:2]))
         await super().take_down(name)
 
     def change(self, member: Member) -> None:
@@ -255,15 +269,18 @@ class Downgrade(Restart):
         return all(member.program == self._older for member in self.target.members.values())
 
     def words(self) -> str:
-        return f"{self.who} downgraded"
+        return f"{self.who} downgraded{hastily(self.params)}"
 
     async def _agree(self) -> None:
-        """Until every member has stored what the older release can read, or one runs that already."""
+        """Until every member has stored what the older release can read, or one runs that already. A hasty
+        downgrade waits for each member only when its turn has come."""
         release = _version(self._older)[:2]
         if any(_version(member.program)[:2] == release for member in self.target.members.values()):
             return
         self._asked = True
         await self._until_done(partial(self._downgrade, "ENABLE"))
+        if is_hasty(self.params):
+            return
         for name in self.target.members:
             await self._until_done(partial(self._stored, name, release))
 
