@@ -51,6 +51,22 @@ def test_a_later_sync_does_not_save_what_a_failed_one_has_lost():
     assert contents == {b"abc", b"a\0c"}
 
 
+def test_a_sync_saves_only_what_was_written_before_it_began():
+    contents, path = set(), PurePath("/log")
+    for seed in range(20):
+        system = FileSystem(Random(seed), lambda _note: None)
+        files = ProcessFiles(system, lambda: None)
+        fd = files.open(path, create=True)
+        system.sync_names()
+        files.pwrite(fd, b"a", 0)
+        before = files.changes(fd)
+        files.pwrite(fd, b"b", 1)
+        files.fsync(fd, before)
+        system.lose_power()
+        contents.add(files.read(path))
+    assert contents == {b"a", b"ab"}
+
+
 @pytest.mark.parametrize(
     ("lines", "is_a_finding"),
     [

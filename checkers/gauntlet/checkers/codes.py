@@ -255,3 +255,4 @@ class Code(StrEnum):
     MEMBER_CRASHED = "a member ended by itself"
     MEMBER_NOT_RECOVERED = "a member did not serve again after the faults"
     TWO_LEADERS_IN_TERM = "two leaders in a term"
+    VOTE_FORGOTTEN = "a member forgot its term or vote"

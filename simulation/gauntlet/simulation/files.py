@@ -267,7 +267,13 @@ class ProcessFiles:
     def fdatasync(self, fd: int, /) -> None:
         self.fsync(fd)
 
-    def fsync(self, fd: int, /) -> None:
+    def changes(self, fd: int, /) -> int | None:
+        """Returns how many a file has had so far; None for a directory."""
+        node = self._node(fd)
+        return node.changes if isinstance(node, File) else None
+
+    def fsync(self, fd: int, /, changes: int | None = None) -> None:
+        """changes: those that the file had when the sync began, if that took time. Later ones stay unsafe."""
         system, node = self._system, self._open.get(fd)
         if system.syncs_left is not None:
             if system.trigger is Trigger.LONG_WRITE and isinstance(node, File) and node.can_tear:
@@ -278,7 +284,10 @@ class ProcessFiles:
                 system.syncs_left -= 1
         self._change(b"sync")
         system.syncs += 1
-        self._node(fd).sync()
+        if isinstance(node, File):
+            node.sync(changes)
+        else:
+            self._node(fd).sync()
 
     def fail_sync(self, fd: int, /) -> None:
         """The names of a directory stay as they are, not yet safe."""

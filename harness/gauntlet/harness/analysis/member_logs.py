@@ -1,5 +1,5 @@
 """What members' logs say about themselves: panics, fatal lines, data races and tracebacks are findings, and
-two leaders in one term.
+two leaders in one term, and a forgotten vote (votes.py).
 
 A member that somebody kills says nothing of the kind, and neither does one that is stopped. One that was
 told to end at a failpoint says that. One that joins may ask a member that is behind and knows nothing of it
@@ -20,6 +20,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.analysis.votes import Votes
 from gauntlet.harness.targets.base import (
     DAMAGED,
     MENDED,
@@ -56,21 +57,24 @@ _CATCHERS: Final = ("runtime.", "schedule.", "zap")  # frames of those who pass 
 
 @checker(
     NAME,
-    "No member's log shows a panic, a fatal error or a data race; a term has one leader.",
+    "No member's log shows a panic, a fatal error, a data race, two leaders in a term or a forgotten vote.",
     logs="no member panics, whatever it is asked",
     one_leader="a term has one leader",
+    votes="a member keeps its term and its vote through a restart",
 )
 def check_logs(_run: Run, tally: Tally, folder: Path) -> CheckResult:
     leaders: dict[tuple[int, str], str] = {}  # restores before it, and term -> id
+    votes = Votes()
     logs = sorted(folder.glob("*.log"))
     tally.saw("logs", len(logs))
     for log in logs:
         with log.open(encoding="utf-8", errors="replace") as lines:
-            for finding in findings(log.stem, _elections(lines, leaders, tally)):
+            for finding in findings(log.stem, votes.read(log.stem, _elections(lines, leaders, tally))):
                 if log.stem in _HARNESS:
                     tally.doubt("logs", f"a part of the harness failed, not the cluster: {finding.text}")
                 else:
                     tally.fail(finding)
+    votes.judge(tally, "votes")
     nothing = None if logs else "there are no members' logs to read"
     return tally.result(NAME, f"{len(logs)} logs", {}, nothing=nothing)
 

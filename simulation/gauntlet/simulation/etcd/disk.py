@@ -138,16 +138,20 @@ class Disk:
         if database and process.stalls.database_ms:
             process.stalls.held += 1
             time += process.stalls.database_ms * MS
-        process.world.after(time, self._loop.call_soon, self._finish, fd, id, metadata)
+        process.world.after(
+            time, self._loop.call_soon, self._finish, fd, id, metadata, self._files.changes(fd)
+        )
 
-    def _finish(self, fd: int, id: int, metadata: bool, held: bool = False) -> None:
+    def _finish(self, fd: int, id: int, metadata: bool, changes: int | None, held: bool = False) -> None:
         process, stalls = self._process, self._process.stalls
         if stalls.database if fd in self._databases else stalls.other_files:
             stalls.held += not held
-            process.world.after(_LOOK_AGAIN, self._loop.call_soon, self._finish, fd, id, metadata, True)
+            process.world.after(
+                _LOOK_AGAIN, self._loop.call_soon, self._finish, fd, id, metadata, changes, True
+            )
             return
         try:
-            self._files.fsync(fd)
+            self._files.fsync(fd, changes)
         except OSError as error:
             closed_meanwhile = error.errno == errno.EBADF
             self._send(b"s", id, 0 if closed_meanwhile else error.errno or 0, b"")

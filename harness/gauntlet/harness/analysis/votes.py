@@ -1,0 +1,102 @@
+"""Whether a member has forgotten its term or its vote, by the lines that Raft logs.
+
+Raft's paper (figure 2) has both on stable storage before a member sends anything that depends on them. A
+client sees their loss only in the rare run that it leads to two leaders. The logs show it every time:
+
+1. A member logs its vote, for another or as a candidate for itself, before it saves it. So it may lose one.
+2. Once another member has logged that it got the vote, or the candidate's request, it was sent.
+3. After a vote that was sent, the member starts in that term or a later one, and shows no other vote in it.
+4. If it has logged the same vote twice, only the second counts: that may be the one that was sent.
+5. Damaged files excuse it, and a restored cluster begins anew.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from typing import Final, NamedTuple
+
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.guarantees import Finding, Tally
+from gauntlet.harness.targets.base import DAMAGED, RESTORED
+
+_STARTS: Final = re.compile(r"newRaft (?P<own>\w+) \[peers: \[[\w,]*\], term: (?P<term>\d+)")
+_CAMPAIGNS: Final = re.compile(r"(?P<own>\w+) became candidate at term (?P<term>\d+)")
+_RESPONDS: Final = re.compile(
+    r"(?P<own>\w+) \[logterm: \d+, index: \d+, vote: (?P<vote>\w+)\] (?P<how>cast|rejected)"
+    r" (?P<kind>MsgVote|MsgPreVote) (?:for|from) (?P<other>\w+) \[[^]]*\] at term (?P<term>\d+)"
+)
+_RECEIVES: Final = re.compile(r"(?P<own>\w+) received MsgVoteResp from (?P<other>\w+) at term (?P<term>\d+)")
+
+
+class _Vote(NamedTuple):
+    """Members by their IDs. `restores`: how often the cluster had been restored before."""
+
+    restores: int
+    term: int
+    voter: str
+    candidate: str
+
+
+class Votes:
+    """Reads the logs of all members of a run, one after the other, and then judges them together."""
+
+    def __init__(self) -> None:
+        self._sent: set[_Vote] = set()
+        self._before_a_start: set[_Vote] = set()
+        self._forgotten: dict[_Vote, tuple[str, str]] = {}  # the member's name, and how it showed
+        self._member, self._restores = "", 0
+        self._latest: _Vote | None = None  # of that member; it has no use for those of earlier terms
+
+    def read(self, member: str, lines: Iterable[str]) -> Iterator[str]:
+        """Yields the same lines."""
+        self._member, self._restores, self._latest = member, 0, None
+        for line in lines:
+            if RESTORED in line:
+                self._restores, self._latest = self._restores + 1, None
+            elif DAMAGED in line:
+                self._latest = None
+            elif " at term " in line:
+                self._read_election(line)
+            elif "newRaft " in line and (found := _STARTS.search(line)):
+                self._started(found["own"], int(found["term"]))
+            yield line
+
+    def judge(self, tally: Tally, guarantee: str) -> None:
+        tally.saw(guarantee, len(self._sent & self._before_a_start))
+        for vote, (member, how) in self._forgotten.items():
+            if vote in self._sent:
+                whom = "itself" if vote.candidate == vote.voter else vote.candidate
+                text = f"{member} voted for {whom} in term {vote.term} and told another member, but {how}."
+                tally.fail(Finding(guarantee, Code.VOTE_FORGOTTEN, text, part=member))
+
+    def _read_election(self, line: str) -> None:
+        if found := _CAMPAIGNS.search(line):
+            self._voted(self._vote(found, "own", "own"))
+        elif (found := _RECEIVES.search(line)) and found["own"] != found["other"]:
+            self._sent.add(self._vote(found, "other", "own"))
+        elif found := _RESPONDS.search(line):
+            shown, latest = self._vote(found, "own", "vote"), self._latest
+            if latest and (latest.voter, latest.term) == (shown.voter, shown.term) and latest != shown:
+                self._forgot(latest, "later had another vote, or none, in that term")
+            if found["kind"] == "MsgVote":
+                self._sent.add(self._vote(found, "other", "other"))
+                if found["how"] == "cast":
+                    self._voted(self._vote(found, "own", "other"))
+
+    def _vote(self, found: re.Match[str], voter: str, candidate: str) -> _Vote:
+        """voter, candidate: the names of the groups that have them."""
+        return _Vote(self._restores, int(found["term"]), found[voter], found[candidate])
+
+    def _voted(self, vote: _Vote) -> None:
+        self._latest = vote
+        self._forgotten.pop(vote, None)
+
+    def _started(self, own: str, term: int) -> None:
+        if (latest := self._latest) and latest.voter == own:
+            self._before_a_start.add(latest)
+            if term < latest.term:
+                self._forgot(latest, f"later started in term {term}")
+
+    def _forgot(self, vote: _Vote, how: str) -> None:
+        self._forgotten.setdefault(vote, (self._member, how))

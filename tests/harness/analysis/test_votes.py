@@ -1,0 +1,82 @@
+"""A vote that was sent has to outlive a restart. m1 has the ID a1, m2 b2 and m3 c3."""
+
+import sys
+
+import pytest
+from gauntlet.checkers.run import Run
+from gauntlet.harness.analysis.member_logs import check_logs
+from gauntlet.harness.hunt.attempt import attempt
+from gauntlet.harness.plan import SIMULATED
+from gauntlet.harness.targets.base import DAMAGED, RESTORED
+from porcupine.search import Verdict
+
+
+def starts(term, own="a1"):
+    return (
+        f"newRaft {own} [peers: [a1,b2,c3], term: {term}, commit: 9, applied: 0, lastindex: 9, lastterm: 2]"
+    )
+
+
+def responds(how, other, own="a1", vote="0"):
+    return f"{own} [logterm: 2, index: 9, vote: {vote}] {how} {other} [logterm: 2, index: 9] at term 3"
+
+
+CAST, CAMPAIGN = responds("cast MsgVote for", "b2"), "a1 became candidate at term 3"
+RECEIVED = "b2 received MsgVoteResp from a1 at term 3"
+ASKED = responds("rejected MsgVote from", "a1", own="b2", vote="c3")
+FORGOTTEN = {
+    "the term of a vote": ([CAST, starts(2)], [RECEIVED]),
+    "the term of a campaign": ([CAMPAIGN, starts(2)], [ASKED]),
+    "the term, at the second start": ([CAST, starts(3), starts(2)], [RECEIVED]),
+    "only the vote": ([CAST, starts(3), responds("cast MsgVote for", "c3")], [RECEIVED]),
+    "its vote for itself": ([CAMPAIGN, starts(3), responds("cast MsgPreVote for", "c3")], [ASKED]),
+}
+ALLOWED = {
+    "kept": ([CAST, starts(3), responds("rejected MsgVote from", "c3", vote="b2")], [RECEIVED]),
+    "a later term": ([CAST, starts(4)], [RECEIVED]),
+    "never sent": ([CAST, starts(2)], []),
+    "counted only by itself": ([CAMPAIGN, "a1 received MsgVoteResp from a1 at term 3", starts(2)], []),
+    "sent only the second time": ([CAST, starts(2), CAST, starts(3)], [RECEIVED]),
+    "a rejection": ([CAST, starts(2)], ["b2 received MsgVoteResp rejection from a1 at term 3"]),
+    "a pre-vote": ([CAMPAIGN, starts(2)], [responds("cast MsgPreVote for", "a1", own="b2")]),
+    "replaced by a new member": ([CAST, starts(0, own="d4")], [RECEIVED]),
+    "damaged files": ([CAST, DAMAGED, starts(2)], [RECEIVED]),
+    "restored": ([CAST, RESTORED, starts(1)], [RECEIVED]),
+    "sent in the cluster before": ([RESTORED, CAST, starts(2)], [RECEIVED, RESTORED]),
+}
+
+
+def judged(folder, m1, m2):
+    for name, messages in {"m1": m1, "m2": m2}.items():
+        (folder / f"{name}.log").write_text("".join(f'{{"msg":"{message}"}}\n' for message in messages))
+    return check_logs(Run(), folder)
+
+
+@pytest.mark.parametrize("case", FORGOTTEN)
+def test_what_was_sent_must_not_be_forgotten(case, tmp_path):
+    result = judged(tmp_path, *FORGOTTEN[case])
+    assert result.verdict is Verdict.INVALID
+    assert "a member forgot its term or vote" in result.summary
+    assert "m1 voted for" in str(result.findings)
+
+
+@pytest.mark.parametrize("case", ALLOWED)
+def test_nothing_else_is_a_finding(case, tmp_path):
+    assert judged(tmp_path, *ALLOWED[case]).verdict is Verdict.VALID
+
+
+REAL_ETCD = [
+    pytest.mark.integration,
+    pytest.mark.needs("go"),
+    pytest.mark.skipif(sys.platform != "linux", reason="needs Linux"),
+    pytest.mark.xdist_group("real etcd"),
+]
+
+
+@pytest.mark.parametrize("target", ["simulated", pytest.param("simulated:etcd:3.7.4", marks=REAL_ETCD)])
+def test_the_votes_in_real_logs_are_judged(target, tmp_path):
+    values = {"target": target, "workload": "kv", "faults": "none", "clients": 1, "nodes": 2}
+    outcome = attempt(SIMULATED.changed(values | {"episodes": ["move-leader,then=power"]}), tmp_path)
+    result = check_logs(Run(), outcome.directory / "members")
+    assert result.verdict is Verdict.VALID
+    assert result.details["guarantees"]["votes"]["judged"] > 0
