@@ -49,9 +49,10 @@ def test_users_are_made_although_an_answer_is_lost(tmp_path: Path, monkeypatch: 
     ],
 )
 def test_clients_go_on_while_authentication_is_switched_off_and_on(
-    size: dict[str, Any], tmp_path: Path
+    size: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Until a run has switched: a seed decides that."""
+    """Until a run has switched: a seed decides that. At its own weight the step comes in few short runs."""
+    monkeypatch.setattr(Auth.switch_off_and_on, "weight", 2.0)
     switching = (seed for seed in range(1, 30) if Swarm(seed).share("switch authentication", (0.0, 0.0, 1.0)))
     for seed in switching:
         plan = replace(SIMULATED, workload="auth", faults="none", seed=seed, **size)

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Sequence
+from itertools import product
 from typing import Any, Final
 
 from gauntlet.api.errors import LEASE_NOT_FOUND, NO_SPACE, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
-from gauntlet.workloads.client import PATHS, Client, Stream, reads_only
+from gauntlet.workloads.client import PATHS, Avoided, Client, Stream, reads_only
 from gauntlet.workloads.membership import changing_members
 from gauntlet.workloads.requests import NOWHERE, Requests, World, topics_in
 from gauntlet.workloads.workload import Swarm, Workload, beside, step, together
@@ -139,6 +140,39 @@ class Api(Workload):
             self.pick()
         await together(self.send(etcd, *self.compose()) for etcd in (self.etcd, self.elsewhere))
 
+    @step(0.03)
+    async def stay_with_one_thing(self) -> None:
+        """Several requests about one key, lease, name or member. Every RPC that can name it is as likely as
+        the next, so it is created, used, deleted and created again, however rare those calls are else."""
+        topics = {rpc: topics_in(services[PATHS[rpc]].request.DESCRIPTOR) for rpc in self.rpcs}
+        await self.send(self.etcd, *self.__draw_request(self.pick(*self.rpcs), None))
+        topic = self.pick(*self.draws.topics)
+        value = self.draws.topics[topic]
+        for _ in range(self.pick(2, 5, 10)):
+            self.draws.topics = {topic: value}
+            rpc = self.pick(*(rpc for rpc in self.rpcs if topic in topics[rpc]))
+            await self.send(self.pick(self.etcd, self.elsewhere), *self.__draw_request(rpc, topic))
+
+    @step(0.003)
+    async def disarm_in_turn(self) -> None:
+        """Several alarms are on at once. Each has to stay until it is disarmed, and no longer."""
+        rpc = "Maintenance/Alarm"
+        if rpc not in self.rpcs:
+            self.pick()
+        possible = list(product(self.world.members, (pb.NOSPACE, pb.CORRUPT)))
+        sent = []
+        for member, alarm in self.random.sample(possible, min(len(possible), self.pick(2, 3))):
+            request = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=member, alarm=alarm)
+            with contextlib.suppress(Avoided):
+                with contextlib.suppress(RpcError):  # it may be on even so
+                    await self.etcd.call(rpc, request)
+                sent.append(request)
+        for request in self.random.sample(sent, len(sent)):
+            await self.lower(self.etcd, rpc, request)
+            with contextlib.suppress(RpcError, Avoided):
+                await self.elsewhere.call(rpc, pb.AlarmRequest())
+                await self.elsewhere.put(self.pick(*self.world.keys), self.fresh())
+
     def compose(self) -> tuple[str, Any]:
         """Any request; in most runs often one about a key, a revision, a lease ... of the last one."""
         rpcs, topic = self.rpcs, self.a_topic()
@@ -150,6 +184,9 @@ class Api(Workload):
                 if topic in topics_in(services[PATHS[name]].request.DESCRIPTOR)
             } or rpcs
         (rpc,) = self.random.choices(list(rpcs), list(rpcs.values()))
+        return self.__draw_request(rpc, topic)
+
+    def __draw_request(self, rpc: str, topic: str | None) -> tuple[str, Any]:
         request = self.draws.fill(services[PATHS[rpc]].request(), topic)
         if rpc == "Cluster/MemberUpdate" and request.peerURLs and request.ID in self.world.addresses:
             # Somebody who sends the others to a wrong address alone has cut the member off, and is obeyed.

@@ -21,6 +21,7 @@ from porcupine.subclasses import as_meant
 USERS: Final = ("ann", "ben", "cleo")
 FORGETFUL: Final = "dora"  # does nothing but get new passwords
 RETRYING: Final = "erin"  # has only the role of this name, and tries each right again once it is revoked
+TEMPORARY: Final = "finn"  # has only the role of this name; both are deleted while they are in use
 ROLES: Final = ("keeper", "reader", "writer")  # where they are kept apart, one for each of the users
 ONLY: Final = {"reader": authpb.Permission.READ, "writer": authpb.Permission.WRITE}
 # Any file does as the secret. This one is the same on every Linux machine, and in every container.
@@ -50,7 +51,7 @@ class Auth(Workload):
     watched_since = 0  # a watch from there has events at once, so that a wrong one shows
     mixes = False  # on this cluster everybody has to log in
     makes_users = needs_auth = True
-    retrying: Client  # of the user RETRYING; only root has it
+    retrying: Client  # of the users RETRYING and TEMPORARY; only root has it
 
     @classmethod
     def flags(cls, swarm: Swarm) -> Sequence[str]:
@@ -160,6 +161,37 @@ class Auth(Workload):
             "RoleRevokePermission", pb.AuthRoleRevokePermissionRequest(role=RETRYING, key=key)
         )
         await use()
+
+    @step(0.5)
+    async def delete_in_use(self) -> None:
+        """A user who is logged in, or the role that it holds. Often another of that name follows, which must
+        inherit nothing: no token, role, holder or permission."""
+        self.only(root=True)
+        key, user = self.a_key().encode(), as_meant(self).retrying
+        permission = authpb.Permission(permType=authpb.Permission.READWRITE, key=key)
+        add_user = "UserAdd", pb.AuthUserAddRequest(name=TEMPORARY, password=TEMPORARY)
+        add_role = "RoleAdd", pb.AuthRoleAddRequest(name=TEMPORARY)
+        permit = "RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(name=TEMPORARY, perm=permission)
+        give_role = "UserGrantRole", pb.AuthUserGrantRoleRequest(user=TEMPORARY, role=TEMPORARY)
+
+        async def change_and_use(*changes: tuple[str, Any]) -> None:
+            for change in changes:
+                await self.make(*change)
+            with suppress(RpcError):  # this one may only show that a token has ended
+                await user.range(key)
+            with suppress(RpcError):
+                await user.put(key, self.fresh())
+
+        user.be(TEMPORARY, TEMPORARY)
+        await change_and_use(add_user, add_role, permit, give_role)
+        if self.one_in(2):
+            await change_and_use(("UserDelete", pb.AuthUserDeleteRequest(name=TEMPORARY)))
+            successor: list[tuple[str, Any]] = [add_user]
+        else:
+            await change_and_use(("RoleDelete", pb.AuthRoleDeleteRequest(role=TEMPORARY)))
+            successor = [add_role, self.pick(permit, give_role)]
+        if self.one_in(2):
+            await change_and_use(*successor)
 
     @step(2)
     async def give_role(self) -> None:

@@ -98,6 +98,27 @@ class Lease(Workload):
         await self.etcd.revoke(lease)
         await self.use_at_once(lease)
 
+    @step(0.5)
+    async def revoke_after_detaching(self) -> None:
+        """A key leaves its lease in one of the ways that there are, and has to outlive it. Sometimes a new
+        lease gets the same ID, and must not inherit the key."""
+        chosen = as_meant(self).fresh_lease() if self.often("chosen id") else 0
+        lease, key = await self.etcd.grant(60, chosen), self.a_key()
+        await self.etcd.put(key, self.fresh(), lease=lease)
+        if self.one_in(3):
+            await self.etcd.delete(key)
+        await self.etcd.put(key, self.fresh(), lease=self.pick(0, *self.held[-1:]))
+
+        async def revoke_and_read() -> None:
+            await self.etcd.time_to_live(lease, keys=True)
+            await self.etcd.revoke(lease)
+            await self.etcd.range(key)
+
+        await revoke_and_read()
+        if chosen:
+            await self.etcd.grant(60, chosen)
+            await revoke_and_read()
+
     @step(2)
     async def ask(self) -> None:
         lease = self.pick(*self.held, *self.sessions.values())

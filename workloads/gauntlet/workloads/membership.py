@@ -9,6 +9,7 @@ from typing import Any
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.run import PROCESS
 from gauntlet.workloads.client import Client
+from gauntlet.workloads.requests import NOWHERE
 from gauntlet.workloads.workload import Spare, Swarm, Workload, step
 
 
@@ -79,6 +80,22 @@ class Membership(Workload):
             await self.remove(spare, member.ID)
         else:
             self.pick()
+
+    @step(1)
+    async def update(self) -> None:
+        """A member that has started gets a second peer URL, where nobody listens, or loses it again."""
+        self.pick(*self.mine)
+        request = pb.MemberListRequest(linearizable=True)
+        members = (await self.etcd.call("Cluster/MemberList", request)).members
+        member = self.pick(*(member for member in members if member.name))
+        scheme = member.peerURLs[0].partition(":")[0]
+        vacant = [f"{scheme}://{address}" for address in self.place.addresses(len(NOWHERE)) or NOWHERE]
+        urls = [url for url in member.peerURLs if url not in vacant]
+        if len(urls) == len(member.peerURLs):
+            taken = {url for other in members for url in other.peerURLs}
+            urls.append(self.pick(*(url for url in vacant if url not in taken)))
+        update = pb.MemberUpdateRequest(ID=member.ID, peerURLs=urls)
+        await self.pick(*self.everywhere).call("Cluster/MemberUpdate", update)
 
     def next_in_a_wave(self, there: Mapping[str, Any]) -> list[Spare]:
         """In half of the runs the cluster grows until all that stand by vote, and then shrinks again.

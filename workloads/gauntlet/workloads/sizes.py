@@ -68,9 +68,11 @@ class Sizes(Workload):
 
     @step(0.7)
     async def lease(self) -> None:
-        """With keys. It is revoked, or left to expire."""
+        """With keys, some of which may leave it again. It is revoked, or left to expire."""
         lease = await self.etcd.grant(self.up_to(100))
-        await self.write(self.a_key(), lease=lease)
+        await self.write(key := self.a_key(), lease=lease)
+        if self.one_in(3):
+            await self.write(key)
         if self.one_in(2):
             await self.etcd.revoke(lease)
 
