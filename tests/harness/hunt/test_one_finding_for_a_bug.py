@@ -19,6 +19,7 @@ from gauntlet.checkers.explain.damage import Harm
 from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.checkers.explain.last_fault import LastFault
 from gauntlet.checkers.run import Run
+from gauntlet.harness.analysis import member_logs
 from gauntlet.harness.hunt import attempt
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory, read_finding
@@ -164,6 +165,15 @@ def test_a_panic_keeps_its_text_and_is_identified_without_its_numbers():
     assert (str(first), first.slug) == ("logs: panic: v3 backend lacks 17", "logs-panic-v3-backend-lacks-17")
     stored = Symptom("logs", "panic: vN backend lacks N", "logs")  # by an earlier release
     assert first == panic("panic: v3 backend lacks 4") == stored
+
+
+def test_a_panic_at_the_start_is_named_although_a_failed_disk_had_ended_the_member():
+    log = [
+        '{"level":"fatal","msg":"failed to commit tx","error":"input/output error"}',
+        '{"level":"info","msg":"starting an etcd server"}',
+        "panic: failed to recover",
+    ]
+    assert [crash.label for crash in member_logs.findings("m1", log)] == ["panic: failed to recover"]
 
 
 def hunt(path: Path, outcomes: list[Outcome]) -> Findings:

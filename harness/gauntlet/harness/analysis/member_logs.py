@@ -45,6 +45,7 @@ _DISK_FAILED: Final = re.compile("(?i)no space left on device|input/output error
 # Said by an etcd that is removed as it starts. Whether it had a reason to end, the check `members` asks.
 _ON_ITS_WAY_OUT: Final = '"msg":"listener failed","error":"server is stopping"'
 LOST_RENAME: Final = re.compile(r"name lost \(\w+\.snap\.db to db\)")
+_STARTS: Final = '"starting an etcd server"'
 _CUT: Final = "repaired WAL"
 _LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")
 _FRAME: Final = re.compile(
@@ -149,7 +150,7 @@ def skipped_a_lost_snapshot(log: Path) -> bool:
     with log.open(encoding="utf-8", errors="replace") if log.exists() else nullcontext(()) as lines:
         for line in lines:
             lost |= line.startswith(POWER_LOST) and bool(LOST_RENAME.search(line))
-            opened = 0 if '"starting an etcd server"' in line else opened + ('"opened backend db"' in line)
+            opened = 0 if _STARTS in line else opened + ('"opened backend db"' in line)
             if lost and '"recovered v3 backend' in line:
                 if opened < 2:
                     return True
@@ -161,6 +162,8 @@ def _of_a_crash(line: str, reading: Iterator[str]) -> tuple[str, list[str]]:
     """What was said, and where; reads on."""
     said, frames = _said(line), _frames_of(line)
     for _, follower in zip(range(_AFTER), reading, strict=False):
+        if _STARTS in follower:  # what follows is the next process's own story
+            break
         if frame := _frame(follower):
             frames.append(frame)
         elif follower.startswith("panic: ") or "Error" in follower[:60]:
