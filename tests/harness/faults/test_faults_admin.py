@@ -100,8 +100,8 @@ def test_a_newcomer_has_to_serve_until_it_is_removed(
 ) -> None:
     step = getattr(Newcomer, after)
 
-    async def and_fail(newcomer: Newcomer) -> object:
-        done = await step(newcomer)
+    async def and_fail(newcomer: Newcomer, *arguments: object) -> object:
+        done = await step(newcomer, *arguments)
         await getattr(newcomer.member, does)()
         return done
 
