@@ -4,10 +4,11 @@ import asyncio
 import json
 from collections import Counter
 from dataclasses import replace
-from itertools import combinations
+from itertools import combinations, product
 from random import Random
 
 import pytest
+from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import cli
 from gauntlet.harness.conformance import cases
@@ -33,6 +34,7 @@ from gauntlet.harness.conformance.sequences.steps import (
 )
 from gauntlet.harness.settings.profile import Profile
 from gauntlet.reference import backend
+from gauntlet.reference.apply import Applied, StateMachine
 from gauntlet.reference.server import database, storage
 from gauntlet.reference.services.maintenance import MaintenanceService
 from gauntlet.simulation.target import SimulatedTarget
@@ -50,6 +52,7 @@ FORGOTTEN = {
     "roles": (backend.AUTH_ROLES, "Auth/RoleAdd"),
 }
 """The bucket that has each kind of state, and the call that makes some."""
+FROM_THE_LOG = ("a_crash_before_a_commit", "a_new_leader")  # where a database may not have the changes yet
 
 
 def forget(monkeypatch, kind, only_in_snapshots=False):
@@ -231,12 +234,32 @@ def test_some_targets_get_no_sequence(target):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("recovery", draw.RECOVERIES)
+@pytest.mark.parametrize("recovery", [name for name in draw.RECOVERIES if name not in FROM_THE_LOG])
 @pytest.mark.parametrize("kind", FORGOTTEN)
 def test_every_kind_of_state_that_a_recovery_loses_is_found(kind, recovery, monkeypatch):
     forget(monkeypatch, kind, only_in_snapshots=recovery == "a_snapshot")
     script = draw.states(recovery, SEED)
     assert any(isinstance(step, Call) and step.rpc == FORGOTTEN[kind][1] for step in script.steps)
+    assert judge(script).failure
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("lost", "recovery"),
+    [*product(["put", "alarm", "auth_role_add"], FROM_THE_LOG), ("lease_grant", "a_crash_before_a_commit")],
+)
+def test_a_request_that_is_lost_when_the_log_is_applied_again_is_found(lost, recovery, monkeypatch):
+    applied, apply = Counter(), StateMachine.apply
+    script = draw.states(recovery, SEED)
+
+    def apply_only_once_at_each_member(self, index, term, request, now):
+        applied[index] += 1
+        if request.name == lost and applied[index] > script.nodes:
+            self.skip(index, term)
+            return Applied(error=errors.TIMEOUT.fresh())
+        return apply(self, index, term, request, now)
+
+    monkeypatch.setattr(StateMachine, "apply", apply_only_once_at_each_member)
     assert judge(script).failure
 
 

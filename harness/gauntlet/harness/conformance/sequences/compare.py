@@ -7,15 +7,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
+from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.normalise import Normaliser
 from gauntlet.harness.conformance.sequences.steps import Call, Script, Step
 from gauntlet.harness.conformance.sequences.trial import Trial
+from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.known_bugs.matching import meets
 from gauntlet.harness.known_bugs.table import KNOWN_BUGS
 from google.protobuf.message import Message
+
+_REFUSALS: Final = (errors.USER_EMPTY, errors.INVALID_AUTH_TOKEN, errors.PERMISSION_DENIED)
+"""Which of them a deleted user gets depends on the tokens that a member has kept across a snapshot."""
 
 
 class Difference(NamedTuple):
@@ -54,6 +59,8 @@ def _texts(steps: Sequence[Step], outcomes: Sequence[object], nodes: int) -> Ite
             names.known_leases.add(outcome.ID)
         if isinstance(step, Call) and _is_left_open(step, nodes):
             yield ""
+        elif isinstance(step, Call) and step.user != ROOT and nodes > 1 and outcome in _REFUSALS:
+            yield "refused"
         elif isinstance(outcome, list):
             yield _text_of_pieces(outcome, names)
         elif isinstance(outcome, Message):
