@@ -34,8 +34,11 @@ def test_they_come_first(duration, nodes):
         assert snapshot == crash[:1]
         assert partition == ["leader"]
         assert [fault.id for fault in schedule.faults] == [f"f{n + 1}" for n in range(len(schedule.faults))]
-        for phase in schedule.phases[1:3]:
-            assert {fault.fault.kind for fault in phase.faults[1:]} <= {"client", "admin"}
+        of_the_leader, of_a_follower, *companions = schedule.phases[2].faults
+        assert of_a_follower.params["members"] == snapshot
+        assert of_a_follower.start < of_the_leader.start < of_a_follower.end < 1
+        companions += schedule.phases[1].faults[1:]
+        assert {fault.fault.kind for fault in companions} <= {"client", "admin"}
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,8 @@
 2. The same member crashes, with a loss of power where the target allows that. It is a follower by then, so
    the leader knows what it has acknowledged, and it has to start from what the snapshot left on its disk. In
    a third of the runs the other members crash after it.
-3. The leader is isolated until another one has been elected and has taken writes.
+3. The leader is isolated until another one has been elected and has taken writes. Just before, the same
+   member is isolated for a moment, so that the candidates' logs differ.
 """
 
 from __future__ import annotations
@@ -24,16 +25,22 @@ from gauntlet.harness.faults.recovery import SnapshotRecovery
 ALL_CRASH: Final = 1 / 3  # the share of runs
 DOWN_SECONDS: Final = (0.3, 1.0)
 ISOLATED_SECONDS: Final = (2.8, 3.4)  # an election takes up to two
+LAG_SECONDS: Final = 0.2  # so that either candidate may be the first to time out
 
 
 @dataclass(frozen=True, slots=True)
 class DecisiveFault:
-    """`needs_service`: whether it proves less unless the other members go on taking writes."""
+    """`needs_service`: whether it proves less unless the other members go on taking writes.
+
+    `lead_in`: the parameters of a fault of the same kind that comes `LAG_SECONDS` earlier, and ends once
+    this one is in force.
+    """
 
     fault: type[Fault]
     params: dict[str, Any]
     seconds: float
     needs_service: bool
+    lead_in: dict[str, Any] | None = None
 
 
 def is_mild(kind: type[Fault]) -> bool:
@@ -60,5 +67,6 @@ def decisive_faults(
         found.append(DecisiveFault(Kill, {"members": crashing}, random.uniform(*DOWN_SECONDS), True))
     if Isolate in usable:
         params = Isolate.draw(random, members) | {"members": [LEADER]}
-        found.append(DecisiveFault(Isolate, params, random.uniform(*ISOLATED_SECONDS), True))
+        lead_in = params | {"members": [member]}
+        found.append(DecisiveFault(Isolate, params, random.uniform(*ISOLATED_SECONDS), True, lead_in))
     return found

@@ -25,7 +25,7 @@ from statistics import fmean
 from typing import Any
 
 from gauntlet.harness.faults.catalogue import FaultKind
-from gauntlet.harness.faults.decisive import DecisiveFault, decisive_faults, is_mild
+from gauntlet.harness.faults.decisive import LAG_SECONDS, DecisiveFault, decisive_faults, is_mild
 from gauntlet.harness.faults.fault import Fault, as_meant
 from gauntlet.harness.faults.haste import sometimes_hasty
 from gauntlet.harness.faults.legacy import ALIASES, for_cluster_of
@@ -34,6 +34,7 @@ from gauntlet.harness.targets.capabilities import Capabilities
 _BURSTS = (1, 2, 3, 3, 4)
 _TRIES = 12  # draws until a fault fits the phase
 _SERVES_AGAIN = 1.0  # seconds that it takes a cluster, about
+_IN_FORCE = 0.2  # seconds after which a fault of links is
 _DECISIVE_PHASE = 3.0  # seconds in which the faults beside a shorter decisive one have to end
 
 
@@ -210,14 +211,20 @@ class _Drawing:
 
     def _decisive_phase(self, first: DecisiveFault) -> Phase:
         quiet = self._random.uniform(0.4, 0.8) if self._count else self._random.uniform(0.8, 1.6)
-        self._count += 1
-        burst = [PlannedFault(f"f{self._count}", first.fault, 0.0, round(first.seconds, 3), first.params)]
-        room = max(first.seconds, _DECISIVE_PHASE)
+        start = LAG_SECONDS if first.lead_in else 0.0
+        burst = [self._numbered(first.fault, start, start + first.seconds, first.params)]
+        if first.lead_in:
+            burst.append(self._numbered(first.fault, 0.0, start + _IN_FORCE, first.lead_in))
+        room = max(burst[0].end, _DECISIVE_PHASE)
         companions = self._random.randrange(2) if first.needs_service else self._random.choice(_BURSTS) - 1
         for _ in range(companions):
             if fault := self._fitting(burst, room, first.needs_service):
                 burst.append(fault)
         return Phase(round(quiet, 3), tuple(burst))
+
+    def _numbered(self, kind: type[Fault], start: float, end: float, params: dict[str, Any]) -> PlannedFault:
+        self._count += 1
+        return PlannedFault(f"f{self._count}", kind, start, round(end, 3), params)
 
     def joined(self, phase: Phase, kind: type[Fault]) -> Phase:
         """With this fault too, about as often as a phase has any other. It becomes no longer by that."""
