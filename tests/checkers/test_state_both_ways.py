@@ -57,6 +57,33 @@ def test_an_alarm_is_listed_only_while_it_can_be_raised(before, facts, is_wrong)
     assert ("alarm-listed-without-cause" in codes("cluster", *before, LISTED, **facts)) == is_wrong
 
 
+def status(size):
+    return call("Maintenance/Status", 0.5, {}, answer(1, dbSize=size))
+
+
+@pytest.mark.parametrize(
+    ("before", "is_wrong"),
+    [
+        ([status(1 << 20)], False),
+        ([status(1 << 20), alarm(1, "GET", NOSPACE)], False),
+        ([status(1 << 20), alarm(1, "GET")], True),
+        ([status(1 << 20), RAISED, DISARMED], True),
+        ([status(2 << 30), RAISED, DISARMED], False),
+        ([RAISED, DISARMED], False),
+    ],
+)
+def test_an_earlier_test_explains_only_the_alarms_that_it_can_have_left(before, is_wrong):
+    assert ("alarm-listed-without-cause" in codes("cluster", *before, LISTED, used_before=True)) == is_wrong
+
+
+@pytest.mark.parametrize(("before", "is_wrong"), [([], False), ([alarm(1, "GET")], True)])
+def test_an_earlier_test_explains_no_space_only_until_the_alarms_are_listed(before, is_wrong):
+    refused = call("KV/Put", 5, {"key": "a"}, error=FULL)
+    refused["error"]["code"] = "RESOURCE_EXHAUSTED"
+    found = codes("responses", status(1 << 20), *before, read(3), refused, used_before=True)
+    assert ("error-without-cause" in found) == is_wrong
+
+
 def read(time, member="m1"):
     return at(member, call("KV/Range", time, {"key": "b"}, answer(1)))
 

@@ -11,11 +11,12 @@ from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import puts
 from gauntlet.checkers.run import Fields, Run, began_new, once
-from gauntlet.checkers.timeline.presence import AT_ANY_TIME, Fact, Setting, Truth, Window, moment
+from gauntlet.checkers.timeline.presence import AT_ANY_TIME, UNKNOWN, Fact, Setting, Truth, Window, moment
 
 Alarm = tuple[int, str]  # the ID of a member, and NOSPACE or CORRUPT
 ALARM: Final = "Maintenance/Alarm"
 ALL_ALARMS: Final = "NONE"
+KINDS: Final = ("NOSPACE", "CORRUPT")
 PAGES: Final = 32768  # bytes by which a put grows the database, at most, besides its own
 ALLOCATED_AHEAD: Final = 32 << 20  # bytes: twice the AllocSize by which bbolt grows its file
 
@@ -56,35 +57,47 @@ class Alarms:
         responses = [
             (moment(operation), request, alarms_in(got)) for operation, request, got in run.answered(ALARM)
         ]
-        self.raised: dict[Alarm, Fact] = {}
-        for alarm in dict.fromkeys([*changes, *(alarm for *_, listed in responses for alarm in listed)]):
+        lists = [response for response in responses if response[1].get("action", "GET") == "GET"]
+
+        def fact_of(alarm: Alarm, is_named: bool = True) -> Fact:
+            own = changes[alarm] if is_named else []
             if self._needs_no_request(alarm[1]):
-                changes[alarm].append((AT_ANY_TIME, True))
+                own = [*own, (AT_ANY_TIME, True)]
             shown = [
-                (at, alarm in listed)
-                for at, request, listed in responses
-                if request.get("action", "GET") == "GET" and asks_for(request, alarm)
+                (at, is_named and alarm in listed)
+                for at, request, listed in lists
+                if asks_for(request, alarm)
             ]
-            self.raised[alarm] = Fact(False, changes[alarm], shown if run.direct else ())
+            return Fact(False if began_new(run) else UNKNOWN, own, shown if run.direct else ())
+
+        named = dict.fromkeys([*changes, *(alarm for *_, listed in responses for alarm in listed)])
+        self.raised = {alarm: fact_of(alarm) for alarm in named}
+        self._unnamed = {kind: fact_of((0, kind), is_named=False) for kind in KINDS}
 
     def any_raised(self, kind: str, window: Window) -> Truth:
         """Returns whether any member had an alarm of this kind. It does not matter which member, because an
         alarm restricts the whole cluster."""
         named = Truth.any(fact.holds(window) for alarm, fact in self.raised.items() if alarm[1] == kind)
-        return named | Truth.at_most(self._needs_no_request(kind))
+        return named | Truth.at_most(self._unnamed[kind].holds(window).is_possible)
 
     def _needs_no_request(self, kind: str) -> bool:
         """Returns whether members, or clients outside the history, may have raised such an alarm."""
-        if not began_new(self._run):
+        if not self._run.alone:
             return True
         return self._may_be_full if kind == "NOSPACE" else environment(self._run).settings.compares_hashes
 
     @cached_property
     def _may_be_full(self) -> bool:
-        """A page may be half empty, and has a copy while it is rewritten: so four times what was written."""
+        """A page may be half empty, and has a copy while it is rewritten: so four times what was written.
+        What earlier tests have written is bounded by the sizes that members have reported."""
         run = self._run
         written = (len(put.key) + len(put.value) for operation in run.history for put in puts(operation.call))
         at_most = ALLOCATED_AHEAD + sum(4 * size + PAGES for size in written) + 4 * sum(run.omitted.values())
+        if not began_new(run):
+            sizes = [status.get("dbSize", 0) for _, _, status in run.answered("Maintenance/Status")]
+            if not sizes:
+                return True
+            at_most += max(sizes)
         return at_most > environment(run).settings.quota_bytes
 
 

@@ -129,6 +129,6 @@ async def _record(plan: Plan, cluster: Target, player: Player, path: Path) -> Ru
                     await member.kill()
         finally:
             await shielded(cluster.stop())
-    # A scripted run allows for what earlier tests have left, which weakens its checks. This cluster was new.
+    # A scripted run allows for what earlier tests have left, and this cluster was new.
     directory.update_plan(facts=directory.read_plan()["facts"] | {"used_before": False})
     return RunDirectory.open(path)
