@@ -4,7 +4,7 @@ import asyncio
 import json
 from collections import Counter
 from dataclasses import replace
-from itertools import combinations, product
+from itertools import combinations, islice, product
 from random import Random
 
 import pytest
@@ -14,8 +14,9 @@ from gauntlet.harness import cli
 from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import REGISTRY, SEQUENCES
 from gauntlet.harness.conformance.runner import Status, run_suite
-from gauntlet.harness.conformance.sequences import draw, options
+from gauntlet.harness.conformance.sequences import draw, options, search
 from gauntlet.harness.conformance.sequences.changes import CHANGES
+from gauntlet.harness.conformance.sequences.player import Player
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.shrink import OutOfTime, shrink
 from gauntlet.harness.conformance.sequences.steps import (
@@ -32,6 +33,7 @@ from gauntlet.harness.conformance.sequences.steps import (
     call,
     resolve,
 )
+from gauntlet.harness.conformance.sequences.trial import Trial
 from gauntlet.harness.settings.profile import Profile
 from gauntlet.reference import backend
 from gauntlet.reference.apply import Applied, StateMachine
@@ -39,6 +41,7 @@ from gauntlet.reference.server import database, storage
 from gauntlet.reference.services.maintenance import MaintenanceService
 from gauntlet.simulation.target import SimulatedTarget
 from gauntlet.workloads.client import get, txn
+from porcupine.search import Verdict
 
 assert cases.__name__
 
@@ -217,6 +220,25 @@ def test_a_comparison_finds_what_the_model_leaves_open(monkeypatch):
 def test_random_steps_need_no_second_target(capsys):
     assert cli.call(["conformance", "--target", "simulated", "--random", "80", "--seed", "1"]) == 0
     assert "80 steps in 1 sequence on simulated (3.7.4): as the model says" in capsys.readouterr().out
+
+
+@pytest.mark.integration
+def test_a_target_without_flags_gets_random_requests_without_recoveries(monkeypatch, capsys):
+    for script in islice(draw.endless(1, is_compared=True, with_recoveries=False), 2):
+        assert (script.nodes, script.flags) == (1, ())
+        assert not any(isinstance(step, Restart) for step in script.steps)
+    monkeypatch.setattr(Search, "obstacle", lambda _self: "it takes no flags")
+    assert cli.call(["conformance", "--target", "simulated", "--random", "80", "--seed", "1"]) == 0
+    assert "left out: recoveries, because it takes no flags" in capsys.readouterr().out
+
+
+def test_random_steps_that_are_undecided_do_not_pass(monkeypatch, capsys):
+    async def undecided(script, target, *_arguments, **_options):
+        return Trial(target, "3.7.4", Verdict.UNKNOWN, "out of time", 0, [], Player(script.steps, 1))
+
+    monkeypatch.setattr(search, "try_script", undecided)
+    assert cli.call(["conformance", "--target", "simulated", "--random", "80", "--seed", "1"]) == 2
+    assert "nothing found, but 1 undecided" in capsys.readouterr().out
 
 
 @pytest.mark.integration

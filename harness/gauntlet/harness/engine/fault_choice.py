@@ -80,12 +80,12 @@ def _depending_on_the_machine(plan: Plan) -> tuple[str, ...]:
 
 
 def _with_a_quiet_stretch(plan: Plan, faults: FaultPlan) -> tuple[Phase, ...]:
-    """Before the last faults, so that it follows others and is under load; in a long run now and then. It
-    comes at the end where it would leave time for none but the decisive faults."""
+    """Before the last faults, so that it follows others and is under load; in a long run now and then. In
+    real time it comes at the end if it would otherwise leave time for none but the decisive faults."""
     if plan.relayed or plan.duration < LONG_SECONDS or len(faults.phases) < 2:
         return faults.phases
     final = len(faults.phases) - 2
-    if faults.decisive and final <= len(faults.decisive):
+    if faults.decisive and final <= len(faults.decisive) and not plan.spec.features.virtual_time:
         final += 1
     chosen = range(final, 0, -QUIET_EVERY) if plan.duration > LONG else (final,)
     return tuple(

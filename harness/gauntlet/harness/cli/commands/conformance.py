@@ -84,7 +84,8 @@ def conformance(
 ) -> int:
     """Test a target's API against etcd's, case by case.
 
-    Exit codes: 0 every case passes (or is not offered by this version), 1 some do not, 3 the harness failed.
+    Exit codes: 0 every case passes (or is not offered by this version), 1 some do not, 2 most sequences
+    of --random were undecided, 3 the harness failed.
     """
     from gauntlet.harness.conformance.draft import drafted
     from gauntlet.harness.conformance.page import as_html
@@ -204,4 +205,6 @@ def _take_random_steps(targets: Sequence[str], steps: int, seed: int, toxiproxy:
     else:
         settings.print_notes()
         print(*map(printable, redact(found.text).split("\n")), sep="\n")
+    if found.proves_little:
+        return 2
     return 0 if found.same else 1

@@ -204,18 +204,23 @@ def _round(
         builder.add(change.use, part, member)
 
 
-def states(name: str, seed: int, is_compared: bool = False, with_arbitrary: bool = False) -> Script:
-    """Every change, crossed with the recovery of this name. `with_arbitrary`: any requests come between."""
-    builder, recovery = _Builder(seed, name, is_compared), RECOVERIES[name]
+def _all_rounds(builder: _Builder, interlude: Callable[[int], Interlude], with_arbitrary: bool) -> None:
     random = builder.random
-    names, arbitrary = Names(random), Arbitrary(random, is_compared)
+    names, arbitrary = Names(random), Arbitrary(random, builder.is_compared)
     switches = random.sample([(True, True), (True, True), (False, True), (True, False)], ROUNDS)
     for builder.round, dealt in enumerate(_deal(random)):
         names.shuffle()
         if with_arbitrary:
             builder.add_parts([arbitrary.step()] for _ in range(_ARBITRARY_STEPS))
-        interlude = recovery.interlude(builder.round)
-        _round(builder, [change(names) for change in dealt], interlude, switches[builder.round])
+        _round(
+            builder, [change(names) for change in dealt], interlude(builder.round), switches[builder.round]
+        )
+
+
+def states(name: str, seed: int, is_compared: bool = False, with_arbitrary: bool = False) -> Script:
+    """Every change, crossed with the recovery of this name. `with_arbitrary`: any requests come between."""
+    builder, recovery = _Builder(seed, name, is_compared), RECOVERIES[name]
+    _all_rounds(builder, recovery.interlude, with_arbitrary)
     return builder.script(recovery.nodes, recovery.flags)
 
 
@@ -236,9 +241,19 @@ def large_store(seed: int, is_compared: bool = False) -> Script:
     return builder.script()
 
 
-def endless(seed: int, is_compared: bool) -> Iterator[Script]:
+def requests_alone(seed: int, is_compared: bool) -> Script:
+    """Every change among arbitrary requests, for a member that gets neither flags nor faults."""
+    builder = _Builder(seed, "requests", is_compared)
+    _all_rounds(builder, lambda _round: Interlude([]), with_arbitrary=True)
+    return replace(builder.script(), flags=())
+
+
+def endless(seed: int, is_compared: bool, with_recoveries: bool = True) -> Iterator[Script]:
     """Yields sequences of every sort in turn, each from a seed of its own."""
     random = Random(seed)
+    while not with_recoveries:
+        yield requests_alone(random.randrange(2**31), is_compared)
+        yield replace(pairs_of_options(random.randrange(2**31), is_compared), flags=())
     while True:
         for name in random.sample(list(RECOVERIES), len(RECOVERIES)):
             yield states(name, random.randrange(2**31), is_compared, with_arbitrary=True)

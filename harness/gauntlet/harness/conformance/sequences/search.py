@@ -20,6 +20,7 @@ from porcupine.search import Verdict
 
 SHRINK_SECONDS: Final = 60.0
 MOST_SHOWN: Final = 60  # steps
+_NEEDS_OUR_TARGET: Final = "sequences change everything and crash members; give a target that we start"
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +67,7 @@ class Search:
         for target in self.targets:
             features = TargetSpec.parse(target).features
             if not features.managed:
-                return "sequences change everything and crash members; give a target that we start"
+                return _NEEDS_OUR_TARGET
             if features.behind_proxy:
                 return "sequences need members without a proxy in front"
             if not features.takes_flags:
@@ -84,7 +85,9 @@ class Search:
     async def _judge_once(self, script: Script) -> Judgement:
         trials = []
         for target in self.targets:
-            trials.append(trial := await try_script(script, target, self.toxiproxy))
+            # A store that is compared with etcd may copy its bugs.
+            trial = await try_script(script, target, self.toxiproxy, as_etcd=self.is_comparison)
+            trials.append(trial)
             self.versions[target] = trial.version
             if trial.verdict is Verdict.INVALID:
                 whose = f"{trial.name}: " if self.is_comparison else ""
@@ -125,7 +128,9 @@ class Search:
         return "\n".join([*lines, f"repeat: {self._command(arguments)}"])
 
     def _heading(self, script: Script, steps: int, is_shortest: bool) -> str:
-        cluster = f"{counted(script.nodes, 'member')} with {' '.join(script.flags)}"
+        cluster = counted(script.nodes, "member")
+        if script.flags:
+            cluster += f" with {' '.join(script.flags)}"
         note = "" if is_shortest else " (the time for shrinking ran out)"
         return f"{steps} of {counted(len(script.entries), 'step')}{note}, on {cluster}:"
 
@@ -136,19 +141,23 @@ class Search:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """The end of `--random`. `same`: nothing failed or differed."""
+    """The end of `--random`. `same`: nothing failed or differed. `proves_little`: the checks came to no
+    verdict on most sequences."""
 
     same: bool
     text: str
+    proves_little: bool = False
 
 
 async def run_random(search: Search, steps: int, seed: int) -> Found:
     """Takes so many steps, or fewer if one fails. TargetSpecError if a target cannot take any."""
-    if why := search.obstacle():
-        raise TargetSpecError(why)
-    taken = sequences = 0
-    notes: dict[str, None] = {}
-    for drawn in endless(seed, search.is_comparison):
+    for target in search.targets:
+        if not TargetSpec.parse(target).features.managed:
+            raise TargetSpecError(f"{target}: {_NEEDS_OUR_TARGET}")
+    taken = sequences = undecided = 0
+    obstacle = search.obstacle()
+    notes: dict[str, None] = {f"left out: recoveries, because {obstacle}": None} if obstacle else {}
+    for drawn in endless(seed, search.is_comparison, with_recoveries=not obstacle):
         script = search.suited(drawn)
         script = replace(script, entries=script.entries[: steps - taken])
         judgement = await search.judge(script)
@@ -159,12 +168,15 @@ async def run_random(search: Search, steps: int, seed: int) -> Found:
         notes |= dict.fromkeys(f"left out: {what}" for what in judgement.omissions)
         if judgement.undecided:
             notes[f"undecided: {judgement.undecided}"] = None
+            undecided += 1
         taken, sequences = taken + len(script.entries), sequences + 1
         if taken >= steps:
             break
     names = " and ".join(trial.name for trial in judgement.trials)
     result = "no difference" if search.is_comparison else "as the model says"
+    if undecided:
+        result = f"nothing found, but {undecided} undecided"
     summary = (
         f"{counted(taken, 'step')} in {counted(sequences, 'sequence')} on {names}: {result} (seed {seed})"
     )
-    return Found(True, "\n".join([summary, *notes]))
+    return Found(True, "\n".join([summary, *notes]), proves_little=2 * undecided > sequences)

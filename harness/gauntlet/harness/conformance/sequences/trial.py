@@ -21,6 +21,7 @@ from gauntlet.harness.provision.needs import Needs
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.run import RunResult
 from gauntlet.harness.runner.soak import Soak
+from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.links import PEER
 from gauntlet.harness.tools.tasks import shielded
@@ -50,8 +51,11 @@ class Trial:
         return f"{self.target} ({self.version})"
 
 
-async def try_script(script: Script, target: str, toxiproxy: str = "auto") -> Trial:
-    """NotPossible if the target cannot be made to take the steps; TargetError if it does not start."""
+async def try_script(script: Script, target: str, toxiproxy: str = "auto", as_etcd: bool = False) -> Trial:
+    """NotPossible if the target cannot be made to take the steps; TargetError if it does not start.
+
+    `as_etcd`: the store may have the known bugs of the version that it reports, whatever program it is.
+    """
     steps = script.steps
     actions = {step.action for step in steps if isinstance(step, Contend)}
     plan = Plan(
@@ -72,6 +76,9 @@ async def try_script(script: Script, target: str, toxiproxy: str = "auto") -> Tr
     with scratch("gauntlet-sequence-") as folder:
         cluster = _cluster_for(script, plan, folder / "run" / "members")
         directory = await _record(plan, cluster, player, folder / "run")
+        version = next(iter(cluster.versions.values()), "")
+        if as_etcd and Version.find(version):
+            directory.update_plan(bugs_of=str(Version.find(version)))
         if plan.spec.features.virtual_time:
             results = judge(directory)
         else:  # other sequences go on meanwhile
@@ -83,7 +90,7 @@ async def try_script(script: Script, target: str, toxiproxy: str = "auto") -> Tr
     at_ns = result.diagnosis and result.diagnosis.at_ns
     return Trial(
         target=target,
-        version=next(iter(cluster.versions.values()), ""),
+        version=version,
         verdict=verdict,
         why=why,
         taken=bisect_right(player.began_ns, at_ns) if at_ns else len(player.began_ns),
