@@ -90,6 +90,17 @@ def test_without_a_restart_a_member_that_is_ahead_is_not_said_to_repeat_writes()
     assert (found.member, found.harm, found.last_fault) == ("m2", Harm.AHEAD, None)
 
 
+def test_a_txn_that_takes_the_wrong_branch_after_a_restart_is_no_repeated_write():
+    request = {
+        "compare": [{"key": "a", "target": "MOD", "mod_revision": 2}],
+        "success": [{"request_put": {"key": "a", "value": "z"}}],
+    }
+    response = answer(4, succeeded=True, responses=[{"response_put": answer(4)}])
+    txn = {**call("KV/Txn", 4, request, response), "member": "m1"}
+    lines = [put("m1", 1, "x", 2), put("m1", 2, "y", 3), txn, get("m1", 5, "z", 4)]
+    assert diagnosis_of(lines, [kill("m1", 3)], {"m1": {"hash": 1, "compact_revision": 0}}).harm is None
+
+
 def test_without_hashes_a_member_that_stays_ahead_of_two_others_is_blamed():
     found = diagnosis_of([*ran_ahead("m2", "m1"), get("m2", 8, "c", 5), get("m3", 9, "c", 4)])
     assert (found.member, found.harm) == ("m2", Harm.AHEAD)

@@ -71,6 +71,7 @@ def test_an_episode_is_written_as_it_is_read(text):
         ("--episode kill,trap=lock:mvcc.store.Write+3,do=fail", "not at lock:mvcc.store.Write+3"),
         ("--episode kill,trap=sync:wal.WAL.sync+12,do=fail+fail", "only once"),
         ("--episode kill,trap=sync:wal.WAL.sync+12,then=fail", "belongs in do="),
+        ("--episode kill,trap=sync:wal.WAL.sync+12,do=kill+fail", "has to come before it"),
         ("--episode fail", "belongs in do="),
         ("--episode snapshot-recovery --nodes 1", "at least 3 members"),
         ("--episode kill --until 3", "leave --until out"),

@@ -283,7 +283,12 @@ def _repeated_write(
     the member has rewritten the revision."""
     restarts = restarts_of(run.faults, member)
     twice = [finding for finding in findings if has_code(finding, [Code.WRITE_APPLIED_TWICE.id])]
-    unrequested = [finding for finding in findings if has_code(finding, _UNREQUESTED)]
+    explained = _revisions_of_wrong_branches(findings, accuser)
+    unrequested = [
+        finding
+        for finding in findings
+        if has_code(finding, _UNREQUESTED) and finding.get("revision") not in explained
+    ]
     for finding in (*twice, *unrequested):
         at_ns = finding.get("at_ns") or NEVER
         writes = (accuser.operations.get(number) for number in finding["operations"])
@@ -295,6 +300,21 @@ def _repeated_write(
     if twice and len(accuser.members) == 1:
         return twice[0], twice[0]["at_ns"]
     return None
+
+
+def _revisions_of_wrong_branches(findings: Sequence[Explanation], accuser: Accuser) -> set[int]:
+    """Returns the revisions that txns wrote in a wrong branch, which only look unrequested."""
+    revisions = set()
+    for finding in findings:
+        if has_code(finding, [Code.TXN_WRONG_BRANCH.id]):
+            for operation in filter(None, map(accuser.operations.get, finding["operations"])):
+                if (
+                    isinstance(operation.call, c.Txn)
+                    and operation.is_ok
+                    and c.effective(c.answer_of(operation))
+                ):
+                    revisions.add(_revision(operation))
+    return revisions
 
 
 # ---- hashes ----

@@ -78,6 +78,8 @@ class Episode:
             raise ValueError(f"{FAIL} needs a trap at a file operation ({', '.join(_ERRORS)}){instead}")
         if self.do.count(FAIL) > 1:
             raise ValueError(f"the trapped operation can {FAIL} only once")
+        if FAIL in self.do and {"kill", "power"} & set(self.do[: self.do.index(FAIL)]):
+            raise ValueError(f"a crash ends the trapped operation, so {FAIL} has to come before it")
 
     def __str__(self) -> str:
         parts = [self.stimulus]

@@ -160,6 +160,8 @@ def usual_values(kind: type[Fault], members: Sequence[str]) -> dict[str, list[An
 def _wanted(kind: type[Fault], name: str, value: Any, usual: Sequence[Any], members: Sequence[str]) -> str:
     """What it should be; empty if it is. Numbers may be larger or smaller than any that are drawn."""
     example = usual[0]
+    if isinstance(example, bool) and not isinstance(value, bool):
+        return "true or false"
     if type(value) is not type(example) and (type(value), type(example)) != (int, float):
         return "a whole number" if (type(value), type(example)) == (float, int) else f"like {example!r}"
     if isinstance(value, bool):

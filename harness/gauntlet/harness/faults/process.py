@@ -180,7 +180,9 @@ class Restart(ProcessFault):
         return all(state is None for state in self.states().values())
 
     def words(self) -> str:
-        return f"{self.who} restarted{' in turn' if self.params['rolling'] else ''}{hastily(self.params)}"
+        if self.params["rolling"]:
+            return f"{self.who} restarted in turn{hastily(self.params)}"
+        return f"{self.who} restarted"
 
 
 class Upgrade(Restart):

@@ -77,6 +77,8 @@ def hunt(
         raise click.BadParameter("--for must be finite")
     given = _with_the_projects_settings(asked, out)
     patch = _patch(since, given.get("target"), out)
+    if patch and not patch.functions:
+        say(f"warning: no function has changed since {since or patch.base}, so nothing is steered")
     given |= {"coverage": True} if since else {}
     directory, search, interrupted = hunt_for(
         seconds, out, given, jobs, dask, fail_fast, say, not no_shrink, patch

@@ -71,7 +71,7 @@ class Search:
             if features.behind_proxy:
                 return "sequences need members without a proxy in front"
             if not features.takes_flags:
-                return "sequences need members that take etcd's flags"
+                return "sequences need members that take etcd's flags, as a command does with {flags}"
         return ""
 
     def suited(self, script: Script) -> Script:
