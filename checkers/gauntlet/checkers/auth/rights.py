@@ -207,8 +207,7 @@ def rights_of(run: Run) -> Rights:
 
 
 def list_in(call: c.Other, response: Fields) -> tuple[_Group, set[Hashable]] | None:
-    """Returns the group that the response lists, and its items; None if it is no list. The role root has a
-    fixed permission."""
+    """Returns the group that the response lists, and its items; None if it is no list."""
     match call.rpc:
         case "Auth/AuthStatus":
             return _ENABLED, {ENABLED} if response.get("enabled") else set()
@@ -218,13 +217,19 @@ def list_in(call: c.Other, response: Fields) -> tuple[_Group, set[Hashable]] | N
             return (_NAMES, ROLE), set(response.get("roles", ()))
         case "Auth/UserGet":
             return (_ROLES, call.request.get("name", "")), set(response.get("roles", ()))
-        case "Auth/RoleGet" if call.request.get("role") != ROOT:
+        case "Auth/RoleGet" if not _is_roots_fixed_permission(call.request, response):
             return (_PERMISSIONS, call.request.get("role", "")), {
                 (kind, range_of(permission))
                 for permission in response.get("perm", ())
                 for kind in (ANY_TYPE, *kinds_of(permission))
             }
     return None
+
+
+def _is_roots_fixed_permission(request: Fields, response: Fields) -> bool:
+    """Newer releases list this for the role root, whatever it was granted. Older ones list its grants."""
+    listed = [(permission.get("permType"), range_of(permission)) for permission in response.get("perm", ())]
+    return request.get("role") == ROOT and listed == [("READWRITE", (b"", b"\0"))]
 
 
 def _password_of(request: Fields) -> Hashable:
