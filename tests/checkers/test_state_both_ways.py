@@ -207,3 +207,11 @@ def test_a_disarmed_alarm_that_comes_back_after_a_restart_is_invalid(monkeypatch
     assert "alarm is listed although it is not raised" in capsys.readouterr().out
     (members,) = tmp_path.glob("*/members.json")
     assert json.loads(members.read_text())["trials"]  # because its audit could not write
+
+
+@pytest.mark.parametrize(("message", "verdict"), [("election: no leader", "valid"), ("other", "unknown")])
+def test_an_election_without_a_leader_is_served(message, verdict):
+    lines = [call("Election/Leader", at, {"name": "e"}, error=message) for at in range(30)]
+    for line in lines:
+        line["error"]["code"] = "UNKNOWN"
+    assert by_name("stats")(run_of(*lines, read(31))).verdict.value == verdict

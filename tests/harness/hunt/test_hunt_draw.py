@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.faults import Command, known_faults, parse_faults
-from gauntlet.harness.hunt.draw import SEVERE, drawn, settings_of
+from gauntlet.harness.hunt.draw import SEVERE, drawn, for_episodes, settings_of
 from gauntlet.harness.plan import Plan
 from gauntlet.workloads.registry import MIXED, find, taken, workloads
 
@@ -121,3 +121,11 @@ def test_the_command_of_a_drawn_run_says_all_of_it() -> None:
 def test_commands_that_a_package_offers_are_not_drawn(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(known_faults(), "command", Command)
     assert not any("command" in drawn(seed, "endpoints:127.0.0.1:1", {}, []).faults for seed in range(40))
+
+
+@pytest.mark.parametrize("draw", [drawn, for_episodes])
+def test_a_retention_that_crashes_a_waiting_member_is_for_single_members_and_strict_runs(draw):
+    settings = settings_of("--auto-compaction-retention '0'")
+    plans = [draw(seed, "simulated:etcd:3.7.4", {"strict": True}, settings) for seed in range(80)]
+    with_it = {(plan.nodes == 1, plan.strict) for plan in plans if plan.flags}
+    assert with_it == {(True, False), (True, True), (False, True)}

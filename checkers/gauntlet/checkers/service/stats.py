@@ -71,11 +71,15 @@ def _name(operation: Operation) -> str:
 
 
 FAILURES = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "INTERNAL")
+VACANT_ELECTION = "election: no leader"  # what `Leader` responds; the check `election` says if it was right
 
 
 def _served(operation: Operation, lasting: Collection[int] = ()) -> bool:
     """lasting: the IDs of refusals that have gone on for too long."""
-    return (operation.is_ok or error_of(operation).get("code") in ANSWERS) and operation.id not in lasting
+    error = error_of(operation)
+    if error.get("message") == VACANT_ELECTION:
+        return True
+    return (operation.is_ok or error.get("code") in ANSWERS) and operation.id not in lasting
 
 
 def _availability(operations: Sequence[Operation], lasting: Collection[int] = ()) -> dict[str, Any]:

@@ -177,7 +177,8 @@ def drawn(
     }
     # Requests that are known to end a cluster keep others from being looked at: half of the runs do without.
     chosen["strict"] = given.get("strict", False) and random.random() < 0.5
-    chosen["flags"] = (*given.get("flags", ()), *_flags(random, _left_open(settings, spec, given)))
+    flags = _flags(random, _left_open(settings, spec, given))
+    chosen["flags"] = (*given.get("flags", ()), *_survivable(flags, spec, nodes, chosen["strict"]))
     if spec.features.local_processes or spec.features.virtual_time:
         tls, verify = random.random() < 0.25, random.random() < 0.5
         chosen.setdefault("tls", tls and spec.features.takes_tls)
@@ -233,10 +234,8 @@ def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Seq
     }
     chosen.setdefault("clients", nodes + 1 if workload != MIXED else _crowds(MIXED)[0])
     chosen["strict"] = given.get("strict", False) and random.random() < 0.5
-    chosen["flags"] = (
-        *given.get("flags", ()),
-        *_flags(random, _left_open(settings, spec, given), (0.15, 0.6, 0.6)),
-    )
+    flags = _flags(random, _left_open(settings, spec, given), (0.15, 0.6, 0.6))
+    chosen["flags"] = (*given.get("flags", ()), *_survivable(flags, spec, nodes, chosen["strict"]))
     if spec.etcds and random.random() < 0.5:
         chosen["env"] = (VERIFY, *given.get("env", ()))
     defaults = replace(SIMULATED, faults=DEFAULT.faults) if spec.features.virtual_time else DEFAULT
@@ -356,6 +355,14 @@ def _flags(
 ) -> tuple[str, ...]:
     share = random.choice(shares)
     return tuple(random.choice(ways) for ways in settings if random.random() < share)
+
+
+def _survivable(flags: Sequence[str], spec: TargetSpec, nodes: int, strict: bool) -> Sequence[str]:
+    """Leaves out a short retention where it would end the run by a known bug: etcd panics if the retention
+    passes while a starting member waits for its peers."""
+    if strict or nodes == 1 or not spec.etcds:
+        return flags
+    return [flag for flag in flags if not flag.startswith("--auto-compaction-retention")]
 
 
 def found_programs(
