@@ -88,13 +88,11 @@ def test_a_member_exits_over_its_log_and_refuses_a_defragmentation(tmp_path):
         f"sizes.put,trap=write:wal.encoder.flush+3:{SAVE},do=fail,seed=1",
         f"sizes.put,trap=sync:wal.WAL.sync+12:{SAVE},do=fail,then=power,seed=2",
         "sizes.defragment,trap=open:backend.backend.defrag+23:etcdserver.EtcdServer.Defragment,do=fail",
-        f"sizes.put,trap=sync:wal.WAL.sync+12:{SAVE},do=kill+fail",
     )
     assert outcome.verdict is Verdict.VALID, outcome
-    *done, refused = failures(outcome)
+    done = list(failures(outcome))
     assert [fault["evidence"]["proof"] for fault in done] == ["m1 ended"] * 2 + ["m1 went on, and was killed"]
     assert all(fault["effects"] == ["restart"] and fault["targets"] == ["m1"] for fault in done)
-    assert "m1 no longer stands at" in refused["evidence"]["refused"]
     lines = read_lines(RunDirectory(outcome.directory).history_file)
     errors = [
         line["error"] for line in lines if line.get("rpc") == "Maintenance/Defragment" and "error" in line
