@@ -72,20 +72,20 @@ class ProcessFault(Fault):
 
 async def until_it_serves(member: Member, seconds: float = SERVES_SECONDS) -> bool:
     """False if it has ended, or takes too long."""
-    with suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            while member.pid is not None and not await member.is_healthy():  # noqa: ASYNC110 - one has to ask
-                await asyncio.sleep(0.1)
-            return member.pid is not None
-    return False
+    return await _until(member, member.is_healthy, seconds, pause=0.1)
 
 
 async def until_it_responds(member: Member, seconds: float = SERVES_SECONDS) -> bool:
-    """The same for its first response, which is all that a hasty procedure waits for."""
+    """Waits for the member's first response, as a hasty procedure does. Returns False if the member has
+    ended, or takes too long."""
+    return await _until(member, member.ask_version, seconds, pause=0.02)
+
+
+async def _until(member: Member, ask: Callable[[], Awaitable[object]], seconds: float, pause: float) -> bool:
     with suppress(TimeoutError):
         async with asyncio.timeout(seconds):
-            while member.pid is not None and not await member.ask_version():  # noqa: ASYNC110 - as above
-                await asyncio.sleep(0.02)
+            while member.pid is not None and not await ask():  # noqa: ASYNC110 - a member announces nothing
+                await asyncio.sleep(pause)
             return member.pid is not None
     return False
 
