@@ -61,7 +61,7 @@ class Shown(NamedTuple):
 
 
 class _Period(NamedTuple):
-    """Of the run. In it a member's clock ran at one `rate`, and at its start that was `ahead_ns`."""
+    """A part of the run in which a member's clock ran at one `rate`. It began `ahead_ns` ahead."""
 
     start_ns: int
     end_ns: int

@@ -38,7 +38,7 @@ class Controls:
     """Has to be called after a member was added or removed."""
     audit: Audit
     clock: RunClock
-    """That of the history."""
+    """The clock by which the history records its times."""
 
     def connect(self, member: str) -> Client:
         """Returns a new client whose calls count as the load's."""

@@ -34,7 +34,7 @@ from gauntlet.harness.targets.capabilities import Capabilities
 _BURSTS = (1, 2, 3, 3, 4)
 _TRIES = 12  # draws until a fault fits the phase
 _SERVES_AGAIN = 1.0  # seconds that it takes a cluster, about
-_IN_FORCE = 0.2  # seconds after which a fault of links is
+_IN_FORCE = 0.2  # seconds until a fault of the links has taken hold
 _DECISIVE_PHASE = 3.0  # seconds in which the faults beside a shorter decisive one have to end
 
 

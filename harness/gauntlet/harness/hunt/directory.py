@@ -270,7 +270,7 @@ class HuntDirectory:
         return self._folders.get(finding.symptom) or self.path / "findings" / finding.symptom.slug
 
     def remove(self, finding: Finding) -> None:
-        """Of one that another finding has taken in. Its first run stays."""
+        """Deletes the folder of a finding that was merged into another. Its first run stays."""
         shutil.rmtree(self.folder(finding), ignore_errors=True)
 
     def write(self, finding: Finding) -> None:
@@ -451,7 +451,7 @@ def _aimed_at(table: Table) -> dict[str, int]:
 
 
 def _unrecorded(outcome: Outcome, hunt: Path) -> RunSummary:
-    """Of a run that the harness could not carry out, or whose cluster did not start."""
+    """Summarises a run that the harness could not carry out, or whose cluster did not start."""
     plan = outcome.plan.redacted()
     path = outcome.directory or hunt / f"seed {plan.seed}"
     state, about = (

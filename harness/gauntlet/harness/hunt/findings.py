@@ -249,7 +249,7 @@ class Findings(Watched):
         return list(dict.fromkeys(met))
 
     def _causes(self, rest: list[Symptom]) -> list[Symptom]:
-        """Of symptoms that neither damage nor a listed bug explains."""
+        """Returns the findings to file symptoms under that neither damage nor a listed bug explains."""
         panics = [each for each in rest if each.check == LOGS]
         differing = [each for each in rest if "hashes" in (each.check, each.promise)]
         there = [each for each in differing or rest if each in self.found and each not in panics]

@@ -113,7 +113,7 @@ class Search:
             await self._write(finding)
 
     async def write_missing_reports(self) -> None:
-        """Of findings whose report was interrupted."""
+        """Writes the report of each finding that has none, as after an interruption."""
         for finding in list(self.findings):
             if self.directory is not None and not (self.directory.folder(finding) / REPORT).exists():
                 await self._write(finding)

@@ -50,7 +50,7 @@ class Patch:
     base: str = ""
     """The commit that the checkout was compared with."""
     functions: Sequence[Function] = ()
-    """Those that have a changed line, or use a constant, variable or type that has one."""
+    """The functions that have a changed line, or use a constant, variable or type that has one."""
     distances: Mapping[str, Distance] = field(default_factory=dict)
     """By the name of a function. One that is missing is far from the patch."""
 
