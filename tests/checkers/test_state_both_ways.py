@@ -174,6 +174,54 @@ def test_a_serializable_read_needs_a_right_that_its_member_may_still_know(betwee
     assert ("served-without-permission" in codes("auth", *lines, **options)) == is_wrong
 
 
+@pytest.mark.parametrize(
+    ("permitted", "if_served", "if_denied"),
+    [
+        ("b", {"served-without-permission"}, set()),
+        ("e", {"served-without-permission"}, set()),
+        ("d", set(), {"false-permission-denied"}),
+        ("ad", set(), {"false-permission-denied"}),
+        ("cd", set(), set()),
+    ],
+)
+def test_an_inverted_range_needs_its_first_key(permitted, if_served, if_denied):
+    grants = [
+        call("Auth/RoleGrantPermission", 1, {"name": "r", "perm": {"key": key}}, answer(1))
+        for key in permitted
+    ]
+    for outcome, expected in (({"response": answer(1)}, if_served), ({"error": DENIED}, if_denied)):
+        inverted = call("KV/Range", 2, {"key": "d", "range_end": "b"}, **outcome) | {"user": "ann"}
+        assert codes("auth", HAS_ROLE, *grants, inverted) == expected
+
+
+@pytest.mark.parametrize("has_caught_up", [False, True])
+@pytest.mark.parametrize(
+    ("rpc", "fields", "is_decided_alone"),
+    [
+        ("Lease/LeaseGrant", {"TTL": 5}, True),
+        ("Lease/LeaseRevoke", {"ID": 5}, True),
+        ("Lease/LeaseTimeToLive", {"ID": 5}, True),
+        ("Lease/LeaseLeases", {}, True),
+        ("Lock/Lock", {"name": "a"}, True),
+        ("Cluster/MemberList", {"linearizable": True}, True),
+        ("Cluster/MemberRemove", {"ID": 5}, True),
+        ("Maintenance/Alarm", {}, True),
+        ("KV/Compact", {"revision": 1}, True),
+        ("KV/Put", {"key": "a"}, False),
+        ("KV/Range", {"key": "a"}, False),
+        ("Auth/UserList", {}, False),
+    ],
+)
+def test_a_member_that_is_behind_may_demand_a_login_where_it_decides_alone(
+    rpc, fields, is_decided_alone, has_caught_up
+):
+    switches = [call("Auth/AuthEnable", 1, {}, answer(1)), call("Auth/AuthDisable", 2, {}, answer(1))]
+    refused = at("m2", call(rpc, 5, fields, error="etcdserver: user name is empty"))
+    refused["error"]["code"] = "INVALID_ARGUMENT"
+    found = codes("responses", *switches, read(3, "m2" if has_caught_up else "m1"), refused)
+    assert ("error-without-cause" in found) == (has_caught_up or not is_decided_alone)
+
+
 def replicated(random, forgets):
     """Returns the history of two members that apply a log of grants and revocations at their own pace. With
     `forgets`, m2 goes back to the first grant for its serializable reads."""

@@ -12,6 +12,7 @@ from collections import Counter
 from contextlib import ExitStack, suppress
 from copy import deepcopy
 from itertools import count as numbers
+from itertools import product
 from random import Random
 from urllib.request import ProxyHandler, build_opener
 
@@ -330,6 +331,41 @@ def test_a_few_hundred_requests(tmp_path):
     seen = compare(tmp_path, 0, 400, 40)
     assert seen["restarts"] == 3
     assert len(seen.keys() & MODELLED) >= 12
+
+
+async def read_all_ranges(script):
+    """Gives ann several sets of permissions in turn, and lets her read every range, inverted ones too."""
+    keys = [bytes([letter]) for letter in b"abcdef"]
+    ends = [b"", b"\0", *keys]
+    try:
+        await script.start()
+        for user in ("root", "ann"):
+            await script.as_root("Auth/UserAdd", pb.AuthUserAddRequest(name=user, password=user))
+        await script.as_root("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user="root", role="root"))
+        await script.as_root("Auth/AuthEnable", pb.AuthEnableRequest())
+        await script.log_in("ann", "ann")
+        for _ in range(12):
+            await script.as_root("Auth/RoleAdd", pb.AuthRoleAddRequest(name="r"))
+            await script.as_root("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user="ann", role="r"))
+            for key in script.random.sample(keys, 4):
+                permission = {"key": key, "range_end": script.random.choice([b"", b"", *ends])}
+                grant = pb.AuthRoleGrantPermissionRequest(name="r", perm=permission)
+                await script.as_root("Auth/RoleGrantPermission", grant)
+            for key, end in product(keys, ends):
+                await script.send("ann", "KV/Range", pb.RangeRequest(key=key, range_end=end))
+            await script.as_root("Auth/RoleDelete", pb.AuthRoleDeleteRequest(role="r"))
+    finally:
+        await script.stop()
+
+
+@pytest.mark.integration
+def test_every_range_against_generated_permissions(tmp_path, monkeypatch):
+    script = Script(tmp_path, 0, [])
+    asyncio.run(read_all_ranges(script))
+    assert not findings(script.lines, [])
+    # etcd does need the allowance for inverted ranges.
+    monkeypatch.setattr("gauntlet.checkers.auth.rights.may_be_overlooked", lambda *_: False)
+    assert {finding["code"] for finding in findings(script.lines, [])} == {"false-permission-denied"}
 
 
 @pytest.mark.nightly

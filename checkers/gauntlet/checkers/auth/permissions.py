@@ -70,8 +70,9 @@ def kinds_of(permission: Fields) -> set[str]:
 
 
 def is_covered(wanted: Span, spans: Iterable[Span]) -> bool:
-    """Returns whether these ranges together hold all of that one."""
-    reached, end = wanted
+    """Returns whether these ranges together hold all of that one. Of a range that ends at or before its
+    start, etcd asks for the first key (`intervalTree.Contains`)."""
+    reached, end = span_of(wanted[0], b"") if is_empty(wanted) else wanted
     for start, stop in sorted(spans, key=lambda span: span[0]):
         if start > reached:
             return False
@@ -81,6 +82,18 @@ def is_covered(wanted: Span, spans: Iterable[Span]) -> bool:
         if end != c.FROM_KEY and reached >= end:
             return True
     return False
+
+
+def may_be_overlooked(wanted: Span, spans: Iterable[Span]) -> bool:
+    """Returns whether etcd may deny an inverted range although these ranges cover it.
+
+    Its search of the permissions (`intervalNode.visit`) does not descend below one that lies between the two
+    ends of such a range. Whether that hides the covering one depends on the shape of the tree.
+    """
+    start, end = wanted
+    if not is_empty(wanted):
+        return False
+    return any(end <= first and stop <= start for first, stop in spans if stop != c.FROM_KEY)
 
 
 def permission_words(needed: Iterable[Needed | None]) -> str:

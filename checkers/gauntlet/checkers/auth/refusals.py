@@ -85,6 +85,8 @@ def caller_refusals(run: Run, attempt: Attempt) -> Refusals:
     if environment(run).settings.certificates:  # a certificate names the user of a call without a token
         is_anonymous &= Truth.MAYBE
         is_stranger |= is_anonymous
+    if isinstance(attempt.call, c.Grant | c.Revoke):  # `requireAuthInfo`, before the request is proposed
+        yield NO_USER_NAME, rights.is_enabled(local) & is_anonymous & Truth.MAYBE
     needs_login = Truth.MAYBE
     if attempt.rpc.startswith("Auth/"):
         needs_login |= needs_root(rights, attempt, "", window)

@@ -17,6 +17,7 @@ from gauntlet.checkers.auth.permissions import (
     Range,
     is_covered,
     kinds_of,
+    may_be_overlooked,
     range_of,
     span_of,
 )
@@ -191,9 +192,10 @@ class Rights:
             for kind, keys in cast("Iterable[tuple[str, Range]]", self.items(group)):
                 if kind == needed.kind:
                     held.append((has_role & self.fact(group, (kind, keys), kept=kept).holds(window), keys))
-        if is_covered(needed.span, (span_of(*keys) for truth, keys in held if truth.is_certain)):
+        certain = [span_of(*keys) for truth, keys in held if truth.is_certain]
+        possible = [span_of(*keys) for truth, keys in held if truth.is_possible]
+        if is_covered(needed.span, certain) and not may_be_overlooked(needed.span, possible):
             return Truth.YES
-        possible = (span_of(*keys) for truth, keys in held if truth.is_possible)
         return is_root | Truth.at_most(is_covered(needed.span, possible))
 
     def possible(self, user: str, needed: Needed | None, call: int, back: int, kept: bool = False) -> bool:

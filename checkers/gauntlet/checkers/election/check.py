@@ -41,13 +41,14 @@ from gauntlet.checkers.lock.records import (
 )
 from gauntlet.checkers.model.compare import agrees
 from gauntlet.checkers.run import Run, error_of
+from gauntlet.checkers.service.stats import VACANT_ELECTION
 from gauntlet.checkers.timeline.known import Known
 from gauntlet.checkers.timeline.presence import NEVER
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.history import Operation
 
 NAME = "election"
-NO_LEADER, NOT_LEADER = "election: no leader", "election: not leader"
+NO_LEADER, NOT_LEADER = VACANT_ELECTION, "election: not leader"
 
 
 @dataclass(slots=True)

@@ -29,6 +29,7 @@ from gauntlet.checkers.model.requests import invalid_watch
 from gauntlet.checkers.responses.conditions import Conditions
 from gauntlet.checkers.run import WATCH_CANCELLED, WATCH_REFUSED, Failure
 from gauntlet.checkers.service import messages
+from gauntlet.checkers.service.stats import VACANT_ELECTION
 from gauntlet.checkers.timeline.members import NOT_A_LEARNER
 
 Cause = tuple[str, Callable[[Conditions, Failure], bool], str]
@@ -154,7 +155,7 @@ OF_RECIPES: Final[Mapping[str, Cause]] = {
     **_only("Lock/Lock", "mutex: session is expired"),
     # The check `election` compares these with the store.
     **_only("Election/(Campaign|Proclaim)", "election: not leader"),
-    **_only("Election/Leader", "election: no leader"),
+    **_only("Election/Leader", VACANT_ELECTION),
 }
 """What the lock and election services say themselves, or pass on from their own requests (etcd's package
 `concurrency`). These take the place of the same texts in `CAUSES`."""
