@@ -256,3 +256,4 @@ class Code(StrEnum):
     MEMBER_NOT_RECOVERED = "a member did not serve again after the faults"
     TWO_LEADERS_IN_TERM = "two leaders in a term"
     VOTE_FORGOTTEN = "a member forgot its term or vote"
+    VOTE_FOR_STALE_LOG = "a member voted for a candidate whose log is behind its own"

@@ -65,6 +65,16 @@ def test_nothing_else_is_a_finding(case, tmp_path):
     assert judged(tmp_path, *ALLOWED[case]).verdict is Verdict.VALID
 
 
+@pytest.mark.parametrize("how", ["cast MsgVote for", "cast MsgPreVote for", "rejected MsgVote from"])
+@pytest.mark.parametrize(
+    ("term", "index", "is_behind"), [(2, 8, True), (1, 10, True), (2, 9, False), (2, 10, False), (10, 1, False)]
+)
+def test_no_vote_goes_to_a_log_that_is_behind(how, term, index, is_behind, tmp_path):
+    line = f"a1 [logterm: 2, index: 9, vote: 0] {how} b2 [logterm: {term}, index: {index}] at term 11"
+    codes = [finding["code"] for finding in judged(tmp_path, [line], []).findings]
+    assert codes == (["vote-for-stale-log"] if is_behind and how == "cast MsgVote for" else [])
+
+
 REAL_ETCD = [
     pytest.mark.integration,
     pytest.mark.needs("go"),

@@ -1,5 +1,5 @@
 """What members' logs say about themselves: panics, fatal lines, data races and tracebacks are findings, and
-two leaders in one term, and a forgotten vote (votes.py).
+two leaders in one term, and a wrong or forgotten vote (votes.py).
 
 A member that somebody kills says nothing of the kind, and neither does one that is stopped. One that was
 told to end at a failpoint says that. One that joins may ask a member that is behind and knows nothing of it
@@ -58,10 +58,11 @@ _CATCHERS: Final = ("runtime.", "schedule.", "zap")  # frames of those who pass 
 
 @checker(
     NAME,
-    "No member's log shows a panic, a fatal error, a data race, two leaders in a term or a forgotten vote.",
+    "No member's log shows a panic, a fatal error, a data race, two leaders in a term or a wrong vote.",
     logs="no member panics, whatever it is asked",
     one_leader="a term has one leader",
     votes="a member keeps its term and its vote through a restart",
+    candidates="a member votes only for a candidate whose log is at least as up to date as its own",
 )
 def check_logs(_run: Run, tally: Tally, folder: Path) -> CheckResult:
     leaders: dict[tuple[int, str], str] = {}  # restores before it, and term -> id
@@ -76,6 +77,7 @@ def check_logs(_run: Run, tally: Tally, folder: Path) -> CheckResult:
                 else:
                     tally.fail(finding)
     votes.judge(tally, "votes")
+    votes.judge_candidates(tally, "candidates")
     nothing = None if logs else "there are no members' logs to read"
     return tally.result(NAME, f"{len(logs)} logs", {}, nothing=nothing)
 

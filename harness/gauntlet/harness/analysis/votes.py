@@ -1,13 +1,16 @@
-"""Whether a member has forgotten its term or its vote, by the lines that Raft logs.
+"""Whether members vote as Raft demands, by the lines that they log.
 
-Raft's paper (figure 2) has both on stable storage before a member sends anything that depends on them. A
-client sees their loss only in the rare run that it leads to two leaders. The logs show it every time:
+Raft's paper (figure 2) has the term and the vote on stable storage before a member sends anything that
+depends on them, and allows no vote for a log that is behind the voter's. A client sees a violation only in
+the rare run where it leads to two leaders or a lost write. The logs show it every time:
 
 1. A member logs its vote, for another or as a candidate for itself, before it saves it. So it may lose one.
 2. Once another member has logged that it got the vote, or the candidate's request, it was sent.
 3. After a vote that was sent, the member starts in that term or a later one, and shows no other vote in it.
 4. If it has logged the same vote twice, only the second counts: that may be the one that was sent.
 5. Damaged files excuse it, and a restored cluster begins anew.
+6. A vote names the last entries of both logs. The candidate's has a later term, or the same term and at least
+   the same index. A pre-vote elects nobody, and is not judged.
 """
 
 from __future__ import annotations
@@ -23,8 +26,9 @@ from gauntlet.harness.targets.base import DAMAGED, RESTORED
 _STARTS: Final = re.compile(r"newRaft (?P<own>\w+) \[peers: \[[\w,]*\], term: (?P<term>\d+)")
 _CAMPAIGNS: Final = re.compile(r"(?P<own>\w+) became candidate at term (?P<term>\d+)")
 _RESPONDS: Final = re.compile(
-    r"(?P<own>\w+) \[logterm: \d+, index: \d+, vote: (?P<vote>\w+)\] (?P<how>cast|rejected)"
-    r" (?P<kind>MsgVote|MsgPreVote) (?:for|from) (?P<other>\w+) \[[^]]*\] at term (?P<term>\d+)"
+    r"(?P<own>\w+) \[logterm: (?P<own_term>\d+), index: (?P<own_index>\d+), vote: (?P<vote>\w+)\]"
+    r" (?P<how>cast|rejected) (?P<kind>MsgVote|MsgPreVote) (?:for|from) (?P<other>\w+)"
+    r" \[logterm: (?P<other_term>\d+), index: (?P<other_index>\d+)\] at term (?P<term>\d+)"
 )
 _RECEIVES: Final = re.compile(r"(?P<own>\w+) received MsgVoteResp from (?P<other>\w+) at term (?P<term>\d+)")
 
@@ -45,6 +49,8 @@ class Votes:
         self._sent: set[_Vote] = set()
         self._before_a_start: set[_Vote] = set()
         self._forgotten: dict[_Vote, tuple[str, str]] = {}  # the member's name, and how it showed
+        self._cast = 0  # votes for other members
+        self._for_stale_logs: list[tuple[str, str]] = []  # the member's name, and the vote in words
         self._member, self._restores = "", 0
         self._latest: _Vote | None = None  # of that member; it has no use for those of earlier terms
 
@@ -61,6 +67,12 @@ class Votes:
             elif "newRaft " in line and (found := _STARTS.search(line)):
                 self._started(found["own"], int(found["term"]))
             yield line
+
+    def judge_candidates(self, tally: Tally, guarantee: str) -> None:
+        """Reports the votes for a candidate whose log was behind the voter's."""
+        tally.saw(guarantee, self._cast)
+        for member, text in self._for_stale_logs:
+            tally.fail(Finding(guarantee, Code.VOTE_FOR_STALE_LOG, text, part=member))
 
     def judge(self, tally: Tally, guarantee: str) -> None:
         tally.saw(guarantee, len(self._sent & self._before_a_start))
@@ -83,6 +95,18 @@ class Votes:
                 self._sent.add(self._vote(found, "other", "other"))
                 if found["how"] == "cast":
                     self._voted(self._vote(found, "own", "other"))
+                    self._compare_logs(found)
+
+    def _compare_logs(self, vote: re.Match[str]) -> None:
+        self._cast += 1
+        own_term, own_index = int(vote["own_term"]), int(vote["own_index"])
+        other_term, other_index = int(vote["other_term"]), int(vote["other_index"])
+        if (other_term, other_index) < (own_term, own_index):
+            text = (
+                f"{self._member} voted in term {vote['term']} for {vote['other']}, whose log ended with entry"
+                f" {other_index} of term {other_term}. Its own had entry {own_index} of term {own_term}."
+            )
+            self._for_stale_logs.append((self._member, text))
 
     def _vote(self, found: re.Match[str], voter: str, candidate: str) -> _Vote:
         """voter, candidate: the names of the groups that have them."""
