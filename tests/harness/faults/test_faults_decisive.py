@@ -4,6 +4,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
+from gauntlet.harness.cli import call as gauntlet
 from gauntlet.harness.engine.fault_choice import choose, owed_faults
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.faults import make_plan, parse_faults
@@ -86,3 +87,21 @@ def test_they_take_effect_and_find_the_mutants_that_need_them(mutant, tmp_path):
     if not mutant:
         faults = RunDirectory(tmp_path / "run").faults()
         assert {fault["name"] for fault in faults if fault["evidence"]["took_effect"]} >= set(DECISIVE)
+
+
+TWO_ISOLATIONS = """
+[[phase]]
+fault = [
+    { name = "isolate", members = ["m1"], seconds = 0.4 },
+    { name = "isolate", members = ["m2"], seconds = 0.4, start = 0.2 },
+]
+"""
+
+
+def test_an_isolation_is_proven_by_links_that_an_earlier_one_has_left_open(tmp_path):
+    (tmp_path / "plan.toml").write_text(TWO_ISOLATIONS)
+    options = ["--workload=register", "--rate=20", "--duration=2", "--seed=1", f"--out={tmp_path / 'run'}"]
+    assert gauntlet(["run", "--target=simulated", f"--plan={tmp_path / 'plan.toml'}", *options]) == 0
+    assert [fault["evidence"]["took_effect"] for fault in RunDirectory(tmp_path / "run").faults()] == [
+        True
+    ] * 2

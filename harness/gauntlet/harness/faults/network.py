@@ -66,6 +66,8 @@ class LinkFault(Fault):
     async def begin(self) -> None:
         self._effects = list(self.effects())
         self.links = sorted({f"{link.dialer}>{link.target}" for link, _ in self._effects})
+        # Only the first links are probed, so those that another fault holds come last.
+        self._effects.sort(key=lambda effect: self.target.links.is_held(effect[0]))
         gone = set(self.target.member_names) - set(self.target.members)  # a test has removed or stopped them
         self._effects.sort(key=lambda effect: effect[0].dialer in gone or effect[0].target in gone)
         if self.context.scripted:
@@ -75,7 +77,7 @@ class LinkFault(Fault):
         self._felt = await self._look()
 
     async def __put_open_links_first(self) -> None:
-        """Only the first links are probed, and one that another fault has broken can show nothing."""
+        """A test may have paused or killed members, and a link to one of those can show nothing."""
         for place, (link, _) in enumerate(self._effects):
             if (await self.target.links.probe(link, PATIENCE))["result"] == "answered":
                 self._effects.insert(0, self._effects.pop(place))

@@ -196,6 +196,10 @@ class Links:
         """The link for connections that member `dialer` opens to `target`. KeyError if there is none."""
         return self._links[f"{self._prefix}peer-{dialer}-{target}"]
 
+    def is_held(self, link: Link) -> bool:
+        """Returns whether any holder blocks the link, or has toxics on it."""
+        return bool(self._held[link.name])
+
     def all(self, kind: str | None = None) -> list[Link]:
         """Every link, or those of one kind: `client` or `peer`."""
         return [link for link in self._links.values() if kind in (None, link.kind)]
