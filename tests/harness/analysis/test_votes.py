@@ -67,7 +67,8 @@ def test_nothing_else_is_a_finding(case, tmp_path):
 
 @pytest.mark.parametrize("how", ["cast MsgVote for", "cast MsgPreVote for", "rejected MsgVote from"])
 @pytest.mark.parametrize(
-    ("term", "index", "is_behind"), [(2, 8, True), (1, 10, True), (2, 9, False), (2, 10, False), (10, 1, False)]
+    ("term", "index", "is_behind"),
+    [(2, 8, True), (1, 10, True), (2, 9, False), (2, 10, False), (10, 1, False)],
 )
 def test_no_vote_goes_to_a_log_that_is_behind(how, term, index, is_behind, tmp_path):
     line = f"a1 [logterm: 2, index: 9, vote: 0] {how} b2 [logterm: {term}, index: {index}] at term 11"

@@ -219,6 +219,12 @@ def test_the_last_line_counts_the_cases_that_ran(statuses: list[Status], line: s
     assert as_text(Outcome("reference", "3.7.1", None, "", 7, results, 1.5)).splitlines()[-1] == line
 
 
+def test_an_undecided_sequence_beside_other_cases_is_counted_and_fails_nothing():
+    results = [Result(made(), Status.PASS), Result(made(), Status.NOT_POSSIBLE, is_undecided=True)]
+    text = as_text(Outcome("reference", "3.7.1", None, "", 7, results, 1.5))
+    assert text.endswith("PASSED: 1 case in 1.5 s, seed 7; 1 sequence undecided")
+
+
 def test_json_report() -> None:
     data = json.loads(as_json(outcome()))
     assert data["counts"]["fail"] == 1

@@ -232,13 +232,38 @@ def test_a_target_without_flags_gets_random_requests_without_recoveries(monkeypa
     assert "left out: recoveries, because it takes no flags" in capsys.readouterr().out
 
 
-def test_random_steps_that_are_undecided_do_not_pass(monkeypatch, capsys):
+@pytest.mark.integration
+def test_steps_that_are_undecided_do_not_pass(monkeypatch, capsys):
     async def undecided(script, target, *_arguments, **_options):
         return Trial(target, "3.7.4", Verdict.UNKNOWN, "out of time", 0, [], Player(script.steps, 1))
 
     monkeypatch.setattr(search, "try_script", undecided)
     assert cli.call(["conformance", "--target", "simulated", "--random", "80", "--seed", "1"]) == 2
     assert "nothing found, but 1 undecided" in capsys.readouterr().out
+    assert cli.call(["conformance", "--target", "simulated", "--case", "*_in_pairs", "--seed", "1"]) == 2
+    last_line = capsys.readouterr().out.splitlines()[-1]
+    assert last_line.startswith("UNKNOWN: 0 cases")
+    assert last_line.endswith("seed 1; 1 sequence undecided")
+
+
+@pytest.mark.integration
+def test_the_first_failure_is_printed_before_it_is_shrunk(monkeypatch, capsys):
+    async def invalid(script, target, *_arguments, **_options):
+        return Trial(target, "3.7.4", Verdict.INVALID, "a lost key\nmore", 1, [], Player(script.steps, 1))
+
+    printed = []
+
+    async def report(*_arguments):
+        printed.append(capsys.readouterr().err)
+        return "shrunk"
+
+    monkeypatch.setattr(search, "try_script", invalid)
+    monkeypatch.setattr(Search, "report", report)
+    assert cli.call(["conformance", "--target", "simulated", "--case", "*_a_commit", "--seed", "1"]) == 1
+    first, second = printed
+    assert first.startswith("first failure, with seed 1: sequences.all_state_survives_a_crash_")
+    assert first.endswith("_a_commit: a lost key\n")
+    assert not second
 
 
 @pytest.mark.integration

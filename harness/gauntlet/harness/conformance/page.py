@@ -38,8 +38,11 @@ def _banner(title: str, outcome: Outcome) -> str:
     words = f"{bad} of {outcome.ran} cases need a look" if bad else "Nothing failed"
     if not bad and outcome.against is not None:
         words += " or differed"
+    kind = "invalid" if bad else "valid"
+    if outcome.is_inconclusive:
+        kind, words = "unknown", "Inconclusive"
     return (
-        f'<section class="banner {"invalid" if bad else "valid"}"><p class="verdict">'
+        f'<section class="banner {kind}"><p class="verdict">'
         f'<b class="word">{words}</b> '
         f"<span>{extent(outcome)}</span></p>"
         f"<h1>{html.escape(title)}</h1></section>"

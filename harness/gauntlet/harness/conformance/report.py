@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -56,6 +56,8 @@ def as_text(outcome: Outcome, passed_over: Sequence[str] = ()) -> str:
         lines += ["", "passed, with a part left out:", *_by_cause(partial, in_full=False)]
     bad = sum(result.status.bad for result in outcome.results)
     verdict = "PASSED:" if outcome.ok else f"FAILED: {bad} of"
+    if outcome.is_inconclusive:
+        verdict = "UNKNOWN:"
     lines += ["", f"target: {head(outcome)}", *passed_over]
     lines += [f"{verdict} {extent(outcome)}"]
     return "\n".join(lines)
@@ -64,7 +66,10 @@ def as_text(outcome: Outcome, passed_over: Sequence[str] = ()) -> str:
 def extent(outcome: Outcome) -> str:
     """Says how many cases ran, in what time and with which seed, and how many did not."""
     text = f"{counted(outcome.ran, 'case')} in {outcome.seconds:.1f} s, seed {outcome.seed}"
-    skipped = {status: count for status in _COLUMNS if not status.ran and (count := outcome.count(status))}
+    if outcome.undecided:
+        text += f"; {counted(outcome.undecided, 'sequence')} undecided"
+    decided = Counter(result.status for result in outcome.results if not result.is_undecided)
+    skipped = {status: decided[status] for status in _COLUMNS if not status.ran and decided[status]}
     if skipped:
         reasons = ", ".join(f"{count} {status.value}" for status, count in skipped.items())
         text += f"; {sum(skipped.values())} more did not run ({reasons})"
@@ -99,8 +104,9 @@ def as_json(outcome: Outcome) -> str:
             "against_version": outcome.against_version or None,
             "seed": outcome.seed,
             "seconds": round(outcome.seconds, 3),
-            "ok": outcome.ok,
+            "ok": outcome.ok and not outcome.is_inconclusive,
             "ran": outcome.ran,
+            "undecided": outcome.undecided,
             "counts": {status.value: outcome.count(status) for status in _COLUMNS},
             "cases": [_row(result) for result in outcome.results],
         },

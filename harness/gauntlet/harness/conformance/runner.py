@@ -72,6 +72,7 @@ class Result:
     disturbed: bool = False  # by other clients, so that its revisions are not those of another target
     bug: str = ""  # the known bug with which `detail` begins, where a comparison adds to it
     difference: str = ""  # what a comparison found, with the two responses below each other
+    is_undecided: bool = False  # a sequence was taken, and its checks came to no verdict
 
 
 @dataclass(slots=True)
@@ -89,6 +90,21 @@ class Outcome:
     @property
     def ok(self) -> bool:
         return not any(result.status.bad for result in self.results)
+
+    @property
+    def undecided(self) -> int:
+        """The number of sequences whose checks came to no verdict."""
+        return sum(result.is_undecided for result in self.results)
+
+    @property
+    def is_inconclusive(self) -> bool:
+        """Whether nothing failed, only sequences were judged, and one of those is undecided.
+
+        Beside other cases an undecided sequence is only reported, because scripts that were written before
+        there were sequences rely on the exit code of those cases.
+        """
+        has_other_cases = any(result.status.ran and not result.case.draw for result in self.results)
+        return self.ok and self.undecided > 0 and not has_other_cases
 
     @property
     def ran(self) -> int:
@@ -238,7 +254,12 @@ async def _attempt(case: Case, talk: Talk) -> str:
 
 
 async def run_sequence(
-    case: Case, arenas: Sequence[Arena], search: Search, seed: int, profile: Profile
+    case: Case,
+    arenas: Sequence[Arena],
+    search: Search,
+    seed: int,
+    profile: Profile,
+    on_failure: Tell = _quiet,
 ) -> Result:
     """A generated case, on clusters of its own. The arenas only tell what their targets are."""
     assert case.draw is not None
@@ -270,9 +291,11 @@ async def run_sequence(
     status, detail = Status.PASS, "; ".join(judgement.omissions)
     if judgement.failure:
         status = Status.DIFFERENT if judgement.is_difference else Status.FAIL
+        on_failure(Result(case, status, redact(judgement.failure)))
         detail = await search.report(script, judgement, ["--case", case.name, "--seed", str(seed)])
     elif judgement.undecided:
-        status, detail = Status.NOT_POSSIBLE, judgement.undecided
+        detail = redact(f"undecided: {judgement.undecided}")
+        return Result(case, Status.NOT_POSSIBLE, detail, time.monotonic() - started, is_undecided=True)
     elif judgement.known_bugs:
         status, detail = Status.KNOWN, "; ".join(filter(None, [", ".join(judgement.known_bugs), detail]))
     return Result(case, status, redact(detail), time.monotonic() - started)
@@ -363,12 +386,14 @@ async def run_suite(
     tell: Tell = _quiet,
     terms: Terms | None = None,
     profile: Profile | None = None,
+    on_failure: Tell = _quiet,
 ) -> Outcome:
     """All the cases; `tell` is called after each. The results come in the order of the cases.
 
     `jobs` cases run at once, each on clusters of its own: no two are ever on the same member. Somebody's
     cluster is there only once, so there it is one case after the other; and so it is in simulated time.
     Generated sequences come first, and by themselves: their checks would keep other cases waiting.
+    `on_failure` is called as soon as a sequence fails, before it is shrunk.
     """
     started = time.monotonic()
     seed = secrets.randbelow(2**31) if seed is None else seed
@@ -414,7 +439,7 @@ async def run_suite(
 
             async def run_sequences() -> None:
                 while sequences:
-                    note(await run_sequence(sequences.popleft(), arenas, search, seed, profile))
+                    note(await run_sequence(sequences.popleft(), arenas, search, seed, profile, on_failure))
 
             async def run(lane: list[Arena]) -> None:
                 while work:

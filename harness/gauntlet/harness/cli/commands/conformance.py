@@ -84,8 +84,8 @@ def conformance(
 ) -> int:
     """Test a target's API against etcd's, case by case.
 
-    Exit codes: 0 every case passes (or is not offered by this version), 1 some do not, 2 most sequences
-    of --random were undecided, 3 the harness failed.
+    Exit codes: 0 every case passes (or is not offered by this version), 1 some do not, 2 only sequences
+    ran, and they were inconclusive, 3 the harness failed.
     """
     from gauntlet.harness.conformance.draft import drafted
     from gauntlet.harness.conformance.page import as_html
@@ -130,7 +130,16 @@ def conformance(
 
     progress, counts = console.status("starting"), Counter[str]()
 
+    def announce(failure: Result) -> None:
+        """Prints the first failure at once, because the report may take minutes more."""
+        if draft is None and not counts["announced"]:
+            counts.update(announced=1)
+            first_line = failure.detail.partition("\n")[0]
+            say(f"first failure, with seed {seed}: {failure.case.name}: {first_line}")
+
     def tell(result: Result) -> None:
+        if result.status.bad:
+            announce(result)
         counts.update(done=1, bad=result.status.bad)
         progress.update(f"{counts['done']} of {len(cases)} cases, {counts['bad']} failed")
 
@@ -143,6 +152,7 @@ def conformance(
         terms=Terms.of(options),
         jobs=jobs or JOBS,
         tell=tell,
+        on_failure=announce,
     )
     with progress if console.is_terminal else nullcontext():
         if draft is None:
@@ -162,6 +172,8 @@ def conformance(
         print(as_json(outcome))
     else:
         print(*map(printable, as_text(outcome, settings.notes()).split("\n")), sep="\n")
+    if outcome.is_inconclusive:
+        return 2
     return 0 if outcome.ok else 1
 
 
