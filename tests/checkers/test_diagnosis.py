@@ -5,6 +5,7 @@ from __future__ import annotations
 from itertools import permutations
 
 import pytest
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.explain.damage import Harm
 from gauntlet.checkers.explain.diagnosis import Diagnosis, diagnose
 from gauntlet.checkers.explain.last_fault import Activity
@@ -238,3 +239,23 @@ def test_a_member_that_may_have_got_the_damage_in_a_snapshot_is_no_witness():
     away = fault("restart", "m3", 0.5, 8) | {"name": "kill"}
     found = diagnosis_of(lines, [away], final_hashes("m1"))
     assert (found.member, found.harm, found.against) == ("m2", Harm.LOST, [])
+
+
+@pytest.mark.parametrize(("installed", "blamed"), [([9], "m2"), ([3], "m1"), ([], "m1")])
+def test_a_majority_that_a_snapshot_has_made_does_not_outvote_the_healthy_member(installed, blamed):
+    run = own_run(ran_ahead("m2", "m1"), [kill("m2", 4)])
+    snapshots = {"m1": [], "m2": [], "m3": [at * SECOND for at in installed]}
+    checks = [
+        judge_one("etcd", run),
+        failed("hashes", Finding("hashes", Code.MEMBERS_DIFFER, "They differ.")),
+    ]
+    assert diagnose(run, checks, final_hashes("m1"), snapshots.get).member == blamed
+
+
+def test_a_member_that_ignores_an_alarm_is_blamed_although_no_hashes_can_be_compared():
+    run = own_run([put("m1", 1, "a", 2), get("m2", 5, "a", 2), put("m2", 6, "b", 3), get("m1", 7, "a", 2)])
+    alarm = Finding("alarms", Code.WRITE_WITHOUT_SPACE, "A put.", operations=[3], at_ns=6 * SECOND)
+    behind = {"error": "etcdserver: mvcc: required revision is a future revision"}
+    hashes = {"m1": behind, "m2": {"hash": 1}, "m3": behind}
+    found = diagnose(run, [judge_one("etcd", run), failed("cluster", alarm)], hashes)
+    assert (found.member, found.finding["code"]) == ("m2", "write-without-space")

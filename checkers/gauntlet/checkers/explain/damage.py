@@ -12,20 +12,22 @@ The damaged member is, in this order:
 
 1. one that steps back behind itself across its restart;
 2. the one that a majority outvotes at the first comparison of hashes that fails;
-3. of the two in the first step back, the one ahead if it stays ahead of a third member too, or if it was
-   restarted last, either just before or with a repeated write; otherwise the one behind. A step back may be a
-   stale read, so this needs a sign that it lasts;
+3. of the two in the first step back, the one ahead if it stays ahead of a third member too, if it alone had
+   shown wrong leases, rights or alarms before, or if it was restarted last, either just before or with a
+   repeated write; otherwise the one behind. A step back may be a stale read, so this needs a sign that it
+   lasts;
 4. the only member, if it applied a write twice.
 
 A third member that was away at the first step back may have got the damage in a snapshot. It is no witness
-against a member that no fault had touched.
+against a member that no fault had touched. Nor does the hash of one that has installed a snapshot since then
+outweigh rule 3.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from itertools import accumulate
@@ -91,18 +93,34 @@ class _StepBack(NamedTuple):
         return member_of(self.ahead), member_of(self.behind)
 
 
+class _Vote(NamedTuple):
+    """A comparison of hashes: the members that were outvoted, their majority, and when it was made."""
+
+    odd: list[str]
+    majority: list[str]
+    at_ns: int
+
+
 def first_damage(
-    run: Run, findings: Sequence[Explanation], hashes: Hashes, accuser: Accuser
+    run: Run,
+    findings: Sequence[Explanation],
+    hashes: Hashes,
+    accuser: Accuser,
+    snapshots: Callable[[str], Sequence[int]],
 ) -> Damage | None:
     """Returns None unless a member's store stays wrong. findings: of all checks, the earliest first, each
-    with the name of its `check`. hashes: of the members at the end of the run."""
+    with the name of its `check`. hashes: of the members at the end of the run. snapshots: gives the times at
+    which a member installed one, in ns."""
     if not any(finding["check"] in _OF_THE_STORE for finding in findings):
         return None
     steps = list(_steps_back(run)) if run.knows_members else []
-    odd, majority = _first_vote(run, findings, hashes)
+    vote = _first_vote(run, findings, hashes)
+    odd, majority = vote.odd, vote.majority
     if steps and odd == [member_of(steps[0].ahead)] and len(_witnesses(run, steps[0], majority)) < 2:
         odd, majority = [], []
-    member = _damaged_member(run, findings, steps, odd, accuser)
+    if steps and _ran_ahead(run, findings, steps, accuser) and _may_have_spread(steps[0], vote, snapshots):
+        odd, majority = [], []
+    member = _damaged_member(run, findings, hashes, steps, odd, accuser)
     if not member and len(hashes or accuser.members) == 1 and run.knows_members:
         [member] = hashes or accuser.members
     if not member:
@@ -110,7 +128,7 @@ def first_damage(
     step = next((step for step in steps if member in step.members), None)
     repeat = _repeated_write(run, findings, member, step.at_ns if step else NEVER, accuser)
     against = majority if member in odd else []
-    lasts = step is not None and (bool(odd) or _lasts(run, findings, step))
+    lasts = step is not None and (bool(odd) or _lasts(run, findings, hashes, step))
     if step and lasts and (forgotten := _forgotten_state(run, findings, member, step, accuser)):
         return Damage(member, Harm.CHANGED, against, forgotten, min(forgotten["at_ns"], step.at_ns))
     if step and member_of(step.behind) == member and lasts:
@@ -133,17 +151,39 @@ def first_damage(
 def _damaged_member(
     run: Run,
     findings: Sequence[Explanation],
+    hashes: Hashes,
     steps: Sequence[_StepBack],
     odd: Sequence[str],
     accuser: Accuser,
 ) -> str:
     """Applies the first three rules. Returns an empty name if none decides."""
-    if steps and _is_across_a_restart(run, steps[0]) and _lasts(run, findings, steps[0]):
+    if steps and _is_across_a_restart(run, steps[0]) and _lasts(run, findings, hashes, steps[0]):
         return member_of(steps[0].behind)
     if odd:
         return next((member for step in steps for member in step.members if member in odd), odd[0])
-    if not (steps and _lasts(run, findings, steps[0])):
+    if not (steps and _lasts(run, findings, hashes, steps[0])):
         return ""
+    ahead, behind = steps[0].members
+    return ahead if _ran_ahead(run, findings, steps, accuser) else behind
+
+
+def _may_have_spread(step: _StepBack, vote: _Vote, snapshots: Callable[[str], Sequence[int]]) -> bool:
+    """Returns whether the member behind in the step is outvoted only by the one ahead, and by members that
+    have installed a snapshot since."""
+    ahead, behind = step.members
+    if vote.odd != [behind] or ahead not in vote.majority:
+        return False
+    return all(
+        any(step.ahead.call_time_ns <= installed <= vote.at_ns for installed in snapshots(member))
+        for member in vote.majority
+        if member != ahead
+    )
+
+
+def _ran_ahead(
+    run: Run, findings: Sequence[Explanation], steps: Sequence[_StepBack], accuser: Accuser
+) -> bool:
+    """Returns whether rule 3 blames the member that is ahead in the first step back."""
     step = steps[0]
     ahead, behind = step.members
     still_ahead = (later.members for later in steps if later.ahead.call_time_ns > step.at_ns)
@@ -151,7 +191,11 @@ def _damaged_member(
     if _witnesses(run, step, left_behind) - {behind} and all(
         member_of(later.behind) != ahead for later in steps
     ):
-        return ahead
+        return True
+    earlier = (finding for finding in findings if 0 < (finding.get("at_ns") or 0) < step.at_ns)
+    beside_keys = (finding for finding in earlier if _is_beside_keys(finding, step))
+    if {accuser.accused(finding) for finding in beside_keys} - {""} == {ahead}:
+        return True
 
     def restarted_at(member: str) -> int:
         starts = (fault["start_ns"] for fault in restarts_of(run.faults, member))
@@ -159,9 +203,8 @@ def _damaged_member(
 
     if restarted_at(behind) < restarted_at(ahead) <= _returned(step.ahead):
         repeat = _repeated_write(run, findings, ahead, step.at_ns, accuser)
-        if repeat or _was_just_restarted(run, ahead, step.at_ns):
-            return ahead
-    return behind
+        return repeat is not None or _was_just_restarted(run, ahead, step.at_ns)
+    return False
 
 
 def _witnesses(run: Run, step: _StepBack, members: Iterable[str]) -> set[str]:
@@ -193,11 +236,17 @@ def _forgotten_state(
         return None  # its revision was wrong at once
     for finding in findings:
         at_ns = finding.get("at_ns") or 0
-        is_beside_keys = finding["check"] == "auth" or finding.get("guarantee") in _BESIDE_KEYS
-        is_early_lease = finding["check"] == "lease" and at_ns < step.at_ns  # later ones follow from the keys
-        if (is_beside_keys or is_early_lease) and restarted < at_ns and accuser.accused(finding) == member:
+        if _is_beside_keys(finding, step) and restarted < at_ns and accuser.accused(finding) == member:
             return finding
     return None
+
+
+def _is_beside_keys(finding: Explanation, step: _StepBack) -> bool:
+    """Returns whether the finding is about rights, alarms, members or leases. After the step back, those
+    about leases follow from the keys."""
+    if finding["check"] == "lease":
+        return (finding.get("at_ns") or 0) < step.at_ns
+    return finding["check"] == "auth" or finding.get("guarantee") in _BESIDE_KEYS
 
 
 # ---- revisions ----
@@ -245,9 +294,11 @@ def _is_across_a_restart(run: Run, step: _StepBack) -> bool:
     return ahead == behind and any(step.ahead.call_time_ns <= start <= step.at_ns for start in starts)
 
 
-def _lasts(run: Run, findings: Sequence[Explanation], step: _StepBack) -> bool:
+def _lasts(run: Run, findings: Sequence[Explanation], hashes: Hashes, step: _StepBack) -> bool:
     """Returns whether the findings show that the step back is more than a stale read, and more than a write
     that no member has applied."""
+    if _is_behind(hashes.get(member_of(step.behind), {})):  # even at the end of the run
+        return True
     signs = [*_DIFFERENT]
     follows_a_restart = any(_was_just_restarted(run, member, step.at_ns) for member in step.members)
     if follows_a_restart or _revision(step.behind) < _revision(step.ahead):
@@ -320,16 +371,19 @@ def _revisions_of_wrong_branches(findings: Sequence[Explanation], accuser: Accus
 # ---- hashes ----
 
 
-def _first_vote(run: Run, findings: Sequence[Explanation], last: Hashes) -> tuple[list[str], list[str]]:
-    """Returns the members that were outvoted first, and their majority."""
+def _first_vote(run: Run, findings: Sequence[Explanation], last: Hashes) -> _Vote:
+    """Returns the first comparison in which members were outvoted, or one without members."""
+    times: dict[tuple[int, int], int] = {}
     compared: dict[tuple[int, int], dict[str, Fields]] = defaultdict(dict)
     if run.knows_members and any(has_code(finding, [Code.HASH_MISMATCH.id]) for finding in findings):
         for operation, request, response in run.answered("Maintenance/HashKV"):
             revision = request.get("revision") or response.get("header", {}).get("revision", 0)
             state = {"compact_revision": response.get("compact_revision", 0), "hash": response.get("hash", 0)}
             compared[revision, state["compact_revision"]][member_of(operation)] = state
-    votes = map(_vote, (*compared.values(), last))
-    return next(((odd, majority) for odd, majority in votes if odd), ([], []))
+            times[revision, state["compact_revision"]] = _returned(operation)
+    votes = [_Vote(*_vote(hashes), times[revisions]) for revisions, hashes in compared.items()]
+    votes.append(_Vote(*_vote(last), NEVER))
+    return next((vote for vote in votes if vote.odd), _Vote([], [], NEVER))
 
 
 def _vote(hashes: Hashes) -> tuple[list[str], list[str]]:

@@ -85,7 +85,7 @@ def diagnose(
     findings.sort(key=lambda finding: _time(finding, accuser))
     if any(check.name == "hashes" and check.verdict is Verdict.VALID for check in checks):
         hashes = {member: {} for member in hashes}  # they are equal, or differ by a known bug
-    if damage := first_damage(run, findings, hashes, accuser):
+    if damage := first_damage(run, findings, hashes, accuser, snapshots):
         found = _at_member(run, damage.finding, damage.member, damage.at_ns, snapshots(damage.member))
         found = replace(found, harm=damage.harm, against=list(damage.against))
         found.finding["damage"] = found.damage

@@ -2,7 +2,8 @@
 
 A hint only says that the run had a bug's symptom and precondition somewhere. A run with many faults has those
 of several bugs. So a store that stays wrong fits a bug only by the harm and by what happened to that very
-member, and that bug then explains all findings. Any other finding fits a bug if no second one explains it.
+member, and that bug then explains all that follows. Any other finding, such as one from before that damage,
+fits a bug if no second one explains it.
 """
 
 from __future__ import annotations
@@ -79,9 +80,8 @@ def fitting_bugs(
     """
     causes: dict[str, list[str]] = {}
     for reference, codes in hinted.items():
-        if diagnosis.harm is None or reference not in LEAVES_DAMAGE:
-            for code in codes:
-                causes.setdefault(code, []).append(reference)
+        for code in codes:
+            causes.setdefault(code, []).append(reference)
     if diagnosis.harm is not None:
         member = _Damaged(diagnosis, run, lives)
         causes[diagnosis.finding.get("code", "")] = [
