@@ -96,6 +96,11 @@ def test_only_grave_bugs_leave_damage():
     assert all(BY_REFERENCE[reference].counts for reference in LEAVES_DAMAGE)
 
 
+def test_a_finding_from_before_the_damage_fits_its_own_bug():
+    diagnosis = Diagnosis({"code": "stale"}, "m1", harm=Harm.LOST)
+    assert fitting_bugs({"etcd#14685": {"twice"}}, diagnosis, Run(), []) == {"twice": "etcd#14685"}
+
+
 def test_what_two_bugs_explain_fits_neither():
     hinted = {"etcd#14370": {"stale"}, "etcd#20418": {"stale"}, "etcd#17529": {"gap"}}
     assert fitting_bugs(hinted, Diagnosis({"code": "stale"}), Run(), []) == {"gap": "etcd#17529"}

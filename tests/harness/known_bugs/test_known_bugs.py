@@ -286,3 +286,27 @@ def test_a_leader_does_not_lag_behind_what_it_has_acknowledged(leader, faults, b
     known = recognise(affecting(["3.7.4"]), run)
     renewed = Operation(1, c.KeepAlive(7), SECOND, SECOND + 1)
     assert known(Finding("final", Code.LEASE_CAME_BACK, ""), [revoked, renewed]) == bug
+
+
+@pytest.mark.parametrize(
+    ("shown_term", "later_leaders", "is_suppressed"),
+    [(3, [], False), (2, [], True), (3, [(4 * SECOND, "m3")], True)],
+)
+def test_under_a_fault_the_terms_show_that_no_other_leader_can_have_lagged(
+    shown_term, later_leaders, is_suppressed
+):
+    def put_at(member, at, term):
+        return call("KV/Put", at, {"key": "a"}, {"header": {"revision": at, "raft_term": term}}) | {
+            "member": member
+        }
+
+    run = run_of(put_at("m2", 1, shown_term), put_at("m1", 4, 3))
+    run.direct, run.faults = True, [fault("partition", "m1>m2", 1.5, 5)]
+    run.leaders = [(0, "m1"), *later_leaders]
+    run.leader_changes = [at for at, _ in run.leaders]
+    revoked = Operation(
+        1, c.Revoke(7), 2 * SECOND, 2 * SECOND + 1, response=c.RevokeAnswer(1), tags={"member": "m1"}
+    )
+    renewed = Operation(1, c.KeepAlive(7), 3 * SECOND, 3 * SECOND + 1, tags={"member": "m2"})
+    bug = recognise(affecting(["3.7.4"]), run)(Finding("final", Code.LEASE_CAME_BACK, ""), [revoked, renewed])
+    assert bug == ("etcd#14758" if is_suppressed else None)
