@@ -37,6 +37,7 @@ from gauntlet.harness.conformance.sequences.trial import Trial
 from gauntlet.harness.settings.profile import Profile
 from gauntlet.reference import backend
 from gauntlet.reference.apply import Applied, StateMachine
+from gauntlet.reference.mutants import mutated
 from gauntlet.reference.server import database, storage
 from gauntlet.reference.services.maintenance import MaintenanceService
 from gauntlet.simulation.target import SimulatedTarget
@@ -189,6 +190,16 @@ def test_what_a_snapshot_loses_is_found(monkeypatch):
     judgement = judge(first_round(draw.states("a_snapshot", SEED)))
     assert "m2" in judgement.failure
     assert not judgement.omissions
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("sequence", "mutant", "reason"),
+    [(draw.without_a_quorum, "stale-reads", "stale"), (draw.crashes_during_writes, "missing-sync", "commit")],
+)
+def test_a_member_that_responds_without_the_others_or_its_disk_is_found(sequence, mutant, reason):
+    with mutated(mutant):
+        assert reason in judge(sequence(SEED)).failure
 
 
 @pytest.mark.integration

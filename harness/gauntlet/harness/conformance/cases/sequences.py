@@ -23,3 +23,13 @@ sequence(
     "Over 10,000 keys survive a defragmentation and crashes, and can be read, watched and compacted.",
     draw.large_store,
 )
+sequence(
+    "a_member_without_a_quorum",
+    "A member that is cut off acknowledges no change, and gives no outdated linearizable response.",
+    draw.without_a_quorum,
+)
+sequence(
+    "crashes_during_writes",
+    "Members that lose their power in a write start again, and keep what they have acknowledged.",
+    draw.crashes_during_writes,
+)

@@ -62,6 +62,14 @@ class Callers:
             self._passwords[request.name] = request.password
         return response
 
+    async def call_apart(self, rpc: str, request: Any, member: str) -> None:
+        """Calls as root through a client of its own, so that other calls can go on meanwhile."""
+        client = await self.connect(member)
+        try:
+            await self._send(client, rpc, request)
+        finally:
+            await self._controls.clients.release([client])
+
     async def _log_in(self, client: Client, user: str) -> None:
         """Root's clients do that by themselves. A user who cannot log in goes on without a token."""
         if user != ROOT and self._auth_is_on and (client.needs_token or client.user != user):

@@ -30,11 +30,13 @@ from gauntlet.harness.conformance.sequences.steps import (
     Restart,
     Return,
     Script,
+    Send,
     Step,
     SwitchAuth,
     Wait,
     call,
 )
+from gauntlet.harness.faults.fault import ROOT
 
 ROUNDS: Final = 4
 MEMBERS: Final = ("m1", "m2", "m3")
@@ -45,6 +47,9 @@ _QUICK_ELECTIONS: Final = ("--heartbeat-interval=20", "--election-timeout=200") 
 _SHORT_LOG: Final = ("--snapshot-count=10",)
 _RARE_COMMITS: Final = ("--backend-batch-interval=10m",)
 _MANY_COMMITS: Final = ("--backend-batch-limit=1",)
+_SLOW_ELECTIONS: Final = ("--election-timeout=2000",)  # so long a follower that is cut off trusts its leader
+_RESPONSE_SECONDS: Final = 2.0  # for a member that is cut off; an earlier election would excuse its responses
+_CRASHES: Final = 12
 _WRITE: Final = call("KV/Put", key=b"last")
 
 
@@ -241,6 +246,49 @@ def large_store(seed: int, is_compared: bool = False) -> Script:
     return builder.script()
 
 
+def without_a_quorum(seed: int, is_compared: bool = False) -> Script:
+    """A follower, and then the leader, is asked about changes from which it is cut off."""
+    builder = _Builder(seed, "quorum", is_compared)
+    random, names = builder.random, Names(builder.random)
+    kinds = ("keys", "leases", "leases", "members", "users")
+    for builder.round, as_leader in enumerate((False, True)):
+        member, other = random.sample(MEMBERS, 2)
+        changes = [Change(make=[_WRITE], probe=list(options.ways_to_read(b"last")))]
+        changes += [random.choice(CHANGES[kind])(names) for kind in kinds]
+        parts = [(builder.new_part(), change) for change in changes]
+        builder.add([Lead(member if as_leader else other)])
+        for part, change in parts:
+            builder.add(change.prepare, part, member)
+        builder.add([Leave("isolate", member, as_leader), Lead(other)])
+        for part, change in parts:
+            # The others also use the state up, so what the member remembers of it is certainly outdated.
+            builder.add([*change.make, *change.use], part, other)
+            builder.add(_sent_to(member, [*change.probe, *change.use]), part)
+        builder.add([Wait(_RESPONSE_SECONDS), Return(by_snapshot=False), Audit(member)])
+    return builder.script(len(MEMBERS), _SLOW_ELECTIONS)
+
+
+def _sent_to(member: str, steps: Iterable[Step]) -> Iterator[Send]:
+    """Yields root's requests among the steps."""
+    for step in steps:
+        if isinstance(step, Call) and step.user == ROOT:
+            yield Send(replace(step, member=member))
+
+
+def crashes_during_writes(seed: int, is_compared: bool = False) -> Script:
+    """A follower, the leader and all members lose their power in turn, while a client writes."""
+    builder = _Builder(seed, "crashes", is_compared)
+    for builder.round in range(_CRASHES):
+        member, other = builder.random.sample(MEMBERS, 2)
+        follower = [Lead(other), Restart("power", (member,), under_load=True)]
+        leader = [Lead(member), Restart("power", (member,), under_load=True)]
+        everybody = [Restart("power", MEMBERS, under_load=True)]
+        builder.add((follower, leader, follower, everybody)[builder.round % 4])
+        builder.add([call("KV/Range", key=b"load/", range_end=b"load0", keys_only=True)], member=member)
+    builder.add([Audit()])
+    return replace(builder.script(len(MEMBERS)), aims_crashes=True)
+
+
 def requests_alone(seed: int, is_compared: bool) -> Script:
     """Every change among arbitrary requests, for a member that gets neither flags nor faults."""
     builder = _Builder(seed, "requests", is_compared)
@@ -259,3 +307,5 @@ def endless(seed: int, is_compared: bool, with_recoveries: bool = True) -> Itera
             yield states(name, random.randrange(2**31), is_compared, with_arbitrary=True)
         yield pairs_of_options(random.randrange(2**31), is_compared)
         yield large_store(random.randrange(2**31), is_compared)
+        yield without_a_quorum(random.randrange(2**31), is_compared)
+        yield crashes_during_writes(random.randrange(2**31), is_compared)

@@ -94,6 +94,21 @@ def reads(random: Random) -> Iterator[Part]:
             yield [place(operation)]
 
 
+def ways_to_read(key: bytes) -> Iterator[Call]:
+    """Yields a read of the key with each option, as a stream, and at each place of a transaction."""
+    operation = get(key)
+    yield Call("KV/Range", operation.request_range)
+    yield Call("KV/RangeStream", operation.request_range)
+    for field in pb.RangeRequest.DESCRIPTOR.fields:
+        if field.name != "key":
+            yield call("KV/Range", key=key, **{field.name: values_of(field)[0]})
+    for place in _PLACES:
+        yield place(operation)
+    local = get(key, serializable=True)
+    yield call("KV/Txn", success=[local, operation])
+    yield call("KV/Txn", compare=[_FALSE], success=[local], failure=[operation])
+
+
 def comparisons(random: Random) -> Iterator[Part]:
     """Each target and result, over a key, a missing one and ranges, with operands on both sides."""
     operands: Mapping[str, Sequence[Any]] = {

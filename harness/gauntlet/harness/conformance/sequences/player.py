@@ -105,7 +105,7 @@ class Player:
             self._lose_track()
             return f"no response: {error}"
         finally:
-            if not isinstance(step, steps.Call):
+            if not isinstance(step, steps.Call | steps.Send):
                 self._revision = None
 
     def _lose_track(self) -> None:
@@ -118,6 +118,8 @@ class Player:
         match step:
             case steps.Call():
                 return await self._call(step)
+            case steps.Send():
+                await self._send(step.call)
             case steps.Http():
                 member = self._target.members[self._reachable(step.member)]
                 return await http1.request(member.direct, step.method, step.path, step.body)
@@ -173,10 +175,16 @@ class Player:
             self._revision = int((await self._ask("KV/Range", key=b"absent")).header.revision)
         return self._revision
 
-    async def _call(self, step: steps.Call) -> object:
-        member = self._reachable(step.member)
+    async def _resolved(self, step: steps.Call) -> Any:
         values = Values(await self._newest(), self._compacted, self._learner, self._addresses)
-        request = resolve(step.request, values)
+        return resolve(step.request, values)
+
+    async def _send(self, step: steps.Call) -> None:
+        self.exact = min(self.exact, len(self.outcomes))
+        self._start(self._callers.call_apart(step.rpc, await self._resolved(step), step.member))
+
+    async def _call(self, step: steps.Call) -> object:
+        member, request = self._reachable(step.member), await self._resolved(step)
         if step.rpc == "Cluster/MemberAdd":
             await self._wait_for_a_new_id(request.peerURLs)
         response = await self._callers.call(step.rpc, request, member, step.user, step.by_gateway)
@@ -287,7 +295,7 @@ class Player:
             self._omit(f"members were only killed, because {refusal}")
             kind = Kill
         # Of a real process only the writes during the fault can be lost, and tracing those takes seconds.
-        is_worth_tracing = step.under_load and len(members) == 1
+        is_worth_tracing = step.under_load and len(self._target.members) == 1
         if kind is Power and not (is_worth_tracing or self._target.spec.features.virtual_time):
             kind = Kill
         writers = []
@@ -303,7 +311,7 @@ class Player:
 
     async def _leave(self, step: steps.Leave) -> None:
         await self._return(by_snapshot=False)
-        if (await self._controls.leader.sample()).member == step.member:
+        if not step.as_leader and (await self._controls.leader.sample()).member == step.member:
             await self._lead(next(name for name in self._target.members if name != step.member))
         member = self._target.members[step.member]
         self._snapshots_before = 0 if step.fault == "kill" else await member.received_snapshots()

@@ -57,6 +57,16 @@ class Call:
 
 
 @dataclass(frozen=True, slots=True)
+class Send:
+    """Sends a request to its member even if that is away, and goes on without waiting for the response."""
+
+    call: Call
+
+    def __str__(self) -> str:
+        return f"{self.call}, without waiting"
+
+
+@dataclass(frozen=True, slots=True)
 class Follow:
     """Begins a watch that resumes after a lost connection, as those of etcd's clients do."""
 
@@ -156,10 +166,14 @@ class Restart:
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """Takes a member away until `Return`. Requests for it go to another member meanwhile."""
+    """Takes a member away until `Return`. Requests for it go to another member meanwhile.
+
+    A leader first hands its leadership on, unless it is to leave `as_leader`.
+    """
 
     fault: Literal["isolate", "kill"]
     member: str
+    as_leader: bool = False
 
     def __str__(self) -> str:
         return f"{self.fault} {self.member}"
@@ -187,6 +201,7 @@ class Audit:
 
 Step = (
     Call
+    | Send
     | Follow
     | Contend
     | AwaitExpiry
@@ -223,12 +238,16 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """A sequence, and the cluster that it is for."""
+    """A sequence, and the cluster that it is for.
+
+    `aims_crashes`: a simulated member crashes at a sync or a send, and not at once.
+    """
 
     entries: Sequence[Entry]
     seed: int
     nodes: int = 1
     flags: tuple[str, ...] = ()
+    aims_crashes: bool = False
 
     @property
     def steps(self) -> list[Step]:

@@ -116,8 +116,9 @@ def _cluster_for(script: Script, plan: Plan, folder: Path) -> Target:
         short_log=bool(absences) and any(flag.startswith("--snapshot-count") for flag in script.flags),
         links=frozenset([PEER] if "isolate" in absences else []),
     )
-    # In simulated time, `episodes` gives a quick network and quick disks.
-    cluster = provide(plan, needs, folder, start_timeout=_START_SECONDS, episodes=features.virtual_time)
+    # In simulated time, `episodes` gives a quick network, quick disks and immediate crashes.
+    is_quick = features.virtual_time and not script.aims_crashes
+    cluster = provide(plan, needs, folder, start_timeout=_START_SECONDS, episodes=is_quick)
     if lacking := lacks(cluster, needs):
         raise NotPossible(lacking)
     return cluster
