@@ -259,3 +259,9 @@ def test_a_member_that_ignores_an_alarm_is_blamed_although_no_hashes_can_be_comp
     hashes = {"m1": behind, "m2": {"hash": 1}, "m3": behind}
     found = diagnose(run, [judge_one("etcd", run), failed("cluster", alarm)], hashes)
     assert (found.member, found.finding["code"]) == ("m2", "write-without-space")
+
+
+@pytest.mark.parametrize(("compared_at", "blamed"), [(7.5, "m2"), (10, "m1")])
+def test_a_member_that_falls_behind_after_it_agreed_is_no_witness(compared_at, blamed):
+    lines = [*went_back("m2"), put("m1", 8, "d", 5), get("m3", 9, "d", 4)]
+    assert diagnosis_of([*lines, hashed("m1", compared_at, 1), hashed("m3", compared_at, 1)]).member == blamed

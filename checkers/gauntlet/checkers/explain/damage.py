@@ -20,13 +20,14 @@ The damaged member is, in this order:
 
 A third member that was away at the first step back may have got the damage in a snapshot. It is no witness
 against a member that no fault had touched. Nor does the hash of one that has installed a snapshot since then
-outweigh rule 3.
+outweigh rule 3. And one that falls behind only after it has shown the same hash as the member ahead has
+damage of its own.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
@@ -186,8 +187,13 @@ def _ran_ahead(
     """Returns whether rule 3 blames the member that is ahead in the first step back."""
     step = steps[0]
     ahead, behind = step.members
-    still_ahead = (later.members for later in steps if later.ahead.call_time_ns > step.at_ns)
-    left_behind = {other for member, other in still_ahead if member == ahead}
+    agreed_at = _first_agreements(run, ahead, _revision(step.ahead))
+    left_behind = {
+        member_of(later.behind)
+        for later in steps
+        if member_of(later.ahead) == ahead
+        and step.at_ns < later.ahead.call_time_ns < agreed_at.get(member_of(later.behind), NEVER)
+    }
     if _witnesses(run, step, left_behind) - {behind} and all(
         member_of(later.behind) != ahead for later in steps
     ):
@@ -371,17 +377,41 @@ def _revisions_of_wrong_branches(findings: Sequence[Explanation], accuser: Accus
 # ---- hashes ----
 
 
+class _Comparison(NamedTuple):
+    """The hashes that members gave for one revision under one compaction, and when the last of them came."""
+
+    revision: int
+    hashes: Hashes
+    at_ns: int
+
+
+def _comparisons(run: Run) -> Iterable[_Comparison]:
+    found: dict[tuple[int, int], _Comparison] = {}
+    for operation, request, response in run.answered("Maintenance/HashKV"):
+        revision = request.get("revision") or response.get("header", {}).get("revision", 0)
+        compacted = response.get("compact_revision", 0)
+        hashes = dict(found[revision, compacted].hashes) if (revision, compacted) in found else {}
+        hashes[member_of(operation)] = {"compact_revision": compacted, "hash": response.get("hash", 0)}
+        found[revision, compacted] = _Comparison(revision, hashes, _returned(operation))
+    return found.values()
+
+
+def _first_agreements(run: Run, member: str, revision: int) -> dict[str, int]:
+    """Returns when each other member first had the same hash as this one, of that revision or a later one."""
+    times: dict[str, int] = {}
+    for compared in _comparisons(run):
+        if compared.revision >= revision:
+            for other, state in compared.hashes.items():
+                if other != member and state == compared.hashes.get(member):
+                    times.setdefault(other, compared.at_ns)
+    return times
+
+
 def _first_vote(run: Run, findings: Sequence[Explanation], last: Hashes) -> _Vote:
     """Returns the first comparison in which members were outvoted, or one without members."""
-    times: dict[tuple[int, int], int] = {}
-    compared: dict[tuple[int, int], dict[str, Fields]] = defaultdict(dict)
+    votes = []
     if run.knows_members and any(has_code(finding, [Code.HASH_MISMATCH.id]) for finding in findings):
-        for operation, request, response in run.answered("Maintenance/HashKV"):
-            revision = request.get("revision") or response.get("header", {}).get("revision", 0)
-            state = {"compact_revision": response.get("compact_revision", 0), "hash": response.get("hash", 0)}
-            compared[revision, state["compact_revision"]][member_of(operation)] = state
-            times[revision, state["compact_revision"]] = _returned(operation)
-    votes = [_Vote(*_vote(hashes), times[revisions]) for revisions, hashes in compared.items()]
+        votes = [_Vote(*_vote(compared.hashes), compared.at_ns) for compared in _comparisons(run)]
     votes.append(_Vote(*_vote(last), NEVER))
     return next((vote for vote in votes if vote.odd), _Vote([], [], NEVER))
 

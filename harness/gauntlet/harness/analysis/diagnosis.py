@@ -22,7 +22,7 @@ from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict
 
 DIAGNOSIS = "diagnosis"  # the key in results.json
-_INSTALLS_SNAPSHOT = b'"msg":"applying snapshot"'  # in etcd's log
+_INSTALLS_SNAPSHOT = b"] restored snapshot ["  # Raft's line, in the logs of etcd and of the node
 
 
 def diagnosis_in(results: Mapping[str, Any]) -> Diagnosis | None:
