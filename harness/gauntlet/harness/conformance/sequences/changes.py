@@ -311,6 +311,7 @@ def watch_on_an_open_stream(names: Names) -> Change:
         watch(key=key, prev_kv=True),
         watch(**_span(key)),
         watch(**_span(key), start_revision=NOW + 4),
+        watch(**_span(key), start_revision=NOW + 10_000),  # which no recovery reaches
     ]
     return _of_watchers(names, key, watchers)
 

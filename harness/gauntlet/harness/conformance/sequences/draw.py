@@ -18,6 +18,7 @@ from gauntlet.harness.conformance.sequences.arbitrary import Arbitrary
 from gauntlet.harness.conformance.sequences.changes import CHANGES, Change, Changes, Names
 from gauntlet.harness.conformance.sequences.steps import (
     FIRST,
+    NOW,
     Audit,
     AwaitExpiry,
     AwaitSpace,
@@ -49,7 +50,7 @@ _RARE_COMMITS: Final = ("--backend-batch-interval=10m",)
 _MANY_COMMITS: Final = ("--backend-batch-limit=1",)
 _SLOW_ELECTIONS: Final = ("--election-timeout=2000",)  # so long a follower that is cut off trusts its leader
 _RESPONSE_SECONDS: Final = 2.0  # for a member that is cut off; an earlier election would excuse its responses
-_CRASHES: Final = 12
+_CRASHES: Final = 12  # each of four kinds after each of three preparations
 _WRITE: Final = call("KV/Put", key=b"last")
 
 
@@ -276,17 +277,20 @@ def _sent_to(member: str, steps: Iterable[Step]) -> Iterator[Send]:
 
 
 def crashes_during_writes(seed: int, is_compared: bool = False) -> Script:
-    """A follower, the leader and all members lose their power in turn, while a client writes."""
+    """A follower, the leader and all members lose their power in turn, while a client writes. Before that,
+    the member may have rewritten its database."""
     builder = _Builder(seed, "crashes", is_compared)
+    rewrites = ([], [call("Maintenance/Defragment")], [_WRITE, call("KV/Compact", revision=NOW)])
     for builder.round in range(_CRASHES):
         member, other = builder.random.sample(MEMBERS, 2)
+        builder.add(rewrites[builder.round % len(rewrites)], member=member)
         follower = [Lead(other), Restart("power", (member,), under_load=True)]
         leader = [Lead(member), Restart("power", (member,), under_load=True)]
         everybody = [Restart("power", MEMBERS, under_load=True)]
         builder.add((follower, leader, follower, everybody)[builder.round % 4])
         builder.add([call("KV/Range", key=b"load/", range_end=b"load0", keys_only=True)], member=member)
     builder.add([Audit()])
-    return replace(builder.script(len(MEMBERS)), aims_crashes=True)
+    return replace(builder.script(len(MEMBERS), _SHORT_LOG), aims_crashes=True)
 
 
 def requests_alone(seed: int, is_compared: bool) -> Script:
