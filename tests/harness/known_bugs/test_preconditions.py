@@ -624,6 +624,18 @@ GRAVE = {
         "watch", [*TWO_PUTS, watcher({"key": "a"}, created(1), events(1, A2))], [compact(0.5, 3, 3)]
     ),
     "etcd#17780": Case("etcd", STALE, [RESTART, logged("resume scheduled compaction")]),
+    "etcd#14429": crash(
+        "failed to recover v3 backend from snapshot",
+        [],
+        call("Maintenance/Alarm", 0.1, {}, answer(1)),
+        RESTART,
+    ),
+    "etcd#18842": crash(
+        NIL,
+        ["bbolt.(*Tx).Bucket"],
+        logged("starting defragment"),
+        instead=[logged("starting defragment", "finished defragment")],
+    ),
     "etcd#20271": crash("assertion failed: Page expected to be: 5", [], DEFRAGMENT, logged(SNAPSHOT)),
     "etcd#20418": Case("etcd", [*STALE, SECOND_MEMBER], [suffers("pause", "m1", 0.05, 1)]),
     "etcd#22386": Case("auth", [*ANN, ANN_PUTS], [RAISED]),
@@ -709,3 +721,15 @@ def test_without_any_part_of_its_precondition_the_symptom_is_invalid(reference: 
         result, hints = judged(bug, case.check, [*case.common, *rest, *instead], tmp_path)
         assert (result.verdict, [*result.known_bugs]) == (Verdict.INVALID, []), result.summary
         assert not (bug.url and any(bug.url in hint for hint in hints))
+
+
+@pytest.mark.parametrize(
+    ("rpc", "leader", "bugs"),
+    [("MemberPromote", "m2", ["etcd#20757"]), ("MemberPromote", "m1", []), ("MemberRemove", "m2", [])],
+)
+def test_the_audits_promotion_may_hang_only_at_a_follower(rpc, leader, bugs, tmp_path):
+    trial = {"service": f"Cluster/{rpc} request"}
+    finding = Finding("serves", Code.SERVICE_UNAVAILABLE, "", [trial], at_ns=SECOND, part="m1")
+    parts = [finding, ENABLE, Fields({"leaders": [(-SECOND, leader)]})]
+    result, _ = judged(BY_REFERENCE["etcd#20757"], "", parts, tmp_path)
+    assert [*result.known_bugs] == bugs

@@ -19,6 +19,7 @@ class Life:
     has_crashed: bool = False
     resumed_a_compaction: bool = False
     started_below_its_compaction: bool = False  # at a lower revision than the one that it was compacting at
+    unfinished_defragmentations: int = 0
     snapshots_received: int = 0
     snapshots_installed: int = 0
     had_a_peer_request_fail: bool = False  # beside the streams, and took the peer for inactive
@@ -32,6 +33,10 @@ class Life:
             self.snapshots_received += 1
         elif '"applied snapshot"' in line:
             self.snapshots_installed += 1
+        elif '"starting defragment"' in line:
+            self.unfinished_defragmentations += 1
+        elif '"finished defragment"' in line:
+            self.unfinished_defragmentations -= 1
         elif '"resume scheduled compaction"' in line:
             self.resumed_a_compaction = True
         elif '"compaction encountered error"' in line and "future revision" in line:

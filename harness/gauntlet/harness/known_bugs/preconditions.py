@@ -231,14 +231,15 @@ def _may_have_added(addition: Operation, member_id: object) -> bool:
 
 
 def at_a_follower(occasion: Occasion) -> bool:
-    """One of the finding's requests went to a member that is not known to have led at that time."""
+    """One of the finding's requests, or its trial, went to a member that is not known to have led then."""
 
     def leader_at(moment: int) -> str:
         return next((leader for at, leader in reversed(occasion.run.leaders) if at <= moment), ANY)
 
-    return not occasion.run.knows_members or any(
-        leader_at(operation.call_time_ns) != operation.tags.get("member") for operation in occasion.operations
-    )
+    asked = [(operation.tags.get("member"), operation.call_time_ns) for operation in occasion.operations]
+    if occasion.finding.has(Code.SERVICE_UNAVAILABLE):
+        asked = [(occasion.finding.part, occasion.finding.at_ns)]
+    return not occasion.run.knows_members or any(leader_at(moment) != member for member, moment in asked)
 
 
 def crashed_before_it_served(occasion: Occasion) -> bool:
@@ -323,6 +324,14 @@ def crashed_in_a_defragmentation(occasion: Occasion) -> bool:
             request.call_time_ns, (request.return_time_ns or request.call_time_ns) + UNSAVED
         )
         for request in sent.matching(occasion.run, sent.defragmentation)
+    )
+
+
+def left_a_defragmentation_unfinished(occasion: Occasion) -> bool:
+    """The member's log has a crash after a defragmentation that began and did not finish."""
+    return any(
+        life.has_crashed and life.unfinished_defragmentations > 0
+        for life in occasion.lives.of(_member(occasion))
     )
 
 

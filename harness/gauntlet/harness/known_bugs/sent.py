@@ -63,6 +63,7 @@ unknown_alarm_action = rpc(
 unknown_alarm = rpc(
     "Maintenance/Alarm", where=lambda request: _is_unknown(request.get("alarm"), pb.AlarmType.keys())
 )
+listing_alarms = rpc("Maintenance/Alarm", where=lambda request: "action" not in request)
 alarm_none = rpc("Maintenance/Alarm", where=lambda request: request == {"action": "ACTIVATE"})
 _no_space = rpc(
     "Maintenance/Alarm",

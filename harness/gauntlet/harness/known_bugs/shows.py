@@ -12,6 +12,7 @@ from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.lock.records import Lock
 from gauntlet.checkers.run import error_of
 from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG_REVISION, forbidden
+from gauntlet.harness.known_bugs import sent
 from gauntlet.harness.known_bugs.entry import Shows
 from porcupine.history import Operation
 
@@ -130,7 +131,18 @@ def inner_watch_refused(finding: Finding, operations: Sequence[Operation]) -> bo
     return waits and str(error_of(operations[0]).get("message")).startswith("rpc error: ")
 
 
-def waiter_stayed(finding: Finding, _operations: Sequence[Operation]) -> bool:
+def _is_failed_trial(finding: Finding, service: str) -> bool:
     return finding.has(Code.SERVICE_UNAVAILABLE) and any(
-        trial.get("service") == ABANDONED for trial in finding.records
+        trial.get("service") == service for trial in finding.records
     )
+
+
+def waiter_stayed(finding: Finding, _operations: Sequence[Operation]) -> bool:
+    return _is_failed_trial(finding, ABANDONED)
+
+
+def promotion_hangs(finding: Finding, operations: Sequence[Operation]) -> bool:
+    """Returns whether promotions got no response under load, or the audit's trial of one failed."""
+    if finding.has(Code.NEVER_ANSWERED):
+        return any(map(sent.promotion, operations))
+    return _is_failed_trial(finding, "Cluster/MemberPromote request")

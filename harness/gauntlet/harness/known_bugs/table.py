@@ -27,6 +27,11 @@ LOST_REVISIONS: Final = (
     *(Code.REVISION_REUSED, Code.TWO_WRITES_WITH_ONE_REVISION),
 )
 LOST_WRITES: Final = (*LOST_REVISIONS, Code.ACKNOWLEDGED_WRITE_MISSING, Code.LOST_WRITE, Code.LOST_ELEMENT)
+LOST_BESIDE_KEYS: Final = (
+    *(Code.PERMISSION_NOT_LISTED, Code.REVOKED_PERMISSION_LISTED),
+    *(Code.LEASE_NOT_LISTED, Code.REVOKED_LEASE_LISTED, Code.LEASE_CAME_BACK),
+    *(Code.ALARM_NOT_LISTED, Code.ALARM_LISTED_WITHOUT_CAUSE),
+)
 
 KEEPS_ABANDONED_KEY: Final = KnownBug(
     "etcd#13330",
@@ -107,12 +112,8 @@ KNOWN_BUGS: Final = (
         "etcd#20757",
         "with authentication on, only the leader can promote a learner",
         "3.4-3.5.28 3.6-3.6.6 3.7-3.7.0-beta.0",
-        shows.codes(Code.NEVER_ANSWERED),
-        preconditions.all_of(
-            preconditions.names(sent.promotion),
-            preconditions.at_a_follower,
-            preconditions.after(sent.with_authentication),
-        ),
+        shows.promotion_hangs,
+        preconditions.all_of(preconditions.at_a_follower, preconditions.after(sent.with_authentication)),
     ),
     KnownBug(
         "etcd#18089",
@@ -563,8 +564,16 @@ KNOWN_BUGS: Final = (
         "etcd#14370",
         "a single member acknowledges a write before it is on the disk, and loses it in a crash",
         "3.4-3.4.21 3.5-3.5.5",
-        shows.codes(*LOST_WRITES),
+        shows.codes(*LOST_WRITES, *LOST_BESIDE_KEYS),
         preconditions.all_of(preconditions.single_member, preconditions.restarted),
+        counts=True,
+    ),
+    KnownBug(
+        "etcd#14429",
+        "a member that takes a snapshot just after a list of alarms, and then stops, does not start again",
+        "3.5.3-3.5.5",
+        shows.log(r"failed to recover v\w backend from snapshot|ConsistentIndex .* must be >= last snapshot"),
+        preconditions.all_of(preconditions.after(sent.listing_alarms), preconditions.restarted),
         counts=True,
     ),
     KnownBug(
@@ -579,7 +588,7 @@ KNOWN_BUGS: Final = (
         "etcd#14685",
         "a member that crashes in a defragmentation applies writes twice",
         "3.5-3.5.6",
-        shows.codes(*APPLIED_TWICE, *DIVERGED),
+        shows.codes(*APPLIED_TWICE, *DIVERGED, Code.STALE_RESPONSE),  # the healthy members look stale
         preconditions.crashed_in_a_defragmentation,
         counts=True,
     ),
@@ -605,6 +614,14 @@ KNOWN_BUGS: Final = (
         "3.4-3.4.32 3.5-3.5.14",
         shows.codes(*LOST_REVISIONS, *DIVERGED),
         preconditions.crashed_in_a_compaction,
+        counts=True,
+    ),
+    KnownBug(
+        "etcd#18842",
+        "a member panics after a defragmentation has failed",
+        "3.4-3.4.35 3.5-3.5.17",
+        shows.log(r"nil pointer dereference bbolt\.\(\*Tx\)"),
+        preconditions.left_a_defragmentation_unfinished,
         counts=True,
     ),
     KnownBug(
