@@ -733,3 +733,13 @@ def test_the_audits_promotion_may_hang_only_at_a_follower(rpc, leader, bugs, tmp
     parts = [finding, ENABLE, Fields({"leaders": [(-SECOND, leader)]})]
     result, _ = judged(BY_REFERENCE["etcd#20757"], "", parts, tmp_path)
     assert [*result.known_bugs] == bugs
+
+
+@pytest.mark.parametrize(("start", "is_hinted"), [(1, True), (2, False)])
+def test_a_watcher_from_before_a_compaction_can_lose_later_events(start, is_hinted, tmp_path):
+    skipping = watcher({"key": "a", "start_revision": start}, created(1), events(1, A2))
+    result, hints = judged(
+        BY_REFERENCE["etcd#17529"], "watch", [*TWO_PUTS, compact(0.5, 2, 3), skipping], tmp_path
+    )
+    assert result.verdict is Verdict.INVALID
+    assert any("17529" in hint for hint in hints) == is_hinted

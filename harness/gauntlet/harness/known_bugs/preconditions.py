@@ -397,10 +397,16 @@ def began_in_the_future(occasion: Occasion) -> bool:
 
 
 def compacted_past_the_event(occasion: Occasion) -> bool:
-    run, lost = occasion.run, occasion.finding.revision or 0
+    """A compaction had passed the lost event, or the start of a watcher that had received nothing yet. Such
+    a watcher skips the events after the compaction too."""
+    run, needed, watcher = occasion.run, occasion.finding.revision or 0, _watcher(occasion)
+    if watcher and watcher.request.start_revision:
+        received = (event.mod_revision for delivery in watcher.deliveries for event in delivery.events)
+        if all(revision > needed for revision in received):
+            needed = watcher.request.start_revision
     return run.others_compact or any(
         isinstance(operation.call, c.Compact)
-        and operation.call.revision > lost
+        and operation.call.revision > needed
         and operation.call_time_ns <= _until(occasion)
         for operation in sent.matching(run, sent.compaction)
     )
