@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 import pytest
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.registry import applied, find
 from gauntlet.checkers.verdict import CheckResult
@@ -743,3 +744,16 @@ def test_a_watcher_from_before_a_compaction_can_lose_later_events(start, is_hint
     )
     assert result.verdict is Verdict.INVALID
     assert any("17529" in hint for hint in hints) == is_hinted
+
+
+def test_a_grave_bug_takes_only_its_own_crash_of_a_run():
+    run = replace(run_of(call("Maintenance/Alarm", 0.1, {}, answer(1))), faults=[RESTART.record])
+    known = Lookalikes(lambda *_: None, {}, ["3.5.4"], run)
+    listed, other = "failed to recover v3 backend from snapshot", "something new"
+    crashes = [
+        Finding("logs", text, "", [{"message": text, "frames": []}], code=Code.CRASH_IN_LOG.id)
+        for text in (listed, other)
+    ]
+    assert [known(finding, []) for finding in crashes] == [None, None]
+    reported = [finding.to_json() for finding in crashes]
+    assert known.fitting(reported, Diagnosis(reported[0])) == {listed: "etcd#14429"}

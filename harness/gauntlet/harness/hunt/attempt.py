@@ -35,6 +35,7 @@ from gauntlet.harness.hunt.symptoms import (
     findings_by_symptom,
 )
 from gauntlet.harness.instrumented.coverage import PROFILE
+from gauntlet.harness.known_bugs.fitting import kind_of
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
 from gauntlet.harness.records.runs import RunSummary, summary
@@ -180,11 +181,12 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
 
 def _grave_bugs(run: RunDirectory, found: Mapping[Symptom, Explanation]) -> tuple[tuple[Symptom, str], ...]:
     results = results_of(run)
-    by_code = results.grave_bugs if results else {}
+    by_kind = results.grave_bugs if results else {}
+    kinds = {
+        symptom: kind_of(about.get("code", ""), about.get("label", "")) for symptom, about in found.items()
+    }
     return tuple(
-        (symptom, by_code[about["code"]])
-        for symptom, about in found.items()
-        if about.get("code") in by_code and not symptom.known
+        (symptom, by_kind[kind]) for symptom, kind in kinds.items() if kind in by_kind and not symptom.known
     )
 
 

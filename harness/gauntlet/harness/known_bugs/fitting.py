@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import Final, NamedTuple
 
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.effects import NEVER
 from gauntlet.checkers.explain.damage import Harm
 from gauntlet.checkers.explain.diagnosis import Diagnosis
@@ -70,12 +71,18 @@ LEAVES_DAMAGE: Final[Mapping[str, Callable[[_Damaged], bool]]] = {
 }
 
 
+def kind_of(code: str, label: str) -> str:
+    """Returns what tells a finding from those of other bugs: its code, or for a crash its message."""
+    return label if code == Code.CRASH_IN_LOG.id else code
+
+
 def fitting_bugs(
     hinted: Mapping[str, Collection[str]], diagnosis: Diagnosis, run: Run, lives: list[Life]
 ) -> dict[str, str]:
     """Returns the reference of a bug by the code of each finding that fits it.
 
     hinted: the codes that each bug can cause in this run, by its reference. lives: of the diagnosed member.
+    A crash has its message in place of a code (`kind_of`).
     With a harm, the code of the diagnosis stands for the damage and for all that follows from it.
     """
     causes: dict[str, list[str]] = {}

@@ -13,7 +13,7 @@ from gauntlet.checkers.guarantees import Finding, Known
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
-from gauntlet.harness.known_bugs.fitting import fitting_bugs
+from gauntlet.harness.known_bugs.fitting import fitting_bugs, kind_of
 from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.known_bugs.matching import affecting
 from porcupine.history import Operation
@@ -38,7 +38,8 @@ class Lookalikes:
         self._run, self._lives = run or Run(), lives or Lives()
         self._grave = {bug: version for version in versions for bug in affecting([version]) if bug.counts}
         self._matches: dict[str, tuple[str, str]] = {}  # the version and the bug, by the code of a finding
-        self._explained: dict[KnownBug, set[str]] = {bug: set() for bug in self._grave}  # codes of findings
+        # The code of each kind of finding that a bug explains.
+        self._explained: dict[KnownBug, dict[str, str]] = {bug: {} for bug in self._grave}
 
     def __call__(self, finding: Finding, operations: Sequence[Operation]) -> str | None:
         if excuse := self._known(finding, operations):
@@ -47,9 +48,10 @@ class Lookalikes:
             if finding.code not in self._matches and (bug := recognise(finding, operations)):
                 self._matches[finding.code] = version, bug
         occasion = Occasion(finding, operations, self._run, lives=self._lives)
+        kind = kind_of(finding.code, finding.label)
         for grave, codes in self._explained.items():
-            if finding.code not in codes and grave.explains(occasion):
-                codes.add(finding.code)
+            if kind not in codes and grave.explains(occasion):
+                codes[kind] = finding.code
         return None
 
     def advice(self, findings: Iterable[Explanation]) -> list[str]:
@@ -58,16 +60,18 @@ class Lookalikes:
         return [*self._on_grave_bugs(codes), *self._on_versions(codes)]
 
     def fitting(self, findings: Iterable[Explanation], diagnosis: Diagnosis) -> dict[str, str]:
-        """Returns the reference of a grave bug by the code of each reported finding that it has caused."""
-        reported = {str(finding.get("code")) for finding in findings}
+        """Returns the reference of a grave bug by the kind of each reported finding that it has caused."""
+        reported = {kind_of(finding.get("code", ""), finding.get("label", "")) for finding in findings}
         hinted = {
-            bug.reference: codes & reported for bug, codes in self._explained.items() if codes & reported
+            bug.reference: kinds
+            for bug, codes in self._explained.items()
+            if (kinds := codes.keys() & reported)
         }
         return fitting_bugs(hinted, diagnosis, self._run, self._lives.of(diagnosis.member)) if hinted else {}
 
     def _on_grave_bugs(self, reported: set[str]) -> Iterator[str]:
         for bug, version in self._grave.items():
-            if codes := sorted(self._explained[bug] & reported):
+            if codes := sorted(reported.intersection(self._explained[bug].values())):
                 yield (
                     f"etcd {version} has a known bug that can cause {', '.join(codes)} in a run like this:"
                     f" {bug.title} ({bug.url}). It is fixed in {bug.fixed_in(version)}"

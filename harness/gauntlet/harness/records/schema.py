@@ -351,7 +351,7 @@ class Results(Struct):
     absent: list[str] = []  # as in `Members`
     reservations: list[str] = []  # of an external cluster: what was not examined, or was wrong besides
     diagnosis: dict[str, Any] | None = None  # the fields of `checkers.explain.diagnosis.Diagnosis`
-    grave_bugs: dict[str, str] = {}  # by the code of a finding: the listed bug that it fits, though it counts
+    grave_bugs: dict[str, str] = {}  # by a finding's code or a crash's message: the listed bug that it fits
 
     @property
     def setup_notes(self) -> list[str]:
