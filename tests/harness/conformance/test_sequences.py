@@ -115,6 +115,28 @@ def test_every_two_options_are_set_together(request_type):
     assert found >= set(map(frozenset, combinations(names, 2)))
 
 
+def test_a_comparison_keeps_the_writes_in_which_members_crash():
+    assert draw.crashes_during_writes(SEED, True) == draw.crashes_during_writes(SEED, False)
+
+
+@pytest.mark.parametrize(
+    ("version", "exact", "omissions"),
+    [
+        ("3.7.1", 1, []),
+        ("3.7.1", 0, ["the comparison ended at a step whose effect is uncertain"]),
+        ("3.6.0", 1, ["different minor releases were judged, but not compared"]),
+    ],
+)
+def test_a_comparison_says_what_it_has_left_out(version, exact, omissions, monkeypatch):
+    async def valid(script, target, *_arguments, **_options):
+        player = Player(script.steps, 1)
+        player.exact = exact
+        return Trial(target, target.removeprefix("etcd:"), Verdict.VALID, "", 1, [], player)
+
+    monkeypatch.setattr(search, "try_script", valid)
+    assert judge(Script(entries_of(1), SEED), "etcd:3.7.4", f"etcd:{version}").omissions == omissions
+
+
 def test_stand_ins_are_resolved_at_any_depth_and_shown_by_name():
     values = Values(revision=50, compacted=20, learner=7, addresses={VACANT[0]: "127.0.0.1:9"})
     step = call("KV/Txn", failure=[txn(success=[get("a", revision=NOW - 3, min_mod_revision=COMPACTED)])])

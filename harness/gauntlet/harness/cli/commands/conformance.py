@@ -85,7 +85,7 @@ def conformance(
     """Test a target's API against etcd's, case by case.
 
     Exit codes: 0 every case passes (or is not offered by this version), 1 some do not, 2 only sequences
-    ran, and they were inconclusive, 3 the harness failed.
+    ran, and one was undecided (with --random, most), 3 the harness failed.
     """
     from gauntlet.harness.conformance.draft import drafted
     from gauntlet.harness.conformance.page import as_html

@@ -276,17 +276,21 @@ def _sent_to(member: str, steps: Iterable[Step]) -> Iterator[Send]:
             yield Send(replace(step, member=member))
 
 
-def crashes_during_writes(seed: int, is_compared: bool = False) -> Script:
+def crashes_during_writes(seed: int, _is_compared: bool = False) -> Script:
     """A follower, the leader and all members lose their power in turn, while a client writes. Before that,
-    the member may have rewritten its database."""
-    builder = _Builder(seed, "crashes", is_compared)
-    rewrites = ([], [call("Maintenance/Defragment")], [_WRITE, call("KV/Compact", revision=NOW)])
+    the member may have rewritten its database. A comparison gets the same writes."""
+    builder = _Builder(seed, "crashes", is_compared=False)
+    rewrites: Sequence[list[Step]] = (
+        [],
+        [call("Maintenance/Defragment")],
+        [_WRITE, call("KV/Compact", revision=NOW)],
+    )
     for builder.round in range(_CRASHES):
         member, other = builder.random.sample(MEMBERS, 2)
         builder.add(rewrites[builder.round % len(rewrites)], member=member)
-        follower = [Lead(other), Restart("power", (member,), under_load=True)]
-        leader = [Lead(member), Restart("power", (member,), under_load=True)]
-        everybody = [Restart("power", MEMBERS, under_load=True)]
+        follower: list[Step] = [Lead(other), Restart("power", (member,), under_load=True)]
+        leader: list[Step] = [Lead(member), Restart("power", (member,), under_load=True)]
+        everybody: list[Step] = [Restart("power", MEMBERS, under_load=True)]
         builder.add((follower, leader, follower, everybody)[builder.round % 4])
         builder.add([call("KV/Range", key=b"load/", range_end=b"load0", keys_only=True)], member=member)
     builder.add([Audit()])

@@ -297,6 +297,8 @@ class Player:
         # Of a real process only the writes during the fault can be lost, and tracing those takes seconds.
         is_worth_tracing = step.under_load and len(self._target.members) == 1
         if kind is Power and not (is_worth_tracing or self._target.spec.features.virtual_time):
+            if step.under_load:
+                self._omit("members were only killed; a simulated target also cuts their power")
             kind = Kill
         writers = []
         if step.under_load:

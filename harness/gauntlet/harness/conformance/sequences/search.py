@@ -31,6 +31,7 @@ class Judgement:
     failure: str = ""
     taken: int = 0
     is_difference: bool = False
+    uncompared: str = ""  # which responses of two targets were not compared, in words
 
     @property
     def undecided(self) -> str:
@@ -43,7 +44,8 @@ class Judgement:
 
     @property
     def omissions(self) -> list[str]:
-        return list(dict.fromkeys(what for trial in self.trials for what in trial.player.omissions))
+        omitted = [what for trial in self.trials for what in trial.player.omissions]
+        return list(dict.fromkeys(filter(None, [*omitted, self.uncompared])))
 
 
 @dataclass(slots=True)
@@ -100,6 +102,10 @@ class Search:
                 f"  {trial.name}: {text}" for trial, text in zip(trials, difference.responses, strict=True)
             ]
             return Judgement(trials, "\n".join(lines), difference.taken, is_difference=True)
+        if self.is_comparison and not is_comparable:
+            return Judgement(trials, uncompared="different minor releases were judged, but not compared")
+        if self.is_comparison and any(trial.player.exact < len(script.entries) for trial in trials):
+            return Judgement(trials, uncompared="the comparison ended at a step whose effect is uncertain")
         return Judgement(trials)
 
     async def report(self, script: Script, judgement: Judgement, arguments: Sequence[str]) -> str:

@@ -176,7 +176,7 @@ class Leave:
     as_leader: bool = False
 
     def __str__(self) -> str:
-        return f"{self.fault} {self.member}"
+        return f"{self.fault} {self.member}{', even if it leads' if self.as_leader else ''}"
 
 
 @dataclass(frozen=True, slots=True)
