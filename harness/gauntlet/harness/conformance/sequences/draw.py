@@ -294,7 +294,7 @@ def crashes_during_writes(seed: int, _is_compared: bool = False) -> Script:
         builder.add((follower, leader, follower, everybody)[builder.round % 4])
         builder.add([call("KV/Range", key=b"load/", range_end=b"load0", keys_only=True)], member=member)
     builder.add([Audit()])
-    return replace(builder.script(len(MEMBERS), _SHORT_LOG), aims_crashes=True)
+    return replace(builder.script(len(MEMBERS)), aims_crashes=True)
 
 
 def requests_alone(seed: int, is_compared: bool) -> Script:
