@@ -189,9 +189,10 @@ def test_an_inverted_range_needs_its_first_key(permitted, if_served, if_denied):
         call("Auth/RoleGrantPermission", 1, {"name": "r", "perm": {"key": key}}, answer(1))
         for key in permitted
     ]
+    grants.append(call("Auth/UserGrantRole", 1, {"user": "ann", "role": "r"}, answer(1)))
     for outcome, expected in (({"response": answer(1)}, if_served), ({"error": DENIED}, if_denied)):
         inverted = call("KV/Range", 2, {"key": "d", "range_end": "b"}, **outcome) | {"user": "ann"}
-        assert codes("auth", HAS_ROLE, *grants, inverted) == expected
+        assert codes("auth", HAS_ROLE[:2], *grants, inverted) == expected
 
 
 @pytest.mark.parametrize("has_caught_up", [False, True])
