@@ -119,7 +119,8 @@ LOST_DATA = rf"CorruptDataError|{WRONG_DATA}"
 REASONS = {
     **{name: rf"{check}: [^;]*; broken: " for check in RULES for name in RULES[check]},
     **{name: WRONG_DATA for check in ("etcd", "txn", "set", "queue") for name in RULES[check]},
-    **dict.fromkeys(("short-log-vote", "lost-apply", "reused-revisions"), WRONG_DATA),
+    **dict.fromkeys(("lost-apply", "reused-revisions"), WRONG_DATA),
+    "short-log-vote": rf"voted for a candidate whose log is behind|{WRONG_DATA}",
     **dict.fromkeys(("early-acknowledgement", "missing-sync", "rename-before-sync"), LOST_DATA),
     "stale-reads": "broken: [^;]*real_time",
     "unsynced-database": "CorruptDataError: [^;]*database",
