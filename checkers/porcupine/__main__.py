@@ -144,6 +144,7 @@ def _run(asked: argparse.Namespace) -> int:
         "model": model.name or asked.model,
         "operations": len(loaded.history),
         "assumptions": loaded.assumptions,
+        "valid_with": loaded.valid_with or None,
     }
     about |= {"read_seconds": round(read_in, 3), "seconds": round(seconds, 3)}
     if asked.html:
@@ -151,7 +152,8 @@ def _run(asked: argparse.Namespace) -> int:
     if asked.json:
         print(json.dumps(as_json(result) | about, indent=2, default=repr))
     else:
-        print("\n".join(in_words(result, about)))
+        verdict, _, rest = "\n".join(in_words(result, about)).partition(": ")
+        print(f"{verdict}: {loaded.headline(rest)}")
     return EXIT_CODES[result.verdict]
 
 

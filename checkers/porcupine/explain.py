@@ -4,7 +4,7 @@ The label is read off the shrunk history, where only what matters is left; the w
 relatives apart, for example a stale read (somebody else still sees the new value) from a lost write (nobody
 does). Labels: ``stale read``, ``lost write``, ``garbage read``, ``read from the future``, ``non-repeatable
 read``, ``read of an overwritten value``, ``lost update``, ``wrong refusal``, ``revision reused``, ``revision
-went back``, ``wrong revision``,
+went back``, ``wrong revision``, ``aborted read`` (of what only a failed operation would have written),
 ``answer contradicts itself``, and ``no order`` where none of them fits.
 """
 
@@ -15,8 +15,9 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from porcupine.history import Operation
-from porcupine.labels import Describe, Finding, classify, describe_fully
+from porcupine.labels import ABORTED_READ, Describe, Finding, classify, describe_fully
 from porcupine.model import ANYTHING, NOTHING, LastWriter, Model, Rejected
+from porcupine.provenance import failed_writes_seen
 from porcupine.search import SearchResult
 from porcupine.shrink import Shrunk
 
@@ -74,6 +75,7 @@ def explain(
         finding = finding or _contradicts_itself(account, shrunk, model, describe)
     if finding is None:
         finding = _no_order(account, shrunk, expectations, model, describe)
+    finding = _aborted_read(finding, operations, model, describe) or finding
     return Explanation(
         finding.label,
         finding.text,
@@ -125,6 +127,19 @@ def expected_next(
 def _shown(value: object) -> str:
     """Models that have words for a state give them as text: those are not quoted again."""
     return value if isinstance(value, str) and " " in value else repr(value)
+
+
+def _aborted_read(
+    finding: Finding, operations: Sequence[Operation], model: Model[Any], describe: Describe
+) -> Finding | None:
+    """Returns a better finding if one of its last operations saw what only a failed one tried to write."""
+    for reader in finding.operations[-NAMED_IN_WORDS:]:
+        for seen in failed_writes_seen(reader, operations, model):
+            if seen.only_source:
+                read, write = describe(reader, model), describe(seen.writer, model)
+                text = f"{read} saw {seen.value!r}, but {write} failed."
+                return Finding(ABORTED_READ, text, [seen.writer, reader])
+    return None
 
 
 def _contradicts_itself(

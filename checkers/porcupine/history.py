@@ -18,7 +18,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from operator import attrgetter
 from types import MappingProxyType
-from typing import Any, overload
+from typing import Any, NamedTuple, overload
 
 
 class Outcome(StrEnum):
@@ -61,6 +61,31 @@ class Operation:
     def is_unknown(self) -> bool:
         """True if the operation may or may not have taken effect, as after a timeout."""
         return self.outcome is _UNKNOWN
+
+
+FAILURE = "failure"  # the tag that holds a `Failure`
+
+
+class Failure(NamedTuple):
+    """The call and the error of a failed operation that is checked as a read of what its error states."""
+
+    call: Any
+    error: str
+
+
+def failure_of(operation: Operation) -> Failure | None:
+    """Returns the failure that the operation stands for, if it stands for one."""
+    failure = operation.tags.get(FAILURE)
+    return failure if isinstance(failure, Failure) else None
+
+
+def as_invoked(operation: Operation) -> Operation:
+    """Returns the failed operation that this one stands for, or else this one."""
+    failure = failure_of(operation)
+    if failure is None:
+        return operation
+    tags = {name: tag for name, tag in operation.tags.items() if name != FAILURE}
+    return replace(operation, call=failure.call, outcome=Outcome.FAILED, response=None, tags=tags)
 
 
 def with_call(operation: Operation, call: Hashable) -> Operation:

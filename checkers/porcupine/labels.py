@@ -11,7 +11,7 @@ from typing import Any
 
 from porcupine.dependence import returned
 from porcupine.exhaustive import has_order
-from porcupine.history import Operation
+from porcupine.history import Operation, as_invoked, failure_of
 from porcupine.model import ANYTHING, NOTHING, LastWriter, Model
 from porcupine.shrink import writers_by_token
 
@@ -20,6 +20,7 @@ LOST_WRITE = "lost write"
 OVERWRITTEN = "read of an overwritten value"
 GARBAGE_READ = "garbage read"
 PHANTOM_WRITE = GARBAGE_READ  # an alias
+ABORTED_READ = "aborted read"
 FUTURE_READ = "read from the future"
 NON_REPEATABLE = "non-repeatable read"
 LOST_UPDATE = "lost update"
@@ -43,11 +44,23 @@ def seconds(time_ns: float) -> str:
 Describe = Callable[[Operation, Model[Any]], str]
 
 
+def with_failure(operation: Operation, describe: Callable[[Operation], str]) -> str:
+    """Returns the description of an operation. For one that stands for a failure, that is
+    ``write(5) -> :not-found, so read() -> None``."""
+    text, failure = describe(operation), failure_of(operation)
+    if failure is None:
+        return text
+    invoked = describe(as_invoked(operation))
+    if failure.call == operation.call:
+        return f"{invoked} -> :{failure.error}"
+    return f"{invoked} -> :{failure.error}, so {text}" + (" -> None" if operation.response is None else "")
+
+
 def describe_briefly(operation: Operation, model: Model[Any]) -> str:
     """``put('b') by client 3 on m2``."""
     member = operation.tags.get("member")
     where = f" on {member}" if member else ""
-    return f"{model.describe(operation)} by client {operation.client}{where}"
+    return f"{with_failure(operation, model.describe)} by client {operation.client}{where}"
 
 
 def describe_fully(operation: Operation, model: Model[Any]) -> str:

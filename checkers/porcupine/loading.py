@@ -3,9 +3,9 @@ both go through here, so that they agree."""
 
 from __future__ import annotations
 
-import json
 import shlex
-from collections.abc import Hashable, Iterable, Iterator
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from pathlib import Path
@@ -13,27 +13,31 @@ from typing import Any, Final
 
 from porcupine.certificate import recheck_lines
 from porcupine.checking import Result, check
+from porcupine.escape import printable
 from porcupine.files import only_utf8, plain_or_gzip, read_lines
-from porcupine.formats import detect, edn, signatures
+from porcupine.formats import detect, edn, failures, signatures
 from porcupine.formats.independent import Exchange, is_transaction
 from porcupine.formats.jepsen import Event, has_versions
 from porcupine.gc_paused import gc_paused
-from porcupine.history import History, HistoryError, Operation
+from porcupine.history import History, HistoryError, Operation, as_invoked, failure_of
 from porcupine.jsonl import Record, frozen, read_operations
-from porcupine.labels import FUTURE_READ, GARBAGE_READ
+from porcupine.labels import FUTURE_READ, GARBAGE_READ, describe_fully, moment
 from porcupine.model import Model
 from porcupine.models import Bank, MultiRegister, Register, by_name
 from porcupine.models.bank import total_of
 from porcupine.models.keyed import Keyed, On
 from porcupine.models.multi_register import micro_operations
 from porcupine.names import unknown
-from porcupine.search import Verdict
+from porcupine.provenance import failed_writes_seen, initial_values
+from porcupine.search import Budget, Verdict
 from porcupine.verify import CertificateError
 
 TXN: Final = "txn"
 OBJECTS: Final = ("set", "counter", "queue")  # in JSON lines, the field "key" tells them apart
 ALIASES: Final = {"list-append": TXN, "rw-register": TXN, "long-fork": TXN, "set-full": "set"}  # elle-cli's
-_TRY_INITIAL: Final = "registers start at nil, which no read returned: try --initial {}"
+_INITIALS_TRIED: Final = 3
+_RETRY_CONFIGURATIONS: Final = 200_000  # of a search with another initial value, and more for each operation
+_RETRY_PER_OPERATION: Final = 20
 STORE_FILES: Final = ("history.edn", "history.json", "history.txt", "jepsen.log")
 
 
@@ -64,8 +68,12 @@ class Source:
     def __init__(self, path: Path) -> None:
         self._rest = read_lines(path, strict=False)
         self._head: list[str] = []
-        if not any(line.strip() for line in islice(self.peek(), detect.LOOKED_AT)):
+        if not any(line.strip() for line in islice(self.peek(), detect.LOOKED_AT)) and not self._is_long():
             raise HistoryError("the file is empty")
+
+    def _is_long(self) -> bool:
+        """Returns whether the file goes on after the lines in which its format is looked for."""
+        return next(islice(self.peek(), detect.LOOKED_AT, None), None) is not None
 
     def peek(self) -> Iterator[str]:
         yield from self._head
@@ -83,6 +91,11 @@ class Source:
         if given not in ("auto", *detect.FORMATS):
             raise ValueError(unknown("format", given, ["auto", *detect.FORMATS]))
         found = detect.detect(self.peek()) if given == "auto" else given
+        if found is None and self._is_long():
+            raise HistoryError(
+                f"no operation was recognised within the limit of {detect.LOOKED_AT:,} lines: if one follows,"
+                f" give --format ({', '.join(detect.FORMATS)})"
+            )
         if found is None:
             start = next(line.strip()[:60] for line in self.peek() if line.strip())
             raise HistoryError(
@@ -102,17 +115,23 @@ class Loaded:
     """None for what only Gauntlet's checks can judge: Elle's transactions, and queues with drains."""
     assumptions: list[str] = field(default_factory=list)
     """For people: what the verdict rests on besides the file and the options."""
+    options: Options = field(default_factory=Options)
+    as_invoked: History | None = None
+    """The history before `failures.observe`, if that changed it."""
+    valid_with: str = ""
+    """After a check that failed: an option with which it passes, such as ``--initial 0``."""
 
     @property
     def missing_evidence(self) -> str:
         """Why an order of this history would prove nothing; empty if it would."""
+        history = self.as_invoked or self.history  # errors alone do not show that a system works
         # In JSON lines, other operations of a set can show its state too.
         needs_read = (Bank.name,) if self.format == detect.JSONL else (Bank.name, "set")
-        if self.name in needs_read and not any(_successful_reads(self.history)):
+        if self.name in needs_read and not any(_successful_reads(history)):
             return "no read succeeded"
-        if self.name not in OBJECTS and _all_failed(self.history):
+        if self.name not in OBJECTS and _all_failed(history):
             return ""  # no outcome is in doubt; Knossos calls this valid too
-        return "" if any(each.is_ok for each in self.history) else "no operation succeeded"
+        return "" if any(each.is_ok for each in history) else "no operation succeeded"
 
     def searched(self) -> Model[Any]:
         """The model. ValueError if there is none."""
@@ -123,34 +142,111 @@ class Loaded:
 
     def check(self, **options: Any) -> Result:
         """`porcupine.check` with these options, but unknown where evidence is missing."""
+        clock, budget = options.get("clock"), options.get("budget") or Budget()
+        deadline = clock() + budget.seconds if clock and budget.seconds is not None else None
         result = check(self.history, self.searched(), **options)
         if result and (reason := self.missing_evidence):
             result.verdict, result.reason = Verdict.UNKNOWN, reason
-        if initial := _other_initial(result):
-            self.assumptions.append(_TRY_INITIAL.format(initial))
+
+        def verdict_of(other: Loaded) -> Verdict:
+            most = _RETRY_CONFIGURATIONS + _RETRY_PER_OPERATION * len(self.history)
+            seconds = max(0.0, deadline - clock()) if clock and deadline is not None else None
+            left = replace(budget, configurations=budget.configurations or most, seconds=seconds)
+            brief = options | {"budget": left, "explained": False, "first_failure": True}
+            return check(other.history, other.searched(), **brief).verdict
+
+        if result.verdict is Verdict.INVALID:
+            self.assumptions += _suspected_writes(result)
+            values = _other_initials(result)
+            self.try_initials(values, verdict_of)
+            if values and _reads_unwritten_value(result):
+                self.doubt_initial(values[0])
         return result
+
+    def try_initials(self, values: Iterable[Hashable], verdict_of: Callable[[Loaded], Verdict]) -> None:
+        """Checks an invalid history again with these initial values, unless the user gave one, and sets
+        `valid_with` for the first that makes it valid."""
+        if self.options.initial is not None:
+            return
+        for text in map(edn.write, values):
+            other = replace(self, options=replace(self.options, initial=text), assumptions=[])
+            _configure(other)
+            if verdict_of(other) is Verdict.VALID:
+                self.valid_with = f"--initial {shlex.quote(text)}"
+                return
+
+    def doubt_initial(self, value: Hashable) -> None:
+        """Notes that the reported violation may be due to the initial value, and hide the real one."""
+        if self.options.initial is None and not self.valid_with:
+            self.assumptions.append(
+                "registers start at nil, which no read returned:"
+                f" try --initial {shlex.quote(edn.write(value))}, which may show another violation"
+            )
+
+    def headline(self, violation: str) -> str:
+        """Returns what follows "INVALID: " on the first line."""
+        return f"valid with {self.valid_with}; without it, {violation}" if self.valid_with else violation
 
     def recheck(self, certificate: Iterable[Record]) -> tuple[Verdict, str]:
         """(the verdict that the certificate proves, how). CertificateError if it proves nothing."""
-        if self.missing_evidence:
-            raise CertificateError(f"it is inconclusive: {self.missing_evidence}")
-        return recheck_lines(iter(certificate), self.history, self.searched())
+        records, model = list(certificate), self.searched()
+        return self.certified(
+            lambda history: recheck_lines(iter(records), history, model),
+            lambda: check(self.history, model, explained=False).verdict,
+        )
+
+    def certified(
+        self, verify: Callable[[History], tuple[Verdict, str]], check_again: Callable[[], Verdict]
+    ) -> tuple[Verdict, str]:
+        """Returns what `verify` says of a certificate. One by an earlier release does not cover what errors
+        state, and holds only if a new check agrees with it."""
+        reason = self.missing_evidence
+        if reason and (self.as_invoked is None or check_again() is not Verdict.INVALID):
+            raise CertificateError(f"it is inconclusive: {reason}")
+        try:
+            return verify(self.history)
+        except CertificateError:
+            if self.as_invoked is None:
+                raise
+        verdict, how = verify(self.as_invoked)
+        if check_again() is not verdict:
+            raise CertificateError("it leaves out the errors of failed operations, which change the verdict")
+        return verdict, f"{how}; it leaves out the errors of failed operations, so the check ran again"
 
 
-def _other_initial(result: Result) -> str:
-    """As an argument: a value that was read before anybody wrote it, in registers that never showed nil."""
-    found = result.explanation
-    if found is None or found.label not in (GARBAGE_READ, FUTURE_READ):
-        return ""
-    model, operations = result.failed[0].model, result.failed[0].operations
-    if not isinstance(model, Register) or model.initial is not None:
-        return ""
-    if any(each.is_ok and model.reads(each) is None for each in operations):
-        return ""
-    value = model.reads(found.operations[0])
-    if isinstance(value, edn.Keyword):
-        return f":{value}"
-    return shlex.quote(json.dumps(value)) if isinstance(value, int | float | str) else "VALUE"
+def _suspected_writes(result: Result) -> Iterator[str]:
+    """Names the failed writes of what the unexplained operation saw, where others wrote that value too."""
+    part = result.failed[0]
+    if part.found.frontier is None:
+        return
+    for seen in failed_writes_seen(part.found.frontier, part.operations, part.model):
+        if not seen.only_source:
+            writer, reader = (describe_fully(each, part.model) for each in (seen.writer, seen.reader))
+            yield printable(f"the failed {writer} had no effect, although {reader} saw its value")
+            return
+
+
+def _reads_unwritten_value(result: Result) -> bool:
+    """Returns whether the violation is an early read of an unwritten value, and none such saw nil."""
+    found, part = result.explanation, result.failed[0]
+    if (
+        found is None
+        or found.label not in (GARBAGE_READ, FUTURE_READ)
+        or not isinstance(part.model, Register)
+    ):
+        return False
+    early = set(initial_values(part.operations, part.model))
+    return None not in early and part.model.reads(found.operations[0]) in early
+
+
+def _other_initials(result: Result) -> list[Hashable]:
+    """Returns the likeliest initial values of the registers that failed, besides the assumed one."""
+    votes: Counter[Hashable] = Counter()
+    for part in result.failed:
+        if isinstance(part.model, Register | MultiRegister):
+            votes.update(initial_values(part.operations, part.model))
+            del votes[part.model.initial]
+    return [value for value, _ in votes.most_common(_INITIALS_TRIED)]
 
 
 def history_in(directory: Path) -> Path | None:
@@ -185,22 +281,37 @@ def load(source: Source, format: str, model: str | None, options: Options) -> Lo
     options.require_fit(name)
     if name in signatures.ARGUMENTS:
         signatures.require_fit(history, name)
-    loaded = Loaded(format, name, history)
+    loaded = Loaded(format, name, history, options=options)
     if name != ALIASES.get(model or "", model):
         loaded.assumptions.append(f"the model is {name}, from the operations")
-    if _all_failed(history):
+    observed, unchecked = failures.observe(history, exchanges, name)
+    if observed is not history:
+        loaded.history, loaded.as_invoked = observed, history
+    if unchecked:
+        loaded.assumptions.append(
+            f"errors that the model cannot check are right: {len(unchecked):,}, the first of the operation at"
+            f" {moment(unchecked[0], unchecked[0].call_time_ns)}"
+        )
+    if _all_failed(observed):
         loaded.assumptions.append("every operation failed and had no effect, so nothing was tested")
     if name.endswith("mutex") and any(each.invocation.value is not None for each in exchanges):
         loaded.assumptions.append("the values do not name locks: for several locks, use [name nil]")
-    if name == TXN:
-        _start_registers(loaded, options)
-    keyed = isinstance(history[0].call, On)
-    if keyed:
+    if isinstance(history[0].call, On):
         loaded.assumptions.append("the operations have keys, and each key is an independent object")
-    if name != TXN and not (name == "queue" and any(_function(each.call) == "drain" for each in history)):
-        one = _configured(loaded, options)
-        loaded.model = Keyed(one) if keyed else one
+    _configure(loaded)
     return loaded
+
+
+def _configure(loaded: Loaded) -> None:
+    """Applies the options: to the history for transactions, and otherwise to a new model."""
+    history, initial = loaded.history, loaded.options.initial
+    if loaded.name == TXN:
+        if initial is not None:
+            loaded.history = _starting_at(history, initial)
+            loaded.as_invoked = loaded.as_invoked and _starting_at(loaded.as_invoked, initial)
+    elif not (loaded.name == "queue" and any(_function(each.call) == "drain" for each in history)):
+        one = _configured(loaded, loaded.options)
+        loaded.model = Keyed(one) if isinstance(history[0].call, On) else one
 
 
 def keys_as_tags(operations: Iterable[Operation]) -> list[Operation]:
@@ -224,7 +335,9 @@ def _all_failed(history: History) -> bool:
 
 
 def _successful_reads(history: History) -> Iterator[Operation]:
-    return (each for each in history if each.is_ok and _function(each.call) == "read")
+    return (
+        each for each in history if each.is_ok and _function(each.call) == "read" and not failure_of(each)
+    )
 
 
 def _objects(history: History, name: str) -> History:
@@ -264,28 +377,41 @@ def _initial(text: str) -> Hashable:
         raise ValueError(f"--initial is not an EDN value: {error}") from error
 
 
-def _start_registers(loaded: Loaded, options: Options) -> None:
-    """The check of transactions takes nil for the initial value, and refuses what is no transaction."""
-    calls: list[Any] = [each.call for each in loaded.history]
-    if not all(type(call) is tuple and is_transaction(call[1]) for call in calls):
-        return
-    written = {micro[1:] for call in calls for micro in call[1] if micro[0] == "w"}
-    if options.initial is None and not written:
-        return
-    answered = {each: micros for each in loaded.history if (micros := signatures.micros_of(each.response))}
-    read = {micro[1:] for micros in answered.values() for micro in micros if micro[0] == "r"}
-    unwritten = {value for _, value in read - written}
-    if options.initial is None:
-        if len(unwritten) == 1 and isinstance(value := unwritten.pop(), int):
-            loaded.assumptions.append(_TRY_INITIAL.format(value))
-        return
-    initial = _initial(options.initial)
-    if initial is not None and (None in unwritten or any(initial in each[1:] for each in written)):
-        raise ValueError(f"with --initial {options.initial}, no transaction may write that value or read nil")
-    for each, micros in answered.items():
+def _register_values(history: History) -> tuple[set[Hashable], set[Hashable]]:
+    """Returns the values that transactions tried to write, and those read from a key without such a write."""
+    written, read = set(), set()
+    for operation in history:
+        invoked = signatures.micros_of((as_invoked(operation).call,))
+        written |= {(key, value) for f, key, value in invoked if f == "w"}
+        if not failure_of(operation):
+            read |= {(key, value) for f, key, value in signatures.micros_of(operation.response) if f == "r"}
+    return {value for _, value in written}, {value for _, value in read - written}
+
+
+def initials_of_transactions(history: History) -> list[Hashable]:
+    """Returns the one value besides nil at which their registers can have started, if there is one."""
+    written, unwritten = _register_values(history)
+    if len(unwritten) != 1:
+        return []
+    return [value for value in unwritten - written if not isinstance(value, tuple | None)]
+
+
+def _starting_at(history: History, text: str) -> History:
+    """Returns transactions that read nil in place of this initial value, as their check expects."""
+    initial, (written, unwritten) = _initial(text), _register_values(history)
+    if initial is not None and (None in unwritten or initial in written):
+        raise ValueError(f"with --initial {text}, no transaction may write that value or read nil")
+
+    def with_nil(operation: Operation) -> Operation:
+        if not (micros := signatures.micros_of(operation.response)):
+            return operation
         done = tuple((f, key, None if (f, value) == ("r", initial) else value) for f, key, value in micros)
-        fields: Any = each.response
-        each.response = tuple((name, done if name == "txn" else held) for name, held in fields)
+        fields: Any = operation.response
+        return replace(
+            operation, response=tuple((name, done if name == "txn" else held) for name, held in fields)
+        )
+
+    return History(map(with_nil, history))
 
 
 def _configured(loaded: Loaded, options: Options) -> Model[Any]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from porcupine.escape import printable
 from porcupine.explain import explain
 from porcupine.history import Operation
-from porcupine.labels import describe_briefly, moment
+from porcupine.labels import describe_briefly, moment, with_failure
 from porcupine.search import Verdict
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ def table(named: Sequence[Operation], part: Part, parts: Sequence[Part]) -> list
     begin = min(operation.call_time_ns for part in parts for operation in part.operations)
     when = clock(named, begin)
     rows = [
-        (when(each), printable(f"client {each.client}"), printable(part.model.describe(each)))
+        (when(each), printable(f"client {each.client}"), printable(with_failure(each, part.model.describe)))
         for each in named
     ]
     wide = [max(len(row[column]) for row in rows) for column in (0, 1)]

@@ -8,7 +8,7 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import Final
 
-from porcupine.formats import edn, jepsen
+from porcupine.formats import edn, failures, jepsen
 from porcupine.formats.independent import Exchange
 from porcupine.formats.jepsen_events import event_text, from_edn, from_json, logged
 from porcupine.history import History, HistoryError
@@ -104,7 +104,8 @@ def read(lines: Iterable[str], format: str, model: str) -> History:
     ValueError for a model that the format has no words for."""
     if format == JSONL:
         return History(read_operations(lines))
-    return translate(read_exchanges(lines, format), format, model)
+    exchanges = read_exchanges(lines, format)
+    return failures.observe(translate(exchanges, format, model), exchanges, model)[0]
 
 
 def decoded(lines: Iterable[bytes]) -> Iterator[str]:

@@ -7,6 +7,7 @@ characters and symbols str, keywords `Keyword`, vectors and lists tuple, maps `M
 
 from __future__ import annotations
 
+import json
 import math
 import re
 from collections.abc import Iterable, Iterator
@@ -80,6 +81,22 @@ def read(text: str) -> object:
     if len(values) != 1:
         raise EdnError(f"expected one value, found {len(values)}")
     return values[0]
+
+
+def write(value: object) -> str:
+    """Returns the text that `read` reads as this value."""
+    if isinstance(value, Keyword):
+        return f":{value}"
+    if isinstance(value, tuple):
+        return "[" + " ".join(map(write, value)) + "]"
+    if isinstance(value, frozenset):
+        return "#{" + " ".join(sorted(map(write, value))) + "}"
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{write(key)} {write(item)}" for key, item in value.items()) + "}"
+    if isinstance(value, str | bool):
+        return json.dumps(value)
+    text = str(value)
+    return {"None": "nil", "inf": "##Inf", "-inf": "##-Inf", "nan": "##NaN"}.get(text, text)
 
 
 def read_all(text: str) -> Iterator[object]:

@@ -26,6 +26,8 @@ class Exchange:
     operation: Operation
     invocation: Event
     completion: Event | None = None
+    has_known_key: bool = True
+    """False for a read among operations with keys that names none itself, and was given an arbitrary one."""
 
     @property
     def ok(self) -> bool:
@@ -86,6 +88,7 @@ def split_keys(exchanges: Sequence[Exchange]) -> None:
                 reason = f"the operation was invoked on key {key!r} and completes on key {value[0]!r}"
                 raise HistoryError(reason, each.completion.line)
         value = each.invocation.value
+        each.has_known_key = value is not None or (each.completion or each.invocation).key is not None
         each.invocation = each.invocation._replace(key=key, value=value and value[1])
 
 
@@ -107,6 +110,10 @@ def _key(exchange: Exchange, any_key: Hashable) -> Hashable:
     if exchange.invocation.value is not None or exchange.invocation.function not in READS:
         return key_of(exchange.invocation)
     if not exchange.ok:
+        match exchange.completion:
+            case Event(value=(key, None)) if key is not None:
+                named: Hashable = key
+                return named
         return any_key  # a read without a result constrains no key
     result = exchange.result
     return result[0] if is_pair(result) and not isinstance(result[0], tuple) else None

@@ -2,20 +2,21 @@
 
 1. ``:ok`` took effect, ``:fail`` did not, and ``:info`` or no completion may have.
 2. Two failures are responses, because their error names the state: a compare-and-swap with one of
-   `COMPARISON_ERRORS`, and a dequeue or pop with one of `EMPTY_ERRORS`.
+   `COMPARISON_ERRORS`, and a dequeue or pop with one of `EMPTY_ERRORS`. What other errors state
+   takes another call than the one invoked, which `porcupine.formats.failures` puts in afterwards.
 3. Every client operation is translated, or the history is refused. Only the nemesis is skipped.
 4. Operations on independent keys become `porcupine.models.keyed.On`.
 """
 
 from __future__ import annotations
 
-import re
 import reprlib
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from typing import Any
 
 from porcupine.formats import lookalikes
 from porcupine.formats.events import EVENTS, LINES, UNTIMED, called_again, never_called
+from porcupine.formats.failures import error_name
 from porcupine.formats.independent import (
     MICRO_OPERATIONS,
     READS,
@@ -36,7 +37,6 @@ EMPTY_ERRORS = ("empty", "exhausted")
 _OUTCOMES = {"ok": Outcome.OK, "fail": Outcome.FAILED, "info": Outcome.UNKNOWN}
 _KINDS = frozenset(("invoke", *_OUTCOMES))
 _OK, _FAILED, _UNKNOWN = _OUTCOMES.values()  # a member costs more to look up through its class
-_ERROR_NAME = re.compile(r"\[:([\w-]+)[\s\]]|:?([\w-]+)$")
 
 Call = Callable[[Event], Hashable]
 """The call of an invocation. TypeError or ValueError for one that the model does not know."""
@@ -179,18 +179,6 @@ def _unknown(event: Event, what: str) -> ValueError:
     return ValueError(f"not an operation of {what}: :{event.function} {reprlib.repr(event.value)}")
 
 
-def _error_name(error: object) -> str:
-    """Of ``:name``, ``[:name details]`` or ``{:type :name}``; the first two also as the text of a log."""
-    if error is None:
-        return ""
-    if isinstance(error, tuple) and error:
-        error = error[0]
-    elif isinstance(error, dict):
-        error = error.get("type")
-    match = _ERROR_NAME.match(error) if isinstance(error, str) else None
-    return (match[1] or match[2]).lower().replace("_", "-") if match else ""
-
-
 def _one_register_call(event: Event) -> Hashable:
     if event.function in READS and not (event.value and is_transaction(event.value)):
         return ("read",)
@@ -221,7 +209,7 @@ def register_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
             raise ValueError(f":{call[0]} of {reprlib.repr(asked)} completes with {reprlib.repr(value)}")
         return _OK, (value is not False) if call[0] == "cas" else None
     # A store may refuse to compare an absent key with nil, which says nothing against the comparison.
-    compared = call[0] == "cas" and call[1] is not None and _error_name(event.error) in COMPARISON_ERRORS
+    compared = call[0] == "cas" and call[1] is not None and error_name(event.error) in COMPARISON_ERRORS
     return (_OK, False) if compared else (_FAILED, None)
 
 
@@ -284,7 +272,7 @@ object_call = _calls("a set, counter or queue", ["add", "remove", "enqueue"], ["
 def object_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
     name, value = call[0], event.value
     if event.kind == "fail":
-        empty = any(_error_name(each) in EMPTY_ERRORS for each in (event.error, value))
+        empty = any(error_name(each) in EMPTY_ERRORS for each in (event.error, value))
         return Outcome.OK if empty and name in ("dequeue", "pop") else Outcome.FAILED, None
     if name == "read" and isinstance(value, tuple) and len(elements := frozenset(value)) == len(value):
         return Outcome.OK, elements

@@ -11,10 +11,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from porcupine.formats.failures import observe
 from porcupine.formats.jepsen import exchanges_of, history_of, logged
 from porcupine.history import History
 
 
 def read(lines: Iterable[str]) -> History:
     """The history of a log. Raises HistoryError with the number of a broken line."""
-    return history_of(exchanges_of(logged(lines)), "cas-register")
+    exchanges = exchanges_of(logged(lines))
+    return observe(history_of(exchanges, "cas-register"), exchanges, "cas-register")[0]

@@ -1,6 +1,6 @@
 """A register with compare-and-swap.
 
-Calls: ``("read",)``, ``("write", value)``, ``("cas", expected, value)`` answered by True (swapped) or False.
+Calls: those of `Register`, and ``("cas", expected, value)`` answered by True (swapped) or False.
 A compare-and-swap of unknown outcome can only have changed anything where the expected value was there.
 """
 
@@ -18,7 +18,7 @@ class CasRegister(Register):
     name = "cas-register"
     about = "A register that can also swap its value if it holds an expected one."
 
-    # Each method says all of it, without the register's: the search calls them very often.
+    # Each method repeats the register's common cases: the search calls them very often.
 
     def step(self, state: Hashable, operation: Operation) -> Hashable | Rejected:
         match operation.call:
@@ -39,7 +39,7 @@ class CasRegister(Register):
                 if operation.response or operation.is_unknown:
                     return Rejected("it swapped, but the register holds another value", expected, state)
                 return state
-        raise ValueError(f"not an operation of a register: {operation.call!r}")
+        return super().step(state, operation)
 
     def writes(self, operation: Operation) -> Hashable:
         match operation.call:
@@ -58,13 +58,15 @@ class CasRegister(Register):
                 return wanted if operation.response or operation.is_unknown else ANYTHING
             case ("read",) if operation.is_ok:
                 return operation.response
+            case ("exists",) if operation.is_ok:
+                return ANYTHING
         return NOTHING
 
     def is_read(self, operation: Operation) -> bool:
         match operation.call:
             case ("cas", _, _):
                 return not operation.response and operation.is_ok
-            case ("read",):
+            case ("read" | "exists",):
                 return True
         return False
 

@@ -3,6 +3,8 @@
 Calls: ``("acquire",)`` and ``("release",)``. The holder is the client, so the models look at it. An
 operation of unknown outcome may have taken or freed the lock. With fencing an acquire is answered by its
 token, and each token is greater than every one before: a token that does not grow protects nothing.
+
+``("locked",)`` is answered by whether anybody holds the lock, ``("holds",)`` by whether the client does.
 """
 
 from __future__ import annotations
@@ -11,6 +13,18 @@ from collections.abc import Hashable
 
 from porcupine.history import Operation
 from porcupine.model import Model, Rejected
+
+_QUESTIONS = (("locked",), ("holds",))
+
+
+def _wrong_answer(holder: Hashable, operation: Operation) -> Rejected | None:
+    """Returns why the response to one of `_QUESTIONS` is wrong, or None if it is right."""
+    expected = holder != () if operation.call == ("locked",) else holder == (operation.client,)
+    if operation.is_unknown or operation.response == expected:
+        return None
+    return Rejected(
+        "the mutex is free" if holder == () else "the mutex is held", expected, operation.response
+    )
 
 
 class Mutex(Model[Hashable]):
@@ -33,7 +47,12 @@ class Mutex(Model[Hashable]):
                 if state == (operation.client,):
                     return ()
                 return Rejected("only the holder can release", state, (operation.client,))
+            case call if call in _QUESTIONS:
+                return _wrong_answer(state, operation) or state
         raise ValueError(f"not an operation of a mutex: {operation.call!r}")
+
+    def is_read(self, operation: Operation) -> bool:
+        return operation.call in _QUESTIONS
 
 
 FencedState = tuple[Hashable, int, int]
@@ -65,7 +84,12 @@ class FencedMutex(Model[FencedState]):
                 if holder != (operation.client,):
                     return Rejected("only the holder can release", holder, (operation.client,))
                 return ((), greatest, unseen)
+            case call if call in _QUESTIONS:
+                return _wrong_answer(holder, operation) or state
         raise ValueError(f"not an operation of a mutex with fencing: {operation.call!r}")
+
+    def is_read(self, operation: Operation) -> bool:
+        return operation.call in _QUESTIONS
 
     def sequence(self, operation: Operation) -> int | None:
         is_acquire = operation.call == ("acquire",) and operation.is_ok

@@ -1,6 +1,7 @@
 """A register: the last value written is the value read.
 
-Calls: ``("read",)`` answered by the value, ``("write", value)``.
+Calls: ``("read",)`` answered by the value, ``("write", value)``, ``("exists",)`` answered by whether the
+value is other than None.
 """
 
 from __future__ import annotations
@@ -8,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Hashable
 
 from porcupine.history import Operation
-from porcupine.model import NOTHING, LastWriter, Rejected
+from porcupine.model import ANYTHING, NOTHING, LastWriter, Rejected
 
 
 class Register(LastWriter[Hashable]):
@@ -30,6 +31,12 @@ class Register(LastWriter[Hashable]):
             case ("write", value):
                 written: Hashable = value
                 return written
+            case ("exists",):
+                if operation.is_unknown or operation.response == (state is not None):
+                    return state
+                return Rejected(
+                    "the register's existence is the other way round", state is not None, operation.response
+                )
         raise ValueError(f"not an operation of a register: {operation.call!r}")
 
     def initial_token(self) -> Hashable:
@@ -46,7 +53,9 @@ class Register(LastWriter[Hashable]):
         return NOTHING
 
     def reads(self, operation: Operation) -> Hashable:
+        if operation.call == ("exists",) and operation.is_ok:
+            return ANYTHING
         return operation.response if operation.call == ("read",) and operation.is_ok else NOTHING
 
     def is_read(self, operation: Operation) -> bool:
-        return operation.call == ("read",)
+        return operation.call in (("read",), ("exists",))

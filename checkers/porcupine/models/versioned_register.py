@@ -2,7 +2,7 @@
 
 Calls: ``("read",)`` answered by (version, value); ``("write", value)`` and ``("cas", expected, value)``
 answered by the new version. None stands for a version that was not reported. A swap that did not happen is a
-failed operation.
+failed operation, or is answered by False if it found another value. ``("exists",)`` is as for `Register`.
 """
 
 from __future__ import annotations
@@ -31,6 +31,14 @@ class VersionedRegister(Model[State]):
                 if operation.is_unknown or response in (state, (None, held)):
                     return state
                 return Rejected("the register holds another version or value", state, response)
+            case ("exists",):
+                if operation.is_unknown or response == (held is not None):
+                    return state
+                return Rejected("the register's existence is the other way round", held is not None, response)
+            case ("cas", expected, _) if response is False:
+                if expected != held:
+                    return state
+                return Rejected("it refused to swap, but the register holds the expected value", True, False)
             case ("cas", expected, _) if expected != held:
                 return Rejected("it swapped, but the register holds another value", expected, held)
             case ("write", value) | ("cas", _, value):
@@ -40,7 +48,14 @@ class VersionedRegister(Model[State]):
         raise ValueError(f"not an operation of a register: {operation.call!r}")
 
     def is_read(self, operation: Operation) -> bool:
-        return operation.call == ("read",)
+        match operation.call:
+            case ("cas", _, _):
+                return operation.response is False
+        return operation.call in (("read",), ("exists",))
+
+    def identity(self, operation: Operation) -> Hashable:
+        return super().identity(operation), operation.response is False  # in Python, False equals version 0
 
     def sequence(self, operation: Operation) -> int | None:
-        return operation.response if operation.is_ok and isinstance(operation.response, int) else None
+        version = operation.response
+        return version if operation.is_ok and type(version) is int else None

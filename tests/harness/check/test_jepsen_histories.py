@@ -3,6 +3,7 @@
 import gzip
 import json
 import re
+import shlex
 import subprocess
 import sys
 import threading
@@ -13,7 +14,7 @@ import pytest
 from gauntlet.harness import cli
 from porcupine import loading, progress
 from porcupine.__main__ import main
-from porcupine.formats import edn
+from porcupine.formats import detect, edn, failures
 
 VALID, INVALID, UNKNOWN, REFUSED = range(4)
 STALE = "write 4; write 5; read nil > 4"
@@ -98,6 +99,103 @@ def test_a_register_that_never_shows_nil_gets_a_hint(check):
     assert "--initial" not in check.said
 
 
+@pytest.mark.parametrize(
+    ("script", "value"),
+    [
+        ("read nil > 0; write 2; write 0", "0"),
+        ("cas [0 1]; read nil > 1; write 0", "0"),
+        ("cas [3 0] ! fail; read nil > 0", "0"),
+        ("read nil > 0; write 0 ! fail; read nil > 0", "0"),
+        ("write [:a 0] ! fail; read [:a nil] > [:a 0]; read [:b nil] > [:b 0]", "0"),
+        ('read nil > ""; write nil; read nil', '""'),
+        ("read nil > {:a [true -1.5 #{1/2}]}; write 2", "{:a [true -1.5 #{1/2}]}"),
+        ("txn [[:read :x nil] [:write :x 1]] > [[:read :x 7] [:write :x 1]]", "7"),
+        ("txn [[:r :x nil] [:w :x 1]] > [[:r :x :none] [:w :x 1]]", ":none"),
+    ],
+)
+def test_the_first_line_has_the_initial_value_that_explains_everything(check, script, value):
+    assert check(as_edn(script)) == INVALID
+    line = f"INVALID: valid with --initial {shlex.quote(value)};"
+    assert check.said.startswith(line)
+    assert check.said.count(line) == 2 or "porcupine has no model" in check.said
+    assert check(as_edn(script), "--initial", value) == VALID
+
+
+@pytest.mark.parametrize(
+    "script", [f"read nil > 0; {STALE}", "read [:a nil] > [:a 0]; read [:b nil]; write [:a 1]"]
+)
+def test_an_initial_value_that_explains_only_a_part_is_not_called_valid(check, script):
+    assert check(as_edn(script)) == INVALID
+    assert "valid with" not in check.said
+
+
+@pytest.mark.parametrize(
+    ("script", "flags", "named"),
+    [
+        ("write 5 ! fail; read nil > 5", "", "write(5)"),
+        ("write 5 ! fail; cas [5 6]; write 5", "", "write(5)"),
+        ("write 5 ! fail :not-found; read nil > 5", "", "write(5)"),
+        ("write [:k 5] ! fail; read [:k nil] > [:k 5]", "", "write(5)"),
+        ("cas [nil 5] ! fail; read nil > 5", "", "cas(None, 5)"),
+        ("write 1; cas [2 5] ! fail :precondition-failed; read nil > 5", "", "cas(2, 5)"),
+        ("write [nil 5] ! fail; read [nil nil] > [1 5]", "", "write(5)"),
+        ("txn [[:write :x 5]] ! fail; txn [[:read :x nil]] > [[:read :x 5]]", "", "w 'x' 5"),
+        ('put [1 "a"]; append [1 "ab"] ! fail; get [1 nil] > [1 "aab"]', "", "append('1', 'ab')"),
+        ("push 5 ! fail; pop nil > 5", "--model stack", "push(5)"),
+        ("enqueue 5 ! fail; dequeue nil > 5", "", "enqueue(5)"),
+        ("add 5 ! fail :not-found; read nil > [5]", "", "add(5)"),
+        ("add 5 ! fail; remove 4; read nil > [5]", "", "add(5)"),
+    ],
+)
+def test_a_failed_write_that_was_seen_is_named(check, tmp_path, script, flags, named):
+    assert check(as_edn(script), *flags.split(), "--html", str(tmp_path / "page.html")) == INVALID
+    first = check.said.split("\n")[0]
+    assert named in first
+    assert "failed" in first
+    assert "INVALID: aborted read" in check.said
+    assert not re.search(r"--initial [^)]", check.said)
+
+
+def test_a_transaction_whose_error_is_checked_is_still_an_aborted_one(check):
+    assert check(as_edn("txn [[:w :x 5]] ! fail :not-found; txn [[:r :x]] > [[:r :x 5]]")) == INVALID
+    assert "G1a" in check.said
+    assert "--initial" not in check.said
+
+
+def test_a_failed_write_of_a_repeated_value_is_named_as_a_suspect(check):
+    assert check(as_edn("write 5; write 6; write 5 ! fail; read nil > 5")) == INVALID
+    assert "the failed write(5) by client 3 (called at line 5)" in check.said
+    assert "aborted read" not in check.said
+
+
+@pytest.mark.parametrize(
+    ("write", "read"),
+    [("write 4", "read nil"), ("txn [[:w :x 4]]", "txn [[:r :x]]"), ("add 4; read nil > [4]", "read nil")],
+)
+def test_a_certificate_without_the_errors_holds_if_they_are_right(check, tmp_path, monkeypatch, write, read):
+    proof, absent = str(tmp_path / "proof"), f"{read} ! fail :key-does-not-exist"
+    for script, code, earlier in (
+        (f"{absent}; {write}", VALID, VALID),
+        (f"{write}; {absent}", INVALID, REFUSED),
+    ):
+        with monkeypatch.context() as patch:
+            patch.setattr(failures, "CLAIMS", {})
+            assert check(as_edn(script), "--certificate", proof) == VALID
+        assert check(as_edn(script), "--verify-certificate", proof) == earlier
+        assert check(as_edn(script), "--certificate", proof, "--html", str(tmp_path / "page.html")) == code
+        assert (":key-does-not-exist" in check.said) == (code == INVALID)
+        assert check(as_edn(script), "--verify-certificate", proof) == code
+
+
+@pytest.mark.parametrize("line", ["starting\n", "\n"])
+def test_a_late_first_event_names_the_limit_and_the_way_around_it(check, monkeypatch, line):
+    monkeypatch.setattr(detect, "LOOKED_AT", 1000)
+    assert check(line * 999 + as_log(STALE)) == INVALID
+    assert check(line * 1000 + as_log(STALE)) == REFUSED
+    assert check.said.count("limit of 1,000 lines: if one follows, give --format") == 2
+    assert check(line * 1000 + as_log(STALE), "--format", "jepsen-log") == INVALID
+
+
 def test_the_registers_of_transactions_may_start_at_0(check):
     history = as_edn(
         "txn [[:r :x nil] [:w :x 1]] > [[:r :x 0] [:w :x 1]]; txn [[:r :x nil]] > [[:r :x SEEN]]"
@@ -144,6 +242,40 @@ MEANINGS = [
     ('write 4; cas [4 5] ! fail [:precondition-failed "had 3"]', INVALID),
     ("write 4; cas [4 5] ! fail :key-does-not-exist", INVALID),
     ("write 3; cas [4 5] ! fail :precondition-failed", VALID),
+    ("write 4; read nil ! fail :key-does-not-exist", INVALID),
+    ("read nil ! fail :key-does-not-exist; write 4", VALID),
+    ("write 4; read nil ! info :key-does-not-exist", VALID),
+    ("write 4; read nil ! fail :node-not-found", VALID),
+    ('write 4; read nil ! fail "Key does not exist"', INVALID),
+    ("write 4; read nil ! fail {:type :rpc-error, :name :key-does-not-exist}", INVALID),
+    ("write 4; read nil > :not-found ! fail", INVALID),
+    ("write 4; write :not-found ! fail", VALID),
+    ("write 4; write 5 ! fail :my.db/not-found", INVALID),
+    ("write 3; cas [4 5] ! fail :key-does-not-exist", INVALID),
+    ("cas [nil 5] ! fail :key-does-not-exist; write 3", VALID),
+    ("write 4 ! fail :key-already-exists; write 3", INVALID),
+    ("write 3; write 4 ! fail :key-already-exists; cas [3 5]", VALID),
+    ("write [nil 4] > [1 4]; read [nil nil] ! fail :not-found", INVALID),
+    ("write [nil 4] > [1 4]; cas [nil [4 5]] ! fail :precondition-failed", INVALID),
+    ("write [nil 4] > [1 4]; cas [nil [3 5]] ! fail :precondition-failed", VALID),
+    ("write [nil 4] > [1 4]; write [nil 5] ! fail :key-exists", VALID),
+    ("txn [[:append 1 4]]; txn [[:append 1 5]] ! fail :key-does-not-exist", INVALID),
+    ("txn [[:r 1]] ! fail :key-does-not-exist; txn [[:append 1 4]]", VALID),
+    ("txn [[:w 1 4]]; txn [[:r 1] [:r 2]] ! fail :key-does-not-exist", VALID),
+    ("txn [[:write :x 4]]; txn [[:read :x nil]] ! fail :key-does-not-exist", INVALID),
+    ("add 4; get nil > 4; add 1 ! fail :not-found", INVALID),
+    ("get nil ! fail :not-found; add 4; get nil > 4", VALID),
+    ("add 4; read nil > [4]; read nil ! fail :not-found", INVALID),
+    ("add 4; remove 4 ! fail :not-found; read nil > [4]", INVALID),
+    ("add 4; remove 5 ! fail :not-found; add 4 ! fail :already-exists; read nil > [4]", VALID),
+    ("add 4 ! fail :already-exists; read nil > []", INVALID),
+    ("enqueue 4; enqueue 5 ! fail :not-found", INVALID),
+    ("enqueue 4; enqueue 5 ! fail :exhausted", VALID),
+    ("enqueue 4; drain nil ! fail :empty", INVALID),
+    ("acquire nil; release nil ! fail :not-held", INVALID),
+    ("acquire nil; release nil; acquire nil ! fail :already-held", INVALID),
+    ("release nil ! fail :not-held; acquire nil; acquire nil ! fail :already-held", VALID),
+    ("read nil > {0 9, 1 0}; read nil ! fail :not-found", INVALID),
     ("write 4 ! info; read nil ! fail", UNKNOWN),
     ("write 4 ! fail; read nil ! fail", VALID),
     ("enqueue 4 ! fail", UNKNOWN),
@@ -190,6 +322,13 @@ def test_the_meaning_is_the_same_in_every_notation_and_under_keys(check, script,
     ("script", "flags", "code"),
     [
         ("write [1 4]; write [2 5]; read nil ! info; read nil > [1 4]", "", VALID),
+        ("write [1 4]; read nil ! fail :not-found", "", VALID),
+        ("write [1 4]; write [2 4]; read nil > [2 nil] ! fail :not-found", "", INVALID),
+        ('put ["k" "a"]; get ["k" nil] ! fail :not-found', "", INVALID),
+        ('put ["k" "a"]; get ["j" nil] ! fail :not-found', "", VALID),
+        ("push 4; pop nil ! fail :not-found", "--model stack", INVALID),
+        ("acquire nil > 1; release nil ! fail :not-held", "--model fenced-mutex", INVALID),
+        ("add 4 ! fail :not-found; add 5", "--model set", UNKNOWN),
         ("write [1 4]; read [1 nil] > [2 4]", "", REFUSED),
         ('write :a; read nil > "a"', "", INVALID),
         ('write :a; write "a"; read nil > "a"', "", VALID),

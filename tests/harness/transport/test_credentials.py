@@ -30,5 +30,17 @@ def test_bad_credentials_are_not_repeated(tmp_path: Path, text: str) -> None:
     assert "hidden" not in str(caught.value)
 
 
+@pytest.mark.parametrize(
+    "line",
+    [b"password: hidden\n", b'password = "hidden', b"password = 'hidden\n", b'password = "hidden\xe9"'],
+)
+def test_a_syntax_error_has_its_line_and_not_its_text(tmp_path: Path, line: bytes) -> None:
+    file = tmp_path / "credentials.toml"
+    file.write_bytes(b'user = "bob"\r\n' + line)
+    with pytest.raises(CredentialsError, match="line 2: ") as caught:
+        Credentials.read(str(file), {})
+    assert "hidden" not in str(caught.value)
+
+
 def test_no_credentials() -> None:
     assert Credentials.read("", {}) == Credentials()

@@ -20,7 +20,7 @@ from gauntlet.checkers.txn.words import operation_text
 from gauntlet.checkers.verdict import Explanation, expectations_of
 from porcupine import explain
 from porcupine.history import Operation
-from porcupine.labels import moment
+from porcupine.labels import moment, with_failure
 from porcupine.models.keyed import On
 
 MOST_TOLD = 20
@@ -36,10 +36,10 @@ def describe(operation: Operation) -> str:
     if isinstance(call, CALLS):
         return operation_words(operation)
     if is_txn(operation):
-        return operation_text(operation)
+        return with_failure(operation, operation_text)
     if isinstance(call, On):
-        return f"{WORDS.describe(replace(operation, call=call.call))} on {call.key!r}"
-    return WORDS.describe(operation)
+        return f"{with_failure(replace(operation, call=call.call), WORDS.describe)} on {call.key!r}"
+    return with_failure(operation, WORDS.describe)
 
 
 def subject(operation: Operation) -> tuple[str, Hashable]:

@@ -25,7 +25,7 @@ from porcupine import evidence
 from porcupine.checking import Result
 from porcupine.checking import check as search
 from porcupine.gc_paused import gc_paused
-from porcupine.history import Operation, Outcome
+from porcupine.history import Operation, Outcome, failure_of
 from porcupine.labels import describe_fully
 from porcupine.model import Model
 from porcupine.search import Budget, Verdict
@@ -81,6 +81,17 @@ class Report:
 
 def say(operation: Operation) -> str:
     return describe_fully(operation, WORDS)
+
+
+def failed_writes(ops: Sequence[Op], name: str) -> dict[Hashable, Op]:
+    """Returns the first failed operation of that name for each element, even if its error made it a read."""
+    failed: dict[Hashable, Op] = {}
+    for op in ops:
+        if op.failed and op.name == name:
+            failed.setdefault(op.argument, op)
+        elif (failure := failure_of(op.operation)) and failure.call[0] == name:
+            failed.setdefault(failure.call[1], op)
+    return failed
 
 
 def objects(operations: Iterable[Operation], kind: str, names: Collection[str]) -> dict[Hashable, list[Op]]:

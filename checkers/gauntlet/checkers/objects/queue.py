@@ -35,7 +35,7 @@ from dataclasses import dataclass, field
 from gauntlet.checkers.check import STRICT, checker
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.objects import NEVER, Op, Report, by_end, judge_objects, say
+from gauntlet.checkers.objects import NEVER, Op, Report, by_end, failed_writes, judge_objects, say
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult
 from porcupine.models import Queue
@@ -110,15 +110,13 @@ def check_queue(ops: Sequence[Op], fifo: bool = True) -> Report:
 
 
 def _read(ops: Sequence[Op]) -> _History:
-    history = _History()
+    history = _History(failed=failed_writes(ops, "enqueue"))
     elements = history.elements
     for op in ops:
         ok, unknown = op.ok, op.unknown
         if op.name == "enqueue":
             if ok or unknown:
                 _of(elements, op.argument).added.append(op)
-            else:
-                history.failed[op.argument] = op
         elif unknown:
             history.unknown.append(op.call)
             history.drains_unknown |= op.name == "drain"

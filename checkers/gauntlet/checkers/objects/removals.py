@@ -30,7 +30,7 @@ from operator import itemgetter
 from typing import Any, Final
 
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.objects import Op, Report, say
+from gauntlet.checkers.objects import Op, Report, failed_writes, say
 from porcupine.history import Operation
 
 ADD, REMOVE, CONTAINS, READ = "add", "remove", "contains", "read"
@@ -46,7 +46,9 @@ def check_removals(ops: Sequence[Op], report: Report) -> None:
         if op.ok:
             events.append((op.end, True, number))
     events.sort(key=itemgetter(0, 1))  # equal times are concurrent: calls come first
-    sweep = _Sweep(report, {op.argument for op in ops if op.name == ADD and not op.failed})
+    sweep = _Sweep(
+        report, {op.argument for op in ops if op.name == ADD and not op.failed}, failed_writes(ops, ADD)
+    )
     for _, ended, number in events:
         if ended:
             sweep.ended(ops[number], number)
@@ -98,9 +100,10 @@ class _Side:
 
 
 class _Sweep:
-    def __init__(self, report: Report, ever: set[Hashable]) -> None:
+    def __init__(self, report: Report, ever: set[Hashable], failed: dict[Hashable, Op]) -> None:
         self.report = report
         self.ever = ever  # elements of adds that may have happened
+        self.failed = failed
         self.there, self.gone = _Side(), _Side()
         self.added: set[Hashable] = set()  # an add was called
         self.suspected: dict[int, tuple[list[Hashable], list[Hashable]]] = {}
@@ -143,8 +146,15 @@ class _Sweep:
 
     def _never_added(self, op: Op, elements: Iterable[Hashable]) -> None:
         for element in elements:
+            if (add := self.failed.get(element)) and add is not op and add.call <= op.end:
+                self._failed_add_seen(op.operation, element, add.operation)
+                continue
             label = Code.READ_FROM_FUTURE if element in self.ever else Code.ELEMENT_NEVER_ADDED
             self._add(label, f"shows {element!r}, which no client had tried to add", None, op.operation)
+
+    def _failed_add_seen(self, reader: Operation, element: Hashable, add: Operation) -> None:
+        text = f"{say(reader)} shows {element!r}, but {say(add)} had failed."
+        self.report.add(Code.FAILED_ADD_SEEN, lambda: text, add, reader)
 
     def _missed(self, op: Op, element: Hashable) -> None:
         before = self.there.holder[element]

@@ -33,7 +33,7 @@ from dataclasses import dataclass, field
 from gauntlet.checkers.check import STRICT, checker
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.objects import NEVER, Op, Report, judge_objects, say
+from gauntlet.checkers.objects import NEVER, Op, Report, failed_writes, judge_objects, say
 from gauntlet.checkers.objects.removals import check_removals
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.service.stats import quantiles
@@ -92,15 +92,13 @@ def check_set(ops: Sequence[Op]) -> Report:
         check_removals(ops, report)
         return report
     report.exact = True
-    history = _History()
+    history = _History(failed=failed_writes(ops, "add"))
     for op in ops:
         if op.name == "read":
             if op.ok:
                 history.reads.append(_Read(op, report))
         elif op.ok or op.unknown:
             history.adds.setdefault(op.argument, []).append(op)
-        else:
-            history.failed[op.argument] = op
     _shown(history, report)
     _missed(history, report)
     groups = _groups(history, report)

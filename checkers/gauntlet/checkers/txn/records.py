@@ -27,7 +27,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from porcupine.formats.events import UNTIMED
-from porcupine.history import Operation
+from porcupine.history import Operation, as_invoked, failure_of
 
 Key = Hashable
 Value = Hashable
@@ -101,6 +101,8 @@ def read_txns(operations: Iterable[Operation]) -> Txns:
         into = real if operation.is_ok or operation.is_unknown else failed
         txn = _txn(len(into), operation)
         into.append(txn)
+        if failure_of(operation):
+            failed.append(_txn(len(failed), as_invoked(operation)))
         for f, key, value in txn.micro:
             if f == READ:
                 continue

@@ -37,8 +37,9 @@ from porcupine.files import STDIN, TOO_DEEP, plain_or_gzip, read_lines
 from porcupine.formats import detect
 from porcupine.formats.events import TIMES
 from porcupine.formats.signatures import require_fit
-from porcupine.history import Operation
+from porcupine.history import History, Operation
 from porcupine.jsonl import read_records
+from porcupine.labels import ABORTED_READ
 from porcupine.loading import TXN, Loaded, Options, Source
 from porcupine.model import Model
 from porcupine.models import MODELS, Bank, by_name
@@ -355,6 +356,8 @@ def judge(saved: Saved, seconds: float | None, kernel: str | None, executor: Exe
             raise SavedError(f"{saved.path}: {error}") from error
         if verdict is Verdict.VALID and saved.loaded and (reason := saved.loaded.missing_evidence):
             verdict, checks = Verdict.UNKNOWN, [CheckResult(saved.model, Verdict.UNKNOWN, reason)]
+        if verdict is Verdict.INVALID and saved.loaded and saved.loaded.name == TXN:
+            _try_initial(saved, saved.loaded, seconds)
         return Judged(verdict, checks, time.monotonic() - begun)
     try:
         result = saved.loaded.check(
@@ -367,6 +370,21 @@ def judge(saved: Saved, seconds: float | None, kernel: str | None, executor: Exe
         raise SavedError(f"{saved.path}: {error}{where(error, saved.model.partition(':')[0])}") from error
     took = time.monotonic() - begun
     return Judged(result.verdict, [_as_check(saved, result, took)], took, result)
+
+
+def _with_history(saved: Saved, history: History) -> Saved:
+    """Returns a file of transactions or objects with other operations."""
+    run = Run(objects=loading.keys_as_tags(history), locate=True, isolation=saved.run.isolation)
+    return replace(saved, run=run, loaded=None)
+
+
+def _try_initial(saved: Saved, loaded: Loaded, seconds: float | None) -> None:
+    """Checks invalid transactions again if their registers seem to start at another value than nil."""
+    if values := loading.initials_of_transactions(loaded.history):
+        loaded.try_initials(
+            values, lambda other: judge(_with_history(saved, other.history), seconds, None, None).verdict
+        )
+        loaded.doubt_initial(values[0])
 
 
 def _as_check(saved: Saved, result: Result, seconds: float) -> CheckResult:
@@ -402,6 +420,8 @@ def _as_check(saved: Saved, result: Result, seconds: float) -> CheckResult:
                 summary = explanation["headline"] = (
                     f"{wrong.reason}: expected {wrong.expected}, got {wrong.got}"
                 )
+            if found.label == ABORTED_READ:  # the two operations alone do not show that one failed
+                explanation["headline"] = found.text.removesuffix(".")
             tell(explanation, saved.run)
     check = CheckResult(name, result.verdict, summary, details, explanation)
     details["cost"] = cost(check, saved.run, seconds)
@@ -430,8 +450,14 @@ def verify(saved: Saved, lines: Iterable[str]) -> tuple[Verdict, list[str]]:
     if saved.searched is not None and saved.loaded is not None:
         verdict, how = saved.loaded.recheck(records)
         return verdict, [how]
-    if saved.loaded and (reason := saved.loaded.missing_evidence):
-        raise CertificateError(f"it is inconclusive: {reason}")
+    if saved.loaded is not None:
+
+        def against(history: History) -> tuple[Verdict, str]:
+            found = certificates.recheck(records, _with_history(saved, history).run, saved.checks)
+            return worst(each.verdict for each in found), "; ".join(map(_in_a_line, found))
+
+        verdict, how = saved.loaded.certified(against, lambda: judge(saved, None, None, None).verdict)
+        return verdict, [how]
     if saved.model != AS_RUN:
         found = certificates.recheck(records, saved.run, saved.checks)
         return worst(each.verdict for each in found), [_in_a_line(each) for each in found]

@@ -85,8 +85,11 @@ def read_config(start: Path | None = None) -> Config:
     return Config()
 
 
-def read_toml(path: Path) -> dict[str, Any]:
-    """The one reader of TOML, within the limits of every file. OSError or ValueError."""
+def read_toml(path: Path, *, secret: bool = False) -> dict[str, Any]:
+    """The one reader of TOML, within the limits of every file. OSError or ValueError.
+
+    The error of a `secret` file has the number of the line, and nothing of its text.
+    """
     from porcupine.files import MAX_DEPTH, MIB, TOO_DEEP, read_document  # --help does without
 
     def parse(text: str) -> dict[str, Any]:
@@ -96,7 +99,11 @@ def read_toml(path: Path) -> dict[str, Any]:
         try:
             return tomllib.loads(text)
         except tomllib.TOMLDecodeError as error:
-            if place := re.search(r"\(at line (\d+),", str(error)):  # the line shows invisible characters
+            place = re.search(r"\(at line (\d+), column \d+\)$", str(error))
+            if secret:
+                number = place[1] if place else text.rstrip().count("\n") + 1
+                raise ValueError(f'line {number}: not valid TOML; a line is like name = "value"') from None
+            if place:  # the line shows invisible characters
                 line = redact(text.split("\n")[int(place[1]) - 1])
                 raise ValueError(f"{error}: {line[:80]!r}") from error
             raise

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from gauntlet.harness.errors import HarnessError, unknown
-from gauntlet.harness.settings.config import MAX_MIB, path_from, read_toml
+from gauntlet.harness.settings.config import path_from, read_toml
 from gauntlet.harness.text.redaction import remember
 from gauntlet.harness.transport.tls import Tls
 
@@ -55,13 +55,11 @@ class Credentials:
 
 def _read_file(path: Path) -> dict[str, str]:
     try:
-        found = read_toml(path)
+        found = read_toml(path, secret=True)
     except OSError as error:
         raise CredentialsError(f"{path} cannot be read: {error.strerror}") from error
-    except ValueError:  # its text may hold the password
-        raise CredentialsError(
-            f"{path} is no TOML in UTF-8 of at most {MAX_MIB} MiB and 100 levels"
-        ) from None
+    except ValueError as error:
+        raise CredentialsError(f"{path}: {error}") from None
     for name, value in found.items():
         if name not in NAMES:
             raise CredentialsError(f"{path}: {unknown('name', name, NAMES)}")

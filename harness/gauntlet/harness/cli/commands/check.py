@@ -306,6 +306,7 @@ def _results(history: Saved, judged: Judged, diagnosis: Diagnosis | None) -> dic
         "format": history.format,
         "model": history.model,
         "assumptions": history.loaded.assumptions if history.loaded else [],
+        "valid_with": (history.loaded and history.loaded.valid_with) or None,
         "operations": sum(CARRIED not in each.tags for each in history.operations),
         "watchers": len(history.run.watches),
         "explanation": judged.explanation,
@@ -325,6 +326,8 @@ def _words(history: Saved, judged: Judged, results: dict[str, Any], diagnosis: D
     count = len(history.operations)
     what = f"{count:,} operations" if count else f"{len(history.run.watches):,} watchers"
     headline, *story = _why(judged)
+    if history.loaded:
+        headline = history.loaded.headline(headline)
     said = [
         f"history      {what} in {history.path}, read as {FORMATS[history.format]} ({history.format})",
         *(f"assumed      {each}" for each in results["assumptions"]),
