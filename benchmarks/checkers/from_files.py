@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import random
 import re
 import resource
 import statistics
@@ -15,6 +16,7 @@ from typing import Any
 import tracks
 
 KEYS, OPERATIONS_A_KEY = 500, 200
+CLIENTS, VALUES, UNKNOWN = 10, 5, 0.01
 _VERDICT = re.compile(r"(?m)(?:^|: )((?:IN)?VALID):")
 
 
@@ -34,10 +36,52 @@ def large_history() -> Iterator[str]:
                 (operation.call_time_ns, 1, "invoke", asked),
                 (ended, 0, kind, shown),
             ):
-                line = f"{{:process {process}, :type :{name}, :f :{call[0]}, :key {key}, :value {value}}}\n"
-                events.append((at, order, line))
+                events.append((at, order, _line(process, name, call[0], key, value)))
         first_process += OPERATIONS_A_KEY
         yield from (line for *_, line in sorted(events))
+
+
+def overlapping_history() -> Iterator[str]:
+    """Yields the EDN of as many operations by clients that go on to the next register without waiting for
+    each other. Reads, writes and swaps are equally likely, and a random client takes each next step."""
+    rng = random.Random(7)
+    registers: dict[int, int] = {}
+    keys = (key for key in range(KEYS) for _ in range(OPERATIONS_A_KEY))
+
+    def client(process: int) -> Iterator[str]:
+        """Takes three steps for an operation: its invocation, its effect (no line) and its completion."""
+        for key in keys:
+            function = rng.choice(("read", "write", "cas"))
+            written, expected, swapped = (rng.randrange(VALUES) for _ in range(3))
+            value = {"read": "nil", "write": written, "cas": f"[{expected} {swapped}]"}[function]
+            yield _line(process, "invoke", function, key, value)
+            kind = "ok"
+            if function == "read":
+                value = registers.get(key, "nil")
+            elif function == "write":
+                registers[key] = written
+            elif registers.get(key) == expected:
+                registers[key] = swapped
+            else:
+                kind = "fail"
+            yield ""
+            if function != "read" and rng.random() < UNKNOWN:
+                yield _line(process, "info", function, key, value)
+                process += CLIENTS
+            else:
+                yield _line(process, kind, function, key, value)
+
+    clients, finished = [client(process) for process in range(CLIENTS)], set[int]()
+    while len(finished) < CLIENTS:
+        number = rng.randrange(CLIENTS)
+        if (line := next(clients[number], None)) is None:
+            finished.add(number)
+        else:
+            yield line
+
+
+def _line(process: int, kind: str, function: str, key: int, value: object) -> str:
+    return f"{{:process {process}, :type :{kind}, :f :{function}, :key {key}, :value {value}}}\n"
 
 
 def _cpu(command: Sequence[object], kernel: str) -> tuple[float, list[str]]:
@@ -55,6 +99,8 @@ def _cpu(command: Sequence[object], kernel: str) -> tuple[float, list[str]]:
 def table(program: Path, module: Path, kernels: Sequence[str], rounds: int) -> list[str]:
     data, large = module / "test_data", program.with_name("large.edn")
     large.write_text("".join(large_history()), encoding="utf-8")
+    overlapping = program.with_name("overlapping.edn")
+    overlapping.write_text("".join(overlapping_history()), encoding="utf-8")
     logs = sorted(path for path in data.glob("jepsen/*.log") if path.stat().st_size)
     files = {
         f"{len(logs)} Jepsen logs, in one command": logs,
@@ -62,6 +108,7 @@ def table(program: Path, module: Path, kernels: Sequence[str], rounds: int) -> l
         f"{KEYS * OPERATIONS_A_KEY:,} operations on {KEYS} registers, {large.stat().st_size / 1e6:.0f} MB": [
             large
         ],
+        "as many, a third each of reads, writes and swaps": [overlapping],
     }
     ours = [sys.executable, "-m", "gauntlet.harness", "check"]
     rows = [

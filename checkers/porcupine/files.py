@@ -55,8 +55,19 @@ class _Peeked(io.RawIOBase):
 def read_lines(path: Path | str, limit: int = MAX_FILE, *, strict: bool = True) -> Generator[str]:
     """The lines of a file of at most `limit` characters. Unless `strict`, bytes that are not UTF-8 become
     lone surrogates, which suits logs."""
-    lines = chain.from_iterable(_blocks(path, limit))
-    yield from only_utf8(lines) if strict else lines
+    yield from lines_of(read_blocks(path, limit), strict)
+
+
+def lines_of(blocks: Iterable[list[str]], strict: bool) -> Iterator[str]:
+    """Returns the lines in the blocks of `read_blocks`. `strict` is as for `read_lines`."""
+
+    def checked() -> Iterator[Iterable[str]]:
+        number = 1
+        for block in blocks:
+            yield block if "".join(block).isascii() else only_utf8(block, number)
+            number += len(block)
+
+    return chain.from_iterable(checked() if strict else blocks)
 
 
 def read_document(path: Path | str, parse: Callable[[str], T], limit: int = MAX_LINE) -> T:
@@ -93,9 +104,9 @@ def check_depth(value: object, line: int | None = None) -> None:
     raise HistoryError(TOO_DEEP, line)
 
 
-def only_utf8(lines: Iterable[str]) -> Iterator[str]:
+def only_utf8(lines: Iterable[str], start: int = 1) -> Iterator[str]:
     """Passes on lines that were read without `strict`. HistoryError for the first that was not UTF-8."""
-    for number, line in enumerate(lines, start=1):
+    for number, line in enumerate(lines, start):
         if not line.isascii():
             try:
                 line.encode()
@@ -105,8 +116,8 @@ def only_utf8(lines: Iterable[str]) -> Iterator[str]:
         yield line
 
 
-def _blocks(path: Path | str, limit: int) -> Iterator[list[str]]:
-    """Of whole lines."""
+def read_blocks(path: Path | str, limit: int = MAX_FILE) -> Iterator[list[str]]:
+    """Yields the lines of a file, a few thousand characters at a time."""
     with ExitStack() as opened:
         source = _Peeked(sys.stdin.buffer if str(path) == STDIN else opened.enter_context(open(path, "rb")))
         try:
@@ -116,7 +127,9 @@ def _blocks(path: Path | str, limit: int) -> Iterator[list[str]]:
             size = number = 0
             longest = min(limit, MAX_LINE)
             while block := text.read(min(_BLOCK, longest)):
-                lines = io.StringIO(block).readlines()
+                lines = block.splitlines(keepends=True)
+                if len(lines) != block.count("\n", 0, -1) + 1:  # it also splits at form feeds and the like
+                    lines = io.StringIO(block).readlines()
                 if not block.endswith("\n"):
                     lines[-1] += text.readline(longest + 1 - len(lines[-1]))
                 size, number = size + sum(map(len, lines)), number + len(lines)

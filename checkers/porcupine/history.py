@@ -147,7 +147,7 @@ def validate(operations: Sequence[Operation]) -> None:
     for operation in operations:
         returned = operation.return_time_ns
         try:
-            hash(operation.call), hash(operation.response)
+            hash((operation.call, operation.response))
         except TypeError as error:
             what = f"{_where(operation)} returned {operation.response!r}"
             raise HistoryError(f"{what}: {error}; give tuples for lists, and frozensets for sets") from error

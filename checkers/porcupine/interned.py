@@ -14,6 +14,7 @@ from porcupine.history import Operation, Outcome
 from porcupine.model import LastWriter, Model, OneOf, Rejected
 
 REJECTED = -1
+_OK = Outcome.OK  # a member costs more to look up through its class
 Step = int | tuple[int, ...]
 
 
@@ -66,7 +67,7 @@ class Interned:
         """The number of those that behave as this one does in every state."""
         key: Hashable
         if self._plain_identity:
-            key = (operation.call, operation.response, operation.outcome is Outcome.OK)
+            key = (operation.call, operation.response, operation.outcome is _OK)
         else:
             key = self._model.identity(operation)
         kind = self._kinds.get(key)

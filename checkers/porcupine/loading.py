@@ -14,7 +14,7 @@ from typing import Any, Final
 from porcupine.certificate import recheck_lines
 from porcupine.checking import Result, check
 from porcupine.escape import printable
-from porcupine.files import only_utf8, plain_or_gzip, read_lines
+from porcupine.files import lines_of, plain_or_gzip, read_blocks
 from porcupine.formats import detect, edn, failures, signatures
 from porcupine.formats.independent import Exchange, is_transaction
 from porcupine.formats.jepsen import Event, has_versions
@@ -66,8 +66,8 @@ class Source:
     """A file whose beginning can be examined several times, although it is read only once."""
 
     def __init__(self, path: Path) -> None:
-        self._rest = read_lines(path, strict=False)
-        self._head: list[str] = []
+        self._rest = read_blocks(path)
+        self._head: list[list[str]] = []
         if not any(line.strip() for line in islice(self.peek(), detect.LOOKED_AT)) and not self._is_long():
             raise HistoryError("the file is empty")
 
@@ -76,15 +76,15 @@ class Source:
         return next(islice(self.peek(), detect.LOOKED_AT, None), None) is not None
 
     def peek(self) -> Iterator[str]:
-        yield from self._head
-        for line in self._rest:
-            self._head.append(line)
-            yield line
+        yield from chain.from_iterable(self._head)
+        for block in self._rest:
+            self._head.append(block)
+            yield from block
 
     def lines(self, strict: bool = True) -> Iterator[str]:
         """All lines, once."""
-        lines, self._head = chain(self._head, self._rest), []
-        return only_utf8(lines) if strict else lines
+        blocks, self._head = chain(self._head, self._rest), []
+        return lines_of(blocks, strict)
 
     def format(self, given: str) -> str:
         """One of `detect.FORMATS`: the given one, or for "auto" the one that the content has."""

@@ -10,6 +10,7 @@ placed.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import chain, repeat
 from operator import attrgetter
 from typing import Any
 
@@ -17,6 +18,7 @@ from porcupine.history import Operation, Outcome
 from porcupine.interned import REJECTED, Interned
 from porcupine.intervals import NEVER
 from porcupine.model import Model
+from porcupine.models import CasRegister, Register
 from porcupine.pool import Pool
 from porcupine.search_result import BYTES_PER_CONFIGURATION, STUCK_KEPT, DeadEnd, SearchResult, Stats, Verdict
 
@@ -27,15 +29,15 @@ QUIET = REJECTED - 1  # a step that leaves every state as it is
 _BITS = [1 << position for position in range(OPERATIONS + 1)]
 _BY_CALL, _BY_RETURN = attrgetter("call_time_ns"), attrgetter("return_time_ns")
 _OK, _UNKNOWN = Outcome.OK, Outcome.UNKNOWN
-_BEYOND = float("nan")  # the call of what comes after the last operation: neither before nor after anything
+_FEW_KINDS = (Register, CasRegister)  # their tests repeat a few values, so equal operations share their steps
 
 Order = tuple[int, "Order"] | None
 """What was placed last, and what before it. Numbers of required operations, -1-j for pool.operations[j]."""
 Branch = tuple[float, int, int]
 """(the greatest is tried last, operation or pool group, following state); they are taken from the end."""
-Frame = tuple[int, int, int, Order, int, list[int] | None, float, list[Branch]]
-"""(first not placed, placed, used, order, state, the operations that may come next, when the first of them
-returned, branches not tried). Without those operations its unknown ones are among the branches already."""
+Frame = tuple[int, int, int, Order, int, list[int], float, list[Branch], bool]
+"""(first not yet met, placed, used, order, state, the operations that may come next, when the first of them
+returned, branches not tried, whether unknown operations are still to be added to those)."""
 
 
 def quick(
@@ -54,7 +56,11 @@ class _Quick:
         self.model = model
         self.required = [operation for operation in ordered if operation.outcome is _OK]
         self.interned = Interned(model, memory=memory)
-        self.interned.kinds += self.required  # each its own kind: most are met only once
+        if type(model) in _FEW_KINDS:
+            self.kinds = list(map(self.interned.kind_of, self.required))
+        else:
+            self.interned.kinds += self.required  # each its own kind: most are met only once
+            self.kinds = list(range(len(self.required)))
         unknown = [operation for operation in ordered if operation.outcome is _UNKNOWN]
         self.pool = Pool(unknown, map(_BY_CALL, unknown), model, self.interned)
         self.remembered = self.width = 0
@@ -63,48 +69,51 @@ class _Quick:
     def run(self, most: int) -> SearchResult:
         required, interned, model, pool, bits = self.required, self.interned, self.model, self.pool, _BITS
         calls: list[float] = list(map(_BY_CALL, required))
-        calls.append(_BEYOND)
+        kinds, count = self.kinds, len(required)
         ends: list[float] = list(map(_BY_RETURN, required))
         rank = self._ranks(ends)
         rows, pooled = interned.rows, bool(pool.groups)
         stack: list[Frame] = []
         seen: dict[tuple[int, int], tuple[int, ...]] = {}
-        base = placed = used = state = visited = 0
+        arrived = placed = used = state = visited = 0
+        pending: list[int] = []
+        number = -1  # what was placed last
         order: Order = None
         best, best_order, best_ends = -NEVER, order, self.best_ends
         while True:
             visited += 1
-            while placed & bits[base]:
-                base += 1
             row = rows.get(state)
             if row is None:
                 row = interned.row(state)
-            first, position = NEVER, base
+            first, waiting, pending = NEVER, pending, []
             branches: list[Branch] = []
-            pending: list[int] = []
-            while calls[position] <= first:
-                if not placed & bits[position]:
-                    step = row.get(position)
-                    if step is None:
-                        step = interned.ask(row, state, position)
-                        if step != REJECTED and model.is_read(required[position]):
-                            if step != state:
-                                raise interned.no_read(position)
-                            step = row[position] = QUIET
-                    if step == QUIET:
-                        placed |= bits[position]
-                        order = (position, order)
-                        position += 1
-                        continue
-                    pending.append(position)
-                    if ends[position] < first:
-                        first = ends[position]
-                    if step != REJECTED:
-                        if isinstance(step, int):
-                            branches.append((rank[position], position, step))
-                        else:
-                            branches += [(rank[position], position, each) for each in step]
-                position += 1
+            for position in chain(waiting, range(arrived, count)):
+                if position == number:
+                    continue
+                if calls[position] > first:
+                    arrived = position
+                    break
+                step = row.get(kinds[position])
+                if step is None:
+                    step = interned.ask(row, state, kinds[position])
+                    if step != REJECTED and model.is_read(required[position]):
+                        if step != state:
+                            raise interned.no_read(kinds[position])
+                        step = row[kinds[position]] = QUIET
+                if step == QUIET:
+                    placed |= bits[position]
+                    order = (position, order)
+                    continue
+                pending.append(position)
+                if ends[position] < first:
+                    first = ends[position]
+                if step != REJECTED:
+                    if isinstance(step, int):
+                        branches.append((rank[position], position, step))
+                    else:
+                        branches += zip(repeat(rank[position]), repeat(position), step)
+            else:
+                arrived = count
             if not pending:
                 return self._finish(Verdict.VALID, visited, order)
             if first >= best:
@@ -115,7 +124,7 @@ class _Quick:
                     best_ends.append((state, pending))
             if visited >= most:
                 return self._finish(Verdict.UNKNOWN, visited, best_order)
-            if len(pending) == 1 == len(branches) and pool.ignored(pending[0]):
+            if len(pending) == 1 == len(branches) and pool.ignored(kinds[pending[0]]):
                 _, number, state = branches[0]  # there is nothing else to try
                 placed |= bits[number]
                 order = (number, order)
@@ -134,20 +143,19 @@ class _Quick:
                 if len(branches) > 1:
                     branches.sort(reverse=True)
                 if branches or pooled:
-                    left = pending if pooled else None
-                    stack.append((base, placed, used, order, state, left, first, branches))
+                    stack.append((arrived, placed, used, order, state, pending, first, branches, pooled))
             while True:
                 if not stack:
                     return self._finish(Verdict.INVALID, visited, best_order)
-                base, placed, used, order, state, left, first, branches = stack[-1]
+                arrived, placed, used, order, state, pending, first, branches, unknown_left = stack[-1]
                 if branches:
                     break
                 stack.pop()
-                if left is not None:
-                    worth = pool.branches(state, used, left, first)
+                if unknown_left:
+                    worth = pool.branches(state, used, list(map(kinds.__getitem__, pending)), first)
                     if worth:
                         branches = [(0, branch, after) for branch, after in reversed(worth)]
-                        stack.append((base, placed, used, order, state, None, first, branches))
+                        stack.append((arrived, placed, used, order, state, pending, first, branches, False))
                         break
             _, number, state = branches.pop()
             if number < 0:

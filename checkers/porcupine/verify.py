@@ -11,7 +11,7 @@ from typing import Any
 from porcupine.history import Operation, Outcome
 from porcupine.model import Model, OneOf, Rejected
 
-_OK = Outcome.OK
+_OK, _UNKNOWN = Outcome.OK, Outcome.UNKNOWN
 
 
 class CertificateError(AssertionError):
@@ -32,7 +32,7 @@ def verify(operations: Sequence[Operation], order: Sequence[Operation], model: M
     if not needed <= placed:
         missing = [operation for operation in operations if id(operation) in needed - placed]
         raise CertificateError(f"{len(missing)} operations are not placed, the first: {missing[0]!r}")
-    if not placed <= needed | {id(operation) for operation in operations if operation.is_unknown}:
+    if not placed - needed <= {id(operation) for operation in operations if operation.outcome is _UNKNOWN}:
         raise CertificateError("an operation is placed that is not in the history, or that failed")
 
     earliest_return = float("inf")
@@ -42,7 +42,7 @@ def verify(operations: Sequence[Operation], order: Sequence[Operation], model: M
                 f"an operation that returned before its call is placed after {operation!r}"
             )
         returned = operation.return_time_ns
-        if returned is not None and returned < earliest_return and operation.is_ok:
+        if returned is not None and returned < earliest_return and operation.outcome is _OK:
             earliest_return = returned
 
     state, step = model.init(), model.step

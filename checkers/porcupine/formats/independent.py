@@ -52,9 +52,11 @@ def is_transaction(value: object) -> bool:
 
 def key_of(event: Event) -> Hashable:
     """The key, if the value can be read as ``[key value]``; else None."""
-    if not is_pair(event.value) or is_transaction(event.value):
+    if not is_pair(event.value):
         return None
     key, value = event.value
+    if isinstance(key, tuple) and is_transaction(event.value):
+        return None
     if (event.function == "cas" and not is_pair(value)) or (
         event.function == "txn" and not is_transaction(value)
     ):
@@ -83,13 +85,19 @@ def split_keys(exchanges: Sequence[Exchange]) -> None:
     for each, key in zip(exchanges, keys, strict=True):
         if each.completion is not None and is_pair(value := each.completion.value):
             if value[0] == key:
-                each.completion = each.completion._replace(key=key, value=value[1])
+                each.completion = _on_key(each.completion, key, value[1])
             elif each.ok:
                 reason = f"the operation was invoked on key {key!r} and completes on key {value[0]!r}"
                 raise HistoryError(reason, each.completion.line)
         value = each.invocation.value
         each.has_known_key = value is not None or (each.completion or each.invocation).key is not None
-        each.invocation = each.invocation._replace(key=key, value=value and value[1])
+        each.invocation = _on_key(each.invocation, key, value and value[1])
+
+
+def _on_key(event: Event, key: Hashable, value: object) -> Event:
+    """Returns the event with this key and value, several times as fast as `Event._replace`."""
+    line, process, kind, function, _, _, error = event
+    return tuple.__new__(Event, (line, process, kind, function, value, key, error))
 
 
 def _nest_flat_swaps(exchanges: Sequence[Exchange]) -> None:

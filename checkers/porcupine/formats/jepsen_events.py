@@ -97,7 +97,7 @@ _remembered = lru_cache(maxsize=4096)(_columns)
 
 def from_edn(lines: Iterable[str]) -> Iterator[Event]:
     """The events of an EDN history, one map each, with or without a vector around them; read line by line."""
-    reader, shapes, values = edn.Reader(unwrap=True), regular.Shapes(), regular.Values({None: None})
+    reader, shapes, values = edn.Reader(unwrap=True), regular.Shapes(), regular.Values({"": None})
     usable: Iterable[regular.Shape] = ()
     number, new = 0, tuple.__new__
     try:

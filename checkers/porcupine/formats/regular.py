@@ -14,19 +14,21 @@ from typing import Any, Final
 from porcupine.files import MAX_DEPTH
 from porcupine.formats import edn
 
-_MOST_SHAPES: Final = 12
+_MOST_SHAPES: Final = 20
 _MOST_TRIES: Final = 200  # to learn one
 _MOST_TEXTS: Final = 50_000  # whose values are remembered
 _LONGEST_TEXT: Final = 40
 
-_NAME: Final = r"[\w-]++"
+_NAME: Final = "[a-zA-Z0-9_-]++"
 _SCALAR: Final = rf'-?\d{{1,20}}+|:{_NAME}|nil|true|false|"[^"\\]*"'
 _VALUE: Final = rf"{_SCALAR}|\[.*\]|#\{{.*\}}"
 _FIELDS: Final = {
-    "process": r"(?P<process>\d{1,20})",
+    "process": "(?P<process>[0-9]{1,20}+)",
     **{name: rf":(?P<{name}>{_NAME})" for name in ("type", "f")},
     **{name: rf"(?P<{name}>{_VALUE})" for name in ("value", "key", "error")},
 }
+_PRINTED_FIELDS: Final = _FIELDS | {name: rf"(?P<{name}>[^,}}]++)" for name in ("value", "key", "error")}
+_PRINTED_NUMBER: Final = "[0-9]{1,20}+"  # of any other field, such as :time or :index
 _TOKEN: Final = re.compile(
     r'(\[[-\w:, ]*\])|([-\w:]+)(?![^ ,\]])|("[^"\\]*")|(#\{[-\w:, ]*\})|([^ ,])', re.ASCII
 )
@@ -73,22 +75,27 @@ class Values(dict[str | None, Any]):
     """`value_of` each text, remembered if it is short."""
 
     def __missing__(self, text: str) -> object:
-        value = int(text) if text.isdecimal() else value_of(text)
+        value = int(text) if text.isdecimal() and len(text) <= _LONGEST_TEXT else value_of(text)
         if len(text) <= _LONGEST_TEXT and len(self) < _MOST_TEXTS:
             self[text] = value
         return value
 
 
-class Shapes(dict[tuple[str, ...], Shape]):
-    """Of one file, by the names of the fields."""
+class Shapes(dict[str, Shape]):
+    """Of one file, by their patterns."""
 
     _tries = 0
 
     def learn(self, line: str) -> None:
         self._tries += 1
         if self._tries <= _MOST_TRIES and len(self) < _MOST_SHAPES and (names := _names(line)):
-            pattern = _shape(names)
-            self[names] = pattern.fullmatch, itemgetter(*(pattern.groupindex[name] - 1 for name in _FIELDS))
+            pattern = _printed_shape(names)
+            if not pattern.fullmatch(line) or pattern.pattern in self:
+                pattern = _shape(names)
+            self[pattern.pattern] = (
+                pattern.fullmatch,
+                itemgetter(*(pattern.groupindex[name] - 1 for name in _FIELDS)),
+            )
 
 
 def _names(line: str) -> tuple[str, ...]:
@@ -103,5 +110,16 @@ def _names(line: str) -> tuple[str, ...]:
 
 def _shape(names: tuple[str, ...]) -> re.Pattern[str]:
     fields = "[, ]++".join(f":{name} {_FIELDS.get(name) or f'(?:{_SCALAR})'}" for name in names)
-    absent = "".join(f"(?P<{name}>(?!))?" for name in _FIELDS if name not in names)
-    return re.compile(rf"[ \t]*(?:#[a-z][\w.]* ?)?\{{{fields}\}}[, \r\n]*{absent}", re.ASCII)
+    return re.compile(rf"[ \t]*(?:#[a-z][\w.]* ?)?\{{{fields}\}}[, \r\n]*{_absent(names)}", re.ASCII)
+
+
+def _printed_shape(names: tuple[str, ...]) -> re.Pattern[str]:
+    """Returns a pattern for the way in which Clojure prints a flat map. Having no alternatives, it matches
+    twice as fast as `_shape`. Whether the text up to a comma is one value is left to `value_of`."""
+    fields = ", ".join(f":{name} {_PRINTED_FIELDS.get(name, _PRINTED_NUMBER)}" for name in names)
+    return re.compile(rf"\{{{fields}\}}\n{_absent(names)}", re.ASCII)
+
+
+def _absent(names: tuple[str, ...]) -> str:
+    """Returns an empty group for each field that the line lacks."""
+    return "".join(f"(?P<{name}>)" for name in _FIELDS if name not in names)

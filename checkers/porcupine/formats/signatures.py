@@ -56,14 +56,14 @@ def micros_of(fields: Any) -> list[tuple[str, Hashable, Hashable]]:
 def require_fit(operations: Sequence[Operation], model: str) -> None:
     """HistoryError for the first operation that the model does not have, even one that no search reaches."""
     arguments = ARGUMENTS[model]
-    lists = {
-        key for each in operations if model == "txn" for f, key, _ in micros_of((each.call,)) if f == "append"
-    }
+    responses = {function: fits for (name, function), fits in _RESPONSES.items() if name == model}
+    transactions = operations if model == "txn" else ()
+    lists = {key for each in transactions for f, key, _ in micros_of((each.call,)) if f == "append"}
     for each in operations:
         call: Any = each.call.call if isinstance(each.call, On) else each.call
         if not (isinstance(call, tuple) and call and arguments.get(call[0]) == len(call) - 1):
             reason = f"{reprlib.repr(call)} is no operation of a {model}, which has {', '.join(arguments)}"
-        elif each.is_ok and (fits := _RESPONSES.get((model, call[0]))) and not fits(each.response):
+        elif (fits := responses.get(call[0])) and each.is_ok and not fits(each.response):
             reason = f"{call[0]} of a {model} cannot return {reprlib.repr(each.response)}"
         elif lists and any(
             f == "r" and key in lists and not isinstance(value, tuple | None)

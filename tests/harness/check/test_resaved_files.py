@@ -1,6 +1,8 @@
 """Fault plans and bench baselines after an editor or a JSON tool has saved them again."""
 
 import json
+import re
+from pathlib import Path
 
 import pytest
 from gauntlet.harness.bench.cells import cell_of
@@ -25,6 +27,14 @@ def test_a_plan_in_another_encoding(tmp_path, encoding, end):
 def test_a_plan_beyond_a_limit(tmp_path, start, piece):
     (tmp_path / "plan").write_text(start + piece * 20_000)
     with pytest.raises(FaultSpecError, match="than the limit of"):
+        read_plan(tmp_path / "plan", ["m1"], "1", [COMMANDS])
+
+
+def test_the_limit_of_a_plan_is_the_one_in_the_manual(tmp_path):
+    manual = (Path(__file__).parents[3] / "docs/test/histories.md").read_text()
+    limit = int(re.search(r"a fault plan.*\| (\d+) MiB", manual)[1])
+    (tmp_path / "plan").write_text(PLAN.ljust((limit << 20) + 1, "#"))
+    with pytest.raises(FaultSpecError, match=f"limit of {limit} MiB"):
         read_plan(tmp_path / "plan", ["m1"], "1", [COMMANDS])
 
 
