@@ -152,7 +152,7 @@ class Loaded:
             most = _RETRY_CONFIGURATIONS + _RETRY_PER_OPERATION * len(self.history)
             seconds = max(0.0, deadline - clock()) if clock and deadline is not None else None
             left = replace(budget, configurations=budget.configurations or most, seconds=seconds)
-            brief = options | {"budget": left, "explained": False, "first_failure": True}
+            brief: dict[str, Any] = options | {"budget": left, "explained": False, "first_failure": True}
             return check(other.history, other.searched(), **brief).verdict
 
         if result.verdict is Verdict.INVALID:
@@ -215,7 +215,7 @@ class Loaded:
 
 
 def _suspected_writes(result: Result) -> Iterator[str]:
-    """Names the failed writes of what the unexplained operation saw, where others wrote that value too."""
+    """Names a failed write of what the unexplained operation saw, where others wrote that value too."""
     part = result.failed[0]
     if part.found.frontier is None:
         return
@@ -227,7 +227,7 @@ def _suspected_writes(result: Result) -> Iterator[str]:
 
 
 def _reads_unwritten_value(result: Result) -> bool:
-    """Returns whether the violation is an early read of an unwritten value, and none such saw nil."""
+    """Returns whether the violation is an early read of an unwritten value, and no early read saw nil."""
     found, part = result.explanation, result.failed[0]
     if (
         found is None

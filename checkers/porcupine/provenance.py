@@ -99,6 +99,8 @@ def _seen(operation: Operation, model: Model[Any]) -> list[Value]:
             return [(None, value) for value in response[1:]]
         case _, ("read" | "dequeue" | "pop",):
             return [(None, response)]
+        case "cas-register", ("cas", _, _) if not response:
+            return []
         case _, ("cas", expected, _) if response is not False:
             return [(None, expected)]
         case _, ("txn", _):
