@@ -14,10 +14,10 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.bench import steps
-from gauntlet.harness.bench.compare import _write_all
 from gauntlet.harness.bench.job import Job, Measured, histogram
 from gauntlet.harness.bench.loads import LOADS, PUT, RANGE, TXN, Load, Sizes
 from gauntlet.harness.bench.loops import Answer, Calls, Window
+from gauntlet.harness.bench.requests import write_keys
 from gauntlet.workloads.workload import Workload, step
 from support.one_member import alone, run_member
 
@@ -82,7 +82,7 @@ def test_every_load_is_served(tmp_path: Path) -> None:
         channels = [Http2Channel(f"http://127.0.0.1:{client}") for _ in range(2)]
         for channel in channels:
             await channel.ready()
-        await _write_all(channels[0], SIZES)
+        await write_keys(channels[0], SIZES)
         for name, kind in LOADS.items():
             load = kind(SIZES)
             said[name] = await carry_out(load, await load.begin(channels))

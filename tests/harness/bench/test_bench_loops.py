@@ -109,7 +109,7 @@ def test_the_rate_is_what_ended_in_the_window() -> None:
 def test_who_is_refused_rests() -> None:
     tally = played(Server(Time(), refuses=True), callers=1)
     assert tally.errors == {"UNAVAILABLE: no leader": pytest.approx(50, abs=1)}
-    assert not tally.latencies
+    assert set(tally.latencies) == {NEVER}
     assert tally.within == 0
 
 

@@ -69,6 +69,7 @@ class Http2Channel:
         self._next_dial = 0.0
         self._heads: dict[tuple[str, float | None, Metadata], bytes] = {}
         self._closed = False
+        self.token = ""  # If it is set, every call shows it.
 
     async def ready(self) -> None:
         """Returns once a connection stands."""
@@ -97,7 +98,12 @@ class Http2Channel:
         if connection.full:
             raise RpcError(Code.RESOURCE_EXHAUSTED, "too many calls for one connection", definite=True)
         table = connection.table
-        head = table.blocks.get(path) or table.encode(path, request_fields(self._origin, path))
+        head = table.blocks.get(path + self.token)
+        if head is None:
+            fields = request_fields(self._origin, path)
+            if self.token:
+                fields.append((b"token", self.token.encode()))
+            head = table.encode(path + self.token, fields)
         connection.begin(UnaryCall(connection, path, None, done), head, request)
 
     async def stream(self, path: str, timeout: float | None = None, metadata: Metadata = ()) -> ClientStream:
@@ -136,6 +142,8 @@ class Http2Channel:
             connection.close(failure or RpcError(Code.CANCELLED, "the client was closed during the call"))
 
     def _head(self, path: str, timeout: float | None, metadata: Metadata) -> bytes:
+        if self.token:
+            metadata = (*metadata, ("token", self.token))
         key = (path, timeout, tuple(metadata))
         head = self._heads.get(key)
         if head is None:

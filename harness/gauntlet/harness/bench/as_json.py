@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from gauntlet.harness.bench.conclusion import MARGIN, SAME, conclusions, ratios
+from gauntlet.harness.bench.conclusion import MARGIN, SAME, conclusions, costs, ratios
 from gauntlet.harness.bench.intervals import ERROR_RATE
 from gauntlet.harness.bench.results import FIGURES, Results
 from gauntlet.harness.bench.text import warnings
@@ -20,6 +20,13 @@ def as_json(results: Results) -> dict[str, Any]:
             "speed": ratio.speed.to_json(),
             "rounds": ratio.rounds,
             "conclusion": "same" if ratio.word == SAME else ratio.word,
+            "figures": {
+                cost.figure: {
+                    "ratio": cost.ratio.to_json(),
+                    "conclusion": "same" if cost.word == SAME else cost.word,
+                }
+                for cost in costs(results, ratio.cell, target)
+            },
         }
         for target, its in ratios(results).items()
         for ratio in its

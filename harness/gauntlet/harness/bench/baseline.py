@@ -2,6 +2,9 @@
 
 Where both have the same first target and others beside it, ratios to that one are compared, which hold on
 another machine too. Otherwise each target is held against its own figures.
+
+The gate is monotonic: making a new round worse never improves a verdict. For that, the baseline alone decides
+which figures count and how noisy they are.
 """
 
 from __future__ import annotations
@@ -10,17 +13,20 @@ import math
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from itertools import pairwise
+from itertools import pairwise, product
 from statistics import median
 from typing import Any, Final, NamedTuple
 
-from gauntlet.harness.bench.cells import Cell
-from gauntlet.harness.bench.intervals import LEAST_ROUNDS, Spread, error_rate, unpaired
-from gauntlet.harness.bench.plan import BenchPlan, option
-from gauntlet.harness.bench.results import FIGURES, Results
+from gauntlet.harness.bench.cells import Cell, parts_of
+from gauntlet.harness.bench.intervals import LEAST_ROUNDS, Noise, Spread, baseline_reach, error_rate, unpaired
+from gauntlet.harness.bench.plan import LONG, BenchPlan, option
+from gauntlet.harness.bench.results import FIGURES, PERCENTILES, Results
 
 WORSE, NOT_WORSE, UNDECIDED = "worse", "not worse", "undecided"
-_SETTINGS: Final = ("connections", "delay", "processes", "seconds", "tls", "to")  # that no cell names
+_SETTINGS: Final = ("auth", "connections", "delay", "processes", "seconds", "tls", "to")  # in no cell
+# A median that is worse by such a factor is not put down to noise. Tail latencies vary far more.
+BEYOND_NOISE, TAIL_BEYOND_NOISE = 1.56, 5.0
+_NEARLY_ZERO: Final = 1e-9  # takes the place of 0, which has no logarithm
 
 
 class Change(NamedTuple):
@@ -34,6 +40,12 @@ class Change(NamedTuple):
     ratio: Spread
     verdict: str
     remark: str = ""  # on what the figure is
+    gated: bool = True  # whether it decides the exit code
+
+    @property
+    def is_doubtful(self) -> bool:
+        """Whether `--fail-undecided` fails on it. That covers the figures that every release has gated."""
+        return self.gated and self.verdict == UNDECIDED and self.figure in _judged_figures(self.cell)
 
     def words(self) -> str:
         what = f"{self.target}, {self.cell.words()}: {FIGURES[self.figure].title}{self.remark}"
@@ -53,47 +65,154 @@ def _look(before: Results, now: Results) -> Callable[[Results, Cell, str, str], 
     return Results.values if now.targets[0] in judged_targets(before, now) else Results.ratios
 
 
+class _Series(NamedTuple):
+    """The rounds of one figure in the baseline."""
+
+    cell: Cell
+    target: str
+    figure: str
+    values: list[float]
+    gated: bool
+
+
+def is_old(results: Results) -> bool:
+    """Returns whether a release up to b9f4a6c5 saved these results.
+
+    Those took long turns, and left deferred work out of the CPU time and refusals out of the latencies.
+    """
+    return "turns" not in results.about
+
+
 def _judged_figures(cell: Cell) -> tuple[str, ...]:
+    """Returns the figures that every release has gated."""
     return "p99" if cell.rate else "rate", "cpu", "seconds"
 
 
-def changes(before: Results, now: Results, threshold: float, early: bool = False) -> list[Change]:
-    """Worse is what is so by more than the threshold, with an interval that excludes no change; and errors in
-    every round where there were none. Not worse is what has all of its interval within the threshold.
-    early: with the wider intervals that may end a cell's rounds."""
-    judged = judged_targets(before, now)
+def _series(before: Results, now: Results) -> Iterator[_Series]:
+    """Yields the figures of the baseline that count for the targets of `now`."""
     look = _look(before, now)
-    pairs, found = [], []
-    for cell in now.cells:
-        for target in judged:
-            old, new = before.values(cell, target, "errors"), now.values(cell, target, "errors")
-            if old and new and not any(old) and all(new):
-                found.append(Change(cell, target, "errors", 0, median(new), Spread(*[math.inf] * 3), WORSE))
-            for name in _judged_figures(cell):
-                old, new = look(before, cell, target, name), look(now, cell, target, name)
-                if old and new and median(old):
-                    pairs.append((cell, target, name, old, new))
-    for cell, target, name, old, new in pairs:
-        if min(*old, *new) > 0:
-            ratio = unpaired(old, new, error_rate(len(pairs), len(new) * early))
-        else:
-            ratio = Spread(median(new) / median(old), 0.0, math.inf)
-        verdict = _verdict(old, new, ratio, FIGURES[name].lower, threshold)
-        remark = f" relative to {now.targets[0]}" * (look is Results.ratios)
-        remark += " (of too few latencies)" * (now.shown(cell, target, name) is None)
-        found.append(Change(cell, target, name, median(old), median(new), ratio, verdict, remark))
+    for cell, target in product(before.cells, judged_targets(before, now)):
+        gated = dict.fromkeys(_judged_figures(cell), True)
+        if cell in before.compared:
+            for name in before.cost_figures(cell):
+                gated.setdefault(name, not is_old(before))
+        elif not is_old(before):  # Near saturation, a climbing rate decides nothing.
+            continue
+        if before.is_never_served(cell, target, "p99"):  # Then only the rate shows further refusals.
+            gated["rate"] = True
+        if is_old(before) and not is_old(now) and any(before.values(cell, target, "errors")):
+            gated["p99"] = False
+        for name, is_gated in gated.items():
+            values = look(before, cell, target, name)
+            if values and median(values):
+                yield _Series(cell, target, name, _positive(values), is_gated)
+
+
+def _positive(values: Sequence[float]) -> list[float]:
+    return [max(value, _NEARLY_ZERO) for value in values]
+
+
+def _pooled_noise(series: Sequence[_Series]) -> dict[str, Noise]:
+    names = {one.figure for one in series}
+    return {name: Noise.of(*(one.values for one in series if one.figure == name)) for name in names}
+
+
+def _beyond_noise(figure: str) -> float:
+    return TAIL_BEYOND_NOISE if figure in PERCENTILES else BEYOND_NOISE
+
+
+def _without_deferred_cpu(results: Results) -> Results:
+    samples = []
+    for sample in results.samples:
+        figures = dict(sample.figures)
+        if "cpu" in figures:
+            figures["cpu"] -= figures.get("deferred", 0.0)
+        samples.append(replace(sample, figures=figures))
+    return replace(results, samples=samples)
+
+
+def changes(before: Results, now: Results, threshold: float, early: bool = False) -> list[Change]:
+    """Returns a verdict for each figure that both have, and for errors in every round where there were none.
+
+    With `early`, the intervals are the wider ones that may end a cell's rounds.
+    """
+    if is_old(before):
+        now = _without_deferred_cpu(now)
+    found = []
+    for cell, target in product(now.cells, judged_targets(before, now)):
+        old, new = before.values(cell, target, "errors"), now.values(cell, target, "errors")
+        if old and new and not any(old) and all(new):
+            found.append(Change(cell, target, "errors", 0, median(new), Spread(*[math.inf] * 3), WORSE))
+    look, series = _look(before, now), list(_series(before, now))
+    noise, count = _pooled_noise(series), sum(one.gated for one in series)
+    for cell, target, name, old, gated in series:
+        measured = look(now, cell, target, name)
+        if not measured:
+            continue
+        new = _positive(measured)
+        # One figure can fail the gate, so all share that risk. To pass, each has to on its own.
+        shared, own = (
+            unpaired(old, new, error_rate(figures, len(new) if early else 0), noise[name])
+            for figures in (count, 1)
+        )
+        ratio = shared._replace(high=own.high) if FIGURES[name].lower else shared._replace(low=own.low)
+        allowed = threshold
+        if min(len(old), len(new)) < LEAST_ROUNDS and name not in _judged_figures(cell):
+            allowed = max(threshold, _beyond_noise(name) - 1)
+        verdict = _verdict(old, new, ratio, FIGURES[name].lower, allowed, _beyond_noise(name))
+        remark = f" relative to {now.targets[0]}" if look is Results.ratios else ""
+        if now.shown(cell, target, name) is None:
+            remark += " (of too few latencies)"
+        if now.is_never_served(cell, target, name):
+            remark += " (a refusal counts as an hour)"
+        found.append(Change(cell, target, name, median(old), median(measured), ratio, verdict, remark, gated))
     return found
 
 
-def _verdict(old: list[float], new: list[float], ratio: Spread, lower: bool, threshold: float) -> str:
-    """Where there can be no interval, a figure is worse if every round is worse than every old one."""
+def _verdict(
+    old: list[float],
+    new: list[float],
+    ratio: Spread,
+    lower: bool,
+    threshold: float,
+    beyond_noise: float = BEYOND_NOISE,
+) -> str:
+    """A figure is worse if its median is so by more than the threshold, and noise does not explain that.
+
+    It is not worse if all of its interval is within the threshold. `lower` says that less is better.
+    """
     sign = 1 if lower else -1
     least, worse, most = sorted(sign * (value - 1) for value in ratio)
-    if min(len(old), len(new)) < LEAST_ROUNDS or not min(*old, *new):
+    if min(len(old), len(new)) < LEAST_ROUNDS:
         certain = min(new) > max(old) if lower else max(new) < min(old)
     else:
-        certain = least > 0
-    return WORSE if worse > threshold and certain else NOT_WORSE if most <= threshold else UNDECIDED
+        certain = least > 0 or ratio.middle**sign > beyond_noise
+    if worse > threshold and certain:
+        return WORSE
+    return NOT_WORSE if most <= threshold else UNDECIDED
+
+
+def sensitivity(before: Results, plan: BenchPlan, threshold: float) -> str:
+    """Returns a sentence on the least change of each figure that will fail the gate, before measuring."""
+    series = list(_series(before, Results({"turns": plan.turns}, tuple(plan.names), ())))
+    noise, error = _pooled_noise(series), error_rate(sum(one.gated for one in series))
+    parts = parts_of(plan)
+    least_changes: dict[str, list[float]] = {}
+    for cell, _, name, values, gated in series:
+        if not gated or not any(part.has(cell) for part in parts):
+            continue
+        if min(len(values), plan.rounds) < LEAST_ROUNDS:
+            return f"with fewer than {LEAST_ROUNDS} rounds on either side, noise alone can fail the gate"
+        reach = min(baseline_reach(values, plan.rounds, error, noise[name]), math.log(_beyond_noise(name)))
+        change = math.exp(reach) - 1 if FIGURES[name].lower else 1 - math.exp(-reach)
+        least_changes.setdefault(name, []).append(max(change, threshold))
+    if not least_changes:
+        return "the baseline has none of these cells for these targets"
+    limits = []
+    for name, shares in least_changes.items():
+        span = " to ".join(dict.fromkeys(f"{share:.0%}" for share in (min(shares), max(shares))))
+        limits.append(f"{'rate' if name == 'rate' else FIGURES[name].title} {span}")
+    return f"by the baseline's noise, {plan.rounds} rounds detect a regression from: {', '.join(limits)}"
 
 
 def differences(before: Results, now: Results) -> Iterator[str]:
@@ -101,14 +220,12 @@ def differences(before: Results, now: Results) -> Iterator[str]:
     look = _look(before, now)
     for target in judged_targets(before, now):
         for cell in (cell for cell in before.cells if before.of(cell, target)):
-            if not now.of(cell, target):
-                if not cell.rate or before.about.get("given_rates"):  # others vary
-                    yield _not_compared(cell, target, now)
-                continue
-            for name in _judged_figures(cell):
-                if look(before, cell, target, name) and not look(now, cell, target, name):
-                    what = f"{target}, {cell.words()}: {FIGURES[name].title}"
-                    yield f"not compared, for lack of figures: {what}"
+            is_planned = not cell.rate or before.about.get("given_rates")  # others vary
+            if is_planned and not now.of(cell, target):
+                yield _not_compared(cell, target, now)
+    for cell, target, name, _, gated in _series(before, now):
+        if gated and now.of(cell, target) and not look(now, cell, target, name):
+            yield f"not compared, for lack of figures: {target}, {cell.words()}: {FIGURES[name].title}"
     for load in dict.fromkeys(cell.load for cell in now.cells if cell in before.cells):
         if len({_version(before, load), _version(now, load)} - {None}) > 1:
             yield f"the load {load} has changed since the baseline: save a new one"
@@ -117,6 +234,10 @@ def differences(before: Results, now: Results) -> Iterator[str]:
     for name in _SETTINGS:
         if (old := _setting(before, name)) != (new := _setting(now, name)):
             yield f"the load has changed since the baseline: {option(name)} was {old}, and is {new}"
+
+
+def turns_of(results: Results) -> str:
+    return str(results.about.get("turns", LONG))
 
 
 def _not_compared(cell: Cell, target: str, now: Results) -> str:

@@ -7,10 +7,12 @@ import itertools
 import zlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final, Self
+from typing import Any, Final, NamedTuple, Self
 
+from gauntlet.harness.bench.activities import ACTIVITIES
+from gauntlet.harness.bench.beside import activities_of
 from gauntlet.harness.bench.loads import LOADS, Sizes
-from gauntlet.harness.bench.plan import BenchPlan, BenchPlanError, Usual
+from gauntlet.harness.bench.plan import AUTO, NONE, SHORT, BenchPlan, BenchPlanError, Usual
 from gauntlet.harness.bench.timed import TIMED
 from gauntlet.harness.errors import unknown
 from gauntlet.workloads.registry import find
@@ -24,7 +26,10 @@ SERIES: Final = (1.0, 1.5, 2.0, 3.0, 5.0, 7.0)
 
 KEEPS_UP: Final = 0.95  # of the planned rate
 
-SIZES: Final = ("keys", "value_size", "watchers", "leases")
+SIZES: Final = ("keys", "value_size", "watchers", "leases", "key_size")
+
+USUAL_RATES: Final = 5
+"""About how many rates are measured until a target does not keep up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +42,7 @@ class Cell:
     sizes: tuple[tuple[str, int], ...]  # those that matter to the load
     callers: int = 0  # in flight
     rate: float = 0.0  # a second
+    beside: str = ""  # the activities, as in --beside
 
     @property
     def once(self) -> bool:
@@ -47,19 +53,80 @@ class Cell:
         sizes = [f"{value:,} {name.replace('_', ' ')}" for name, value in self.sizes if name in varied]
         rate = f" at {self.rate:,.10g} a second" if self.rate else ""
         callers = [f"{self.callers:,} in flight"] if self.callers else []
-        return ", ".join([self.load + rate, *sizes, *callers])
+        beside = f" beside {self.beside}" if self.beside else ""
+        return ", ".join([self.load + rate + beside, *sizes, *callers])
 
     def to_json(self) -> dict[str, Any]:
-        how = {"in_flight": self.callers, "rate": self.rate}
+        how = {"in_flight": self.callers, "rate": self.rate, "beside": self.beside}
         return {"load": self.load, "nodes": self.nodes, "sizes": dict(self.sizes)} | {
             name: value for name, value in how.items() if value
         }
 
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> Self:
-        place = {name: index for index, name in enumerate(size_names(value["load"]))}  # JSON keeps no order
+        beside = value.get("beside", "")
+        names = size_names(value["load"], beside)
+        place = {name: index for index, name in enumerate(names)}  # JSON keeps no order
         sizes = tuple(sorted(value["sizes"].items(), key=lambda size: (place.get(size[0], len(place)), size)))
-        return cls(value["load"], value["nodes"], sizes, value.get("in_flight", 0), value.get("rate", 0.0))
+        return cls(
+            value["load"], value["nodes"], sizes, value.get("in_flight", 0), value.get("rate", 0.0), beside
+        )
+
+    @property
+    def series(self) -> Cell:
+        """What it has in common with the cells that differ only in their callers or their rate."""
+        return replace(self, callers=0, rate=0.0)
+
+
+class Part(NamedTuple):
+    """What is measured on one cluster."""
+
+    nodes: int
+    load: str
+    sizes: Sizes
+    beside: str = ""
+
+    def cell(self, callers: int = 0, rate: float = 0.0) -> Cell:
+        return cell_of(self.load, self.nodes, self.sizes, callers, rate, self.beside)
+
+    def has(self, cell: Cell) -> bool:
+        return cell.series == self.cell()
+
+    @property
+    def is_filled(self) -> bool:
+        """Whether the keys are written before the first measurement. A workload class writes its own."""
+        return "key_size" in size_names(self.load, self.beside)
+
+    def closed_loops(self, plan: BenchPlan) -> list[Cell]:
+        if self.load in TIMED:
+            return []
+        return [self.cell(callers) for callers in callers_of(self.load, plan, self.sizes)]
+
+    def count_cells(self, plan: BenchPlan, climbed_rates: int = USUAL_RATES) -> int:
+        """Returns the number of its cells, if `--rates auto` comes to so many rates."""
+        if self.load in TIMED:
+            return 1
+        count = len(self.closed_loops(plan))
+        if plan.has_rates(self.load):
+            count += climbed_rates if plan.rates == AUTO else len(plan.given_rates)
+        return count
+
+
+def parts_of(plan: BenchPlan) -> list[Part]:
+    """Returns the parts in the order in which they are measured, by the rule of `in_order`."""
+    parts: list[Part] = []
+    for nodes in dict.fromkeys(plan.nodes):
+        of_one_size = dict.fromkeys(
+            Part(nodes, load, sizes, beside)
+            for beside in _besides(plan)
+            for load, sizes in in_order(plan, beside)
+        )
+        parts += sorted(of_one_size, key=lambda part: dict(part.cell().sizes).get("keys", min(plan.keys)))
+    return parts
+
+
+def _besides(plan: BenchPlan) -> list[str]:
+    return ["" if beside == NONE else beside for beside in plan.beside]
 
 
 def members(nodes: int) -> str:
@@ -77,6 +144,40 @@ def check_loads(plan: BenchPlan) -> None:
             raise BenchPlanError(unknown("load", load, [*LOADS, *TIMED], "gauntlet bench --list"))
         if any(map(plan.terms.confine, plan.targets)) and _needs_whole_cluster(load):
             raise BenchPlanError(f"--load {load} cannot be confined to a key prefix: it needs --disposable")
+    for beside in filter(None, _besides(plan)):
+        for activity in activities_of(beside):
+            if any(map(plan.terms.confine, plan.targets)) and not activity.is_confinable:
+                raise BenchPlanError(f"--beside {activity.name()} is not confined: it needs --disposable")
+        if once := [load for load in plan.loads if load in TIMED]:
+            raise BenchPlanError(f"--beside needs a load that sends requests, and {once[0]} happens once")
+
+
+def why_unused(plan: BenchPlan, name: str) -> str:
+    """Returns why a field of the plan, or one of its values, makes no difference; or an empty text."""
+    parts = parts_of(plan)
+    if name in SIZES and not any(name in size_names(part.load, part.beside) for part in parts):
+        users = [activity.name() for activity in ACTIVITIES.values() if name in activity.sizes]
+        advice = f"; --beside {users[0]} does" if len(users) == 1 else ""
+        return f"no load or activity of this benchmark uses it{advice}"
+    of_requests = ("in_flight", "rates", "rates_for", "connections", "to", "processes", "seconds")
+    if name in of_requests and all(load in TIMED for load in plan.loads):
+        return "these loads happen once"
+    if name == "connections" and not any(load in LOADS for load in plan.loads):
+        return "each caller of a workload class has a connection of its own"
+    if name == "connections" and plan.connections > max(plan.in_flight):
+        return f"there are no more connections than callers, and --in-flight has {max(plan.in_flight):,}"
+    if name == "in_flight":
+        for part in parts:
+            if left_out := set(plan.in_flight) - set(callers_of(part.load, plan, part.sizes)):
+                return f"{min(left_out):,} callers are too many for {part.cell().words(['watchers'])}"
+    if name == "turns" and plan.turns == SHORT:
+        if len(plan.targets) < 2:
+            return "there is only one target"
+        if all(part.beside or part.load in TIMED for part in parts):
+            return "activities and what happens once need long turns"
+    if name == "auth" and not any(plan.cluster(target, 1).auth for target in plan.targets):
+        return "it is for members that Gauntlet starts; give a running cluster's user with --credentials"
+    return ""
 
 
 def _needs_whole_cluster(load: str) -> bool:
@@ -95,29 +196,40 @@ def version_of(load: str) -> str:
         return "1"
 
 
-def size_names(load: str) -> tuple[str, ...]:
-    if load in LOADS:
-        return LOADS[load].sizes
-    return TIMED[load].sizes if load in TIMED else ("keys",)
+def size_names(load: str, beside: str = "") -> tuple[str, ...]:
+    """Returns the sizes that matter to a load and its activities. It imports no class of a user's."""
+    built_in = LOADS.get(load) or TIMED.get(load)
+    names = list(built_in.sizes) if built_in else []
+    for activity in beside.split("+"):
+        if activity in ACTIVITIES:
+            names += ACTIVITIES[activity].sizes
+    if "keys" in names:
+        names.append("key_size")
+    if built_in is None:
+        names.append("keys")
+    return tuple(dict.fromkeys(names))
 
 
-def sizes_of(load: str, plan: BenchPlan) -> Iterator[Sizes]:
+def sizes_of(load: str, plan: BenchPlan, beside: str = "") -> Iterator[Sizes]:
     """Every combination of the sizes that matter to the load, small ones first."""
-    names = size_names(load)
+    names = [name for name in size_names(load, beside) if getattr(plan, name)]
     if load in LOADS and LOADS[load].usual_value_size and isinstance(plan.value_size, Usual):
         plan = replace(plan, value_size=(LOADS[load].usual_value_size,))
     for values in itertools.product(*(sorted(getattr(plan, name)) for name in names)):
         yield Sizes(**dict(zip(names, values, strict=True)), seed=plan.seed)
 
 
-def in_order(plan: BenchPlan) -> list[tuple[str, Sizes]]:
+def in_order(plan: BenchPlan, beside: str = "") -> list[tuple[str, Sizes]]:
     """All loads with few keys before any with more: on a disposable cluster, keys that were written stay."""
-    every = dict.fromkeys((load, sizes) for load in plan.loads for sizes in sizes_of(load, plan))
+    every = dict.fromkeys((load, sizes) for load in plan.loads for sizes in sizes_of(load, plan, beside))
     return sorted(every, key=lambda each: each[1].keys if "keys" in size_names(each[0]) else min(plan.keys))
 
 
-def cell_of(load: str, nodes: int, sizes: Sizes, callers: int = 0, rate: float = 0.0) -> Cell:
-    return Cell(load, nodes, tuple((name, getattr(sizes, name)) for name in size_names(load)), callers, rate)
+def cell_of(
+    load: str, nodes: int, sizes: Sizes, callers: int = 0, rate: float = 0.0, beside: str = ""
+) -> Cell:
+    used = tuple((name, value) for name in size_names(load, beside) if (value := getattr(sizes, name)))
+    return Cell(load, nodes, used, callers, rate, beside)
 
 
 def callers_of(load: str, plan: BenchPlan, sizes: Sizes) -> Sequence[int]:

@@ -9,12 +9,16 @@ from collections.abc import Iterator, Sequence
 from html import escape
 from typing import Final, NamedTuple
 
-from gauntlet.harness.bench.cells import Cell, members
-from gauntlet.harness.bench.intervals import LEAST_ROUNDS, Spread
-from gauntlet.harness.bench.results import Results
+from gauntlet.harness.bench.cells import Cell, members, parts_of
+from gauntlet.harness.bench.intervals import LEAST_ROUNDS, Spread, error_rate, t_quantile
+from gauntlet.harness.bench.plan import BenchPlan
+from gauntlet.harness.bench.results import FIGURES, Results
 
 MARGIN: Final = 0.05
 FASTER, SLOWER, SAME, NOISY = "faster", "slower", f"the same within {MARGIN:.0%}", "too noisy to tell"
+HIGHER, LOWER = "higher", "lower"
+USUAL_NOISE: Final = 0.05  # between the ratios of two rounds
+SUSPECT: Final = 1.25  # An undecided cost that differs by this factor is worth further rounds.
 _COLOURS: Final = {FASTER: "var(--good)", SLOWER: "var(--bad)", SAME: "var(--text)", NOISY: "var(--soft)"}
 _SHORT: Final = {SAME: "same", NOISY: "too noisy"}
 _LABELS, _AXIS, _NUMBERS, _ROW = 330, 520, 300, 22  # pixels
@@ -31,6 +35,46 @@ class Ratio(NamedTuple):
     @property
     def word(self) -> str:
         return word_for(self.speed)
+
+
+class CostRatio(NamedTuple):
+    """A target's tail latency, CPU or memory in one cell, relative to the first target. Less is better."""
+
+    figure: str
+    ratio: Spread
+
+    @property
+    def word(self) -> str:
+        word = word_for(self.ratio)
+        return {FASTER: HIGHER, SLOWER: LOWER}.get(word, word)
+
+    @property
+    def title(self) -> str:
+        return "the longest wait" if self.figure == "max" else FIGURES[self.figure].title
+
+    def __str__(self) -> str:
+        return f"{self.ratio} {_SHORT.get(self.word, self.word)}"
+
+
+def costs(results: Results, cell: Cell, target: str) -> list[CostRatio]:
+    """Returns the ratios beside the speed. A latency that is a refusal on both targets has none."""
+    found = []
+    for name in results.cost_figures(cell):
+        if all(results.is_never_served(cell, side, name) for side in (results.targets[0], target)):
+            continue
+        if ratio := results.ratio(cell, target, name):
+            found.append(CostRatio(name, ratio))
+    return found
+
+
+def sensitivity(plan: BenchPlan) -> str:
+    """Returns a sentence on the least difference in speed that the planned rounds can show."""
+    if plan.rounds < LEAST_ROUNDS:
+        return f"fewer than {LEAST_ROUNDS} rounds can show no difference between the targets"
+    cells = sum(part.count_cells(plan, climbed_rates=1) for part in parts_of(plan))
+    quantile = t_quantile(error_rate(cells * (len(plan.targets) - 1)), plan.rounds - 1)
+    least = max(MARGIN, math.exp(quantile * USUAL_NOISE / math.sqrt(plan.rounds)) - 1)
+    return f"if rounds vary by {USUAL_NOISE:.0%}, {plan.rounds} detect a difference in speed from {least:.0%}"
 
 
 def word_for(speed: Spread) -> str:
@@ -61,14 +105,32 @@ def ratios(results: Results, early: bool = False) -> dict[str, list[Ratio]]:
 
 def undecided(results: Results) -> set[Cell]:
     """Those that are worth another round."""
-    return {
-        ratio.cell for its in ratios(results, early=True).values() for ratio in its if ratio.word == NOISY
-    }
+    found = set()
+    for target, its in ratios(results, early=True).items():
+        for ratio in its:
+            noisy = [cost.ratio.middle for cost in costs(results, ratio.cell, target) if cost.word == NOISY]
+            if ratio.word == NOISY or any(not 1 / SUSPECT < estimate < SUSPECT for estimate in noisy):
+                found.add(ratio.cell)
+    return found
 
 
 def conclusions(results: Results) -> dict[str, str]:
     """A sentence for each target but the first."""
-    return {name: _conclusion(name, results.targets[0], its) for name, its in ratios(results).items()}
+    return {
+        name: "; ".join([_conclusion(name, results.targets[0], its), *_cost_differences(results, name, its)])
+        for name, its in ratios(results).items()
+    }
+
+
+def _cost_differences(results: Results, target: str, its: Sequence[Ratio]) -> list[str]:
+    """Returns a clause for each figure beside the speed that is higher or lower."""
+    differing = [
+        cost for ratio in its for cost in costs(results, ratio.cell, target) if cost.word in (HIGHER, LOWER)
+    ]
+    if len(its) == 1:
+        return [f"{cost.title} is {cost.word}: {cost.ratio}" for cost in differing]
+    counts = Counter(f"{cost.title} is {cost.word}" for cost in differing)
+    return [f"{clause} in {count}" for clause, count in counts.items()]
 
 
 def _conclusion(target: str, first: str, its: Sequence[Ratio]) -> str:

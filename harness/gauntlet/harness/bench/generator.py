@@ -13,21 +13,21 @@ import gc
 import selectors
 import sys
 import time
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from multiprocessing.connection import Connection
+from pathlib import Path
 from typing import Final
 
 from gauntlet.api.errors import RpcError
-from gauntlet.api.wire.http2_client import Http2Channel
-from gauntlet.harness.bench.channel import channel
-from gauntlet.harness.bench.job import GRACE, Job, Measured, measured
-from gauntlet.harness.bench.loads import LOADS, SETUP_SECONDS
+from gauntlet.harness.bench.channel import Dialer
+from gauntlet.harness.bench.clock import Clock
+from gauntlet.harness.bench.job import Job, Measured, measured, wait_for_load
+from gauntlet.harness.bench.loads import LOADS
 from gauntlet.harness.bench.loops import Loop, Window
 from gauntlet.harness.confinement.guard import Refused
 from gauntlet.harness.tools.tasks import ended
-from google.protobuf.message import Message
 
 FEW: Final = 500  # connections that `select` can wait for, which measures in microseconds; epoll does not
 
@@ -35,16 +35,17 @@ FEW: Final = 500  # connections that `select` can wait for, which measures in mi
 class _Scheduler:
     """The running loop with an exact clock: uvloop's counts milliseconds, and its timers may be one early."""
 
-    time = staticmethod(time.monotonic)
+    def __init__(self, clock: Clock) -> None:
+        self.time = clock.time
 
     def call_at(self, when: float, callback: Callable[[], object]) -> None:
         def due() -> None:
-            if time.monotonic() < when:
+            if self.time() < when:
                 self.call_at(when, callback)
             else:
                 callback()
 
-        asyncio.get_running_loop().call_later(when - time.monotonic(), due)
+        asyncio.get_running_loop().call_later(when - self.time(), due)
 
 
 def _event_loop(job: Job) -> asyncio.AbstractEventLoop:
@@ -57,16 +58,11 @@ def _event_loop(job: Job) -> asyncio.AbstractEventLoop:
     return asyncio.SelectorEventLoop(selectors.SelectSelector() if job.connections <= FEW else None)
 
 
-async def measure(job: Job, pipe: Connection) -> Measured:
+async def measure(job: Job, pipe: Connection, clock: Clock) -> Measured:
     async with AsyncExitStack() as stack:
-        channels = [
-            channel(job.endpoints[number % len(job.endpoints)], job.tls, job.guard)
-            for number in range(job.connections)
-        ]
-        for each in channels:
-            stack.push_async_callback(each.close)
-        async with asyncio.timeout(SETUP_SECONDS):
-            await asyncio.gather(*(each.ready() for each in channels))
+        dialer = Dialer(job.guard, job.user)
+        endpoints = (job.endpoints[number % len(job.endpoints)] for number in range(job.connections))
+        channels = await asyncio.gather(*(dialer.connect(stack, endpoint, job.tls) for endpoint in endpoints))
         load = LOADS[job.load](job.sizes)
         calls = await load.begin(channels)
         pipe.send(None)
@@ -75,65 +71,49 @@ async def measure(job: Job, pipe: Connection) -> Measured:
         loop = Loop(
             load.operation,
             calls,
-            _Scheduler(),
+            _Scheduler(clock),
             window,
             over.set,
             callers=0 if job.rate else job.callers,
             rate=job.rate,
         )
         cpu = time.process_time()
-        try:
-            async with asyncio.timeout(window.end + GRACE - time.monotonic()):
-                await over.wait()
-        except TimeoutError:
-            loop.give_up()
-        return measured(loop.tally, time.process_time() - cpu)
+        finished = asyncio.create_task(over.wait())
+        stack.push_async_callback(ended, finished)
+        await wait_for_load([finished], loop.tally, clock, loop.stop)
+        loop.give_up()
+        return measured(loop.tally, time.process_time() - cpu, clock.time())
 
 
-def work(job: Job, pipe: Connection) -> Measured | str:
+def work(job: Job, pipe: Connection, clock: Clock) -> Measured | str:
     """Without garbage collection, which would stand in the way of answers now and then."""
     gc.collect()
     gc.disable()
     try:
         with asyncio.Runner(loop_factory=lambda: _event_loop(job)) as runner:
-            return replace(runner.run(_of(job, pipe)), guard=job.guard)
+            return replace(runner.run(_of(job, pipe, clock)), guard=job.guard)
     except (RpcError, OSError, Refused) as error:
         return f"{job.load}: {type(error).__name__ if not str(error) else error}"
     finally:
         gc.enable()
 
 
-def _of(job: Job, pipe: Connection) -> Coroutine[None, None, Measured]:
+def _of(job: Job, pipe: Connection, clock: Clock) -> Coroutine[None, None, Measured]:
     if job.load in LOADS:
-        return measure(job, pipe)
+        return measure(job, pipe, clock)
     from gauntlet.harness.bench.steps import measure_steps  # grpcio, and all workloads
 
-    return measure_steps(job, pipe)
+    return measure_steps(job, pipe, clock)
 
 
-def main(pipe: Connection) -> None:
+def main(pipe: Connection, clock: Clock) -> None:
     while True:
         try:
             job: Job = pipe.recv()
         except EOFError:
             return
-        pipe.send(work(job, pipe))
-
-
-async def send_all(to: Http2Channel, path: str, requests: Iterator[Message], callers: int = 8) -> None:
-    """Unary calls, so many at a time. RpcError."""
-
-    async def send() -> None:
-        for request in requests:
-            await to.unary(path, request.SerializeToString(), SETUP_SECONDS)
-
-    tasks = [asyncio.create_task(send()) for _ in range(callers)]
-    try:
-        for task in tasks:
-            await task
-    finally:
-        await ended(*tasks)
+        pipe.send(work(job, pipe, clock))
 
 
 if __name__ == "__main__":
-    main(Connection(int(sys.argv[1])))
+    main(Connection(int(sys.argv[1])), Clock(Path(sys.argv[2])))

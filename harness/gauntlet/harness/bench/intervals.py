@@ -2,10 +2,13 @@
 
 Rules:
 1. All intervals of a benchmark together miss with a chance of at most ERROR_RATE (Bonferroni).
-2. One share of that is for the intervals that are shown. Another is for stopping early: whoever looks after
+2. One share of that is for the speeds that are shown. Another is for stopping early: whoever looks after
    every round and stops at a difference would find one in the end. So a cell gets no more rounds only when a
    wider interval decides it, and all looks divide that share.
-3. The rest is a reserve for noise that is not normally distributed.
+3. A third share is for tail latency, CPU and memory. The rest is a reserve for noise that is not normally
+   distributed.
+4. Against a baseline, both ends of an interval rise with every new round. So the noise is estimated from the
+   baseline alone: a new round that widened the interval by being worse could hide the others.
 """
 
 from __future__ import annotations
@@ -13,13 +16,16 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
-from statistics import fmean, median, stdev, variance
+from statistics import fmean, median, stdev
 from typing import Final, NamedTuple, Self
 
 ERROR_RATE: Final = 0.05
-_SHOWN, _EARLY = 0.5, 0.2  # shares of it
+_SHOWN, _EARLY, _COSTS = 0.5, 0.2, 0.2  # shares of it
 LEAST_ROUNDS: Final = 3  # that have an interval
 WIDEST: Final = 1000.0  # factor to either side
+_MEDIAN_ERROR: Final = 1.2  # the standard error of a median of few values, relative to that of their mean
+# A round has stalled if it is further from the median than both a factor and so many median deviations.
+_STALL_FACTOR, _STALL_DEVIATIONS = 1.25, 8
 
 
 class Spread(NamedTuple):
@@ -57,6 +63,11 @@ def error_rate(comparisons: int, early_at: int = 0) -> float:
     return ERROR_RATE * share / max(comparisons, 1)
 
 
+def cost_error_rate(comparisons: int) -> float:
+    """Returns the chance of a miss for one of so many figures that are compared beside the speeds."""
+    return ERROR_RATE * _COSTS / max(comparisons, 1)
+
+
 def paired(ratios: Sequence[float], error: float, resolution: float = 0.0) -> Spread:
     """The geometric mean of positive ratios, one from each round. resolution: the least standard deviation of
     their logarithms, for figures that come in steps and may agree by chance."""
@@ -67,17 +78,60 @@ def paired(ratios: Sequence[float], error: float, resolution: float = 0.0) -> Sp
     return _around(fmean(logs), t_quantile(error, count - 1) * deviation / math.sqrt(count))
 
 
-def unpaired(before: Sequence[float], now: Sequence[float], error: float) -> Spread:
-    """`now` over `before`, both positive, from rounds that have nothing to do with each other (Welch)."""
-    old, new = ([math.log(value) for value in values] for values in (before, now))
-    middle = fmean(new) - fmean(old)
-    if min(len(old), len(new)) < LEAST_ROUNDS:
-        return _around(middle, math.inf)
-    shares = [(variance(logs) / len(logs), len(logs) - 1) for logs in (old, new)]
-    if not (total := sum(share for share, _ in shares)):
-        return _around(middle, 0.0)
-    degrees = 1 / sum((share / total) ** 2 / own for share, own in shares)
-    return _around(middle, t_quantile(error, int(degrees + 1e-9)) * math.sqrt(total))
+class Noise(NamedTuple):
+    """The standard deviation of the logarithms of some rounds, and its degrees of freedom."""
+
+    deviation: float
+    degrees: int
+
+    @classmethod
+    def of(cls, *series: Sequence[float]) -> Self:
+        """Pools the noise of several series of positive values. Rounds that have stalled are left out."""
+        squares, degrees = 0.0, 0
+        for values in series:
+            logs = [math.log(value) for value in values]
+            middle = median(logs)
+            usual = median(abs(log - middle) for log in logs)
+            limit = max(math.log(_STALL_FACTOR), _STALL_DEVIATIONS * usual)
+            kept = [log for log in logs if abs(log - middle) <= limit]
+            mean = fmean(kept)
+            squares += sum((log - mean) ** 2 for log in kept)
+            degrees += len(kept) - 1
+        return cls(math.sqrt(squares / max(degrees, 1)), degrees)
+
+
+def baseline_reach(before: Sequence[float], rounds: int, error: float, pooled: Noise | None = None) -> float:
+    """Returns by how much chance can move the median of so many new rounds from that of `before`.
+
+    The result is a logarithm. `pooled` is the noise of the same figure in all cells of the baseline. Few
+    rounds may agree by luck, and the other cells tell how much noise that can have hidden.
+    """
+    if min(len(before), rounds) < LEAST_ROUNDS:
+        return math.inf
+    own = Noise.of(before)
+    bound = t_quantile(error, own.degrees) * own.deviation
+    if pooled is not None:
+        bound = min(bound, t_quantile(error, pooled.degrees) * max(own.deviation, pooled.deviation))
+    return bound * _MEDIAN_ERROR * math.sqrt(1 / len(before) + 1 / rounds)
+
+
+def unpaired(
+    before: Sequence[float], now: Sequence[float], error: float, pooled: Noise | None = None
+) -> Spread:
+    """Returns the median of `now` over that of `before`, both positive, with an interval by rule 4.
+
+    In case the new rounds are noisier than the old, the interval reaches at least as far as their quartiles
+    are from the opposite quartiles of the baseline.
+    """
+    found = _around(math.log(median(now) / median(before)), baseline_reach(before, len(now), error, pooled))
+    (old_low, old_high), (new_low, new_high) = _quartiles(before), _quartiles(now)
+    return Spread(found.middle, min(found.low, new_low / old_high), max(found.high, new_high / old_low))
+
+
+def _quartiles(values: Sequence[float]) -> tuple[float, float]:
+    """Returns the least and the greatest value that remain without the outer quarters."""
+    ordered, outer = sorted(values), len(values) // 4
+    return ordered[outer], ordered[-1 - outer]
 
 
 def _around(middle: float, reach: float) -> Spread:

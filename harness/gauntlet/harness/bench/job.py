@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-import time
+import asyncio
 from collections import Counter
-from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
 
+from gauntlet.harness.bench.channel import User
+from gauntlet.harness.bench.clock import Clock
 from gauntlet.harness.bench.histogram import LONGEST_US, Histogram
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.loops import Tally, Window
@@ -15,6 +17,7 @@ from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.transport.tls import Tls
 
 GRACE: Final = 5.0  # seconds that answers may still come after the end
+POLL_SECONDS: Final = 0.02
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,6 +33,7 @@ class Job:
     rate: float = 0.0  # operations a second; then the loop is open
     guard: Guard | None = None  # on an external cluster
     budget: int = 0  # bytes of the guard's that all processes may write
+    user: User | None = None  # who logs in if the cluster asks for a token
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +46,7 @@ class Measured:
     busy: float  # of the time: 1.0 when it had no time left
     window: Window | None = None  # as it ended
     guard: Guard | None = None  # that of the job, afterwards
+    slowest: Mapping[int, float] = field(default_factory=dict)  # as in `Tally`
 
 
 def histogram(encoded: bytes | None = None) -> Histogram:
@@ -60,9 +65,25 @@ def encoded(latencies: Sequence[float]) -> bytes:
     return found.encode()
 
 
-def measured(tally: Tally, cpu: float) -> Measured:
+async def wait_for_load(
+    callers: Sequence[asyncio.Future[Any]], tally: Tally, clock: Clock, stop: Callable[[], None]
+) -> None:
+    """Returns when the callers are done or their grace is over. Calls `stop` if the harness ends the load."""
+    while clock.time() < tally.window.end + GRACE and not await clock.wait(callers, POLL_SECONDS):
+        if clock.load_is_over:
+            stop()
+
+
+def measured(tally: Tally, cpu: float, now: float) -> Measured:
     """cpu: seconds that the load has cost this process, up to now."""
-    busy = cpu / max(time.monotonic() - tally.window.start, 1e-3)
+    busy = cpu / max(now - tally.window.start, 1e-3)
     return Measured(
-        encoded(tally.latencies), tally.operations, tally.within, tally.errors, cpu, busy, tally.window
+        encoded(tally.latencies),
+        tally.operations,
+        tally.within,
+        tally.errors,
+        cpu,
+        busy,
+        tally.window,
+        slowest=tally.slowest,
     )

@@ -56,9 +56,10 @@ class Sizes:
     part: int = 0
     prefix: bytes = b"/bench/"
     lease_ids: range | None = None  # that this process may grant; None: any
+    key_size: int = 0  # bytes to which shorter keys are padded
 
     def key(self, number: int) -> bytes:
-        return b"%s%08d" % (self.prefix, number)
+        return (b"%s%08d" % (self.prefix, number)).ljust(self.key_size, b".")
 
     @property
     def end(self) -> bytes:
@@ -116,7 +117,7 @@ class _OneRequest(Load, ABC):
     def __init__(self, sizes: Sizes) -> None:
         super().__init__(sizes)
         self._path, request = self.request(sizes.key(0))
-        before, _, self._after = request.SerializeToString().partition(sizes.key(0))
+        before, _, self._after = request.SerializeToString().partition(b"%s%08d" % (sizes.prefix, 0))
         self._before = before + sizes.prefix
 
     @abstractmethod
@@ -238,7 +239,7 @@ class Kubernetes(Txn):
             for key in (self.of.prefix, *idle)
         ]
         shares = zip(channels, (creates[n :: len(channels)] for n in range(len(channels))), strict=True)
-        self._watches = [await _watch(channel, share) for channel, share in shares if share]
+        self._watches = [await open_watches(channel, share) for channel, share in shares if share]
         self._readers = [asyncio.create_task(_pass_over(stream)) for stream in self._watches]
         calls = await super().begin(channels)
         self._created = len(self.known)  # so that names are new after an earlier measurement
@@ -286,7 +287,7 @@ class Watch(Load):
         for number, channel in enumerate(channels):
             count = len(range(number, self.of.watchers, len(channels)))
             if count:
-                stream = await _watch(channel, [create] * count)
+                stream = await open_watches(channel, [create] * count)
                 self._readers.append(asyncio.create_task(self._listen(stream)))
         return [_Told(channel, self) for channel in channels]
 
@@ -427,7 +428,7 @@ def writes(load: str) -> bool:
     return load not in LOADS or LOADS[load].writes
 
 
-async def _watch(channel: Http2Channel, creates: Sequence[pb.WatchCreateRequest]) -> ClientStream:
+async def open_watches(channel: Http2Channel, creates: Sequence[pb.WatchCreateRequest]) -> ClientStream:
     """A stream on which all of them have been created."""
     stream = await channel.stream(WATCH)
     request = [pb.WatchRequest(create_request=create).SerializeToString() for create in creates]
@@ -439,7 +440,10 @@ async def _watch(channel: Http2Channel, creates: Sequence[pb.WatchCreateRequest]
             answer = await stream.receive()
             if answer is None:
                 raise RpcError(Code.CANCELLED, "the watch has ended")
-            created += pb.WatchResponse.FromString(answer).created
+            response = pb.WatchResponse.FromString(answer)
+            if response.canceled:
+                raise RpcError(Code.CANCELLED, f"the watch was refused: {response.cancel_reason}")
+            created += response.created
     return stream
 
 

@@ -9,8 +9,10 @@ Rules:
    wait.
 3. An operation is one request, or several of which the next may follow from the last answer.
 4. What ends within the window makes the rate. What was planned for the window makes the latencies of an open
-   loop, whenever it ends; one that never ends counts with the time it has waited.
-5. Who was refused rests for REST seconds, or a server that is down would see more callers than any other.
+   loop, and what was under way in it those of a closed one, whenever it ends. An operation that never ends
+   counts with the time it has waited.
+5. A refused operation was never served: its latency is NEVER. Its caller rests for REST seconds, or a server
+   that is down would see more callers than any other.
 6. When the write budget is spent, the window ends.
 """
 
@@ -20,15 +22,18 @@ from collections import Counter
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from math import ceil, inf
+from math import inf
 from typing import Final, Protocol
 
 from gauntlet.api.errors import RpcError
+from gauntlet.harness.bench.histogram import LONGEST_US
 from gauntlet.harness.confinement.guard import OverBudget
 
 REST: Final = 0.1
+NEVER: Final = LONGEST_US / 1e6  # seconds
+SLOT: Final = 0.02  # seconds that share a point in the chart of latency over time
 MOST: Final = 20_000
-"""Operations under way in an open loop, at which it plans no more: the server does not keep up."""
+"""Operations under way in an open loop, at which it sends no more: the server does not keep up."""
 
 NOT_SENT: Final = "not sent: too many under way"
 
@@ -70,17 +75,30 @@ class Tally:
     operations: int = 0  # that ended well, whenever
     within: int = 0  # that ended well within the window
     errors: Counter[str] = field(default_factory=Counter)
+    slowest: dict[int, float] = field(default_factory=dict)
+    """The longest latency of the operations that started in each SLOT, counted from the window's `begin`."""
 
     def ended(self, planned: float, now: float, error: str = "") -> None:
-        window = self.window
         if error:
             self.errors[error] += 1
+            self.refused(planned, now)
             return
         self.operations += 1
-        in_time = window.begin <= now < window.end
-        self.within += in_time
-        if (window.begin <= planned < window.end) if self.planned else in_time:
-            self.latencies.append(now - planned)
+        if self.window.begin <= now < self.window.end:
+            self.within += 1
+        self._record(planned, now, now - planned)
+
+    def refused(self, planned: float, now: float) -> None:
+        """Records an operation whose errors have been counted already."""
+        self._record(planned, now, NEVER)
+
+    def _record(self, planned: float, now: float, latency: float) -> None:
+        window = self.window
+        if window.begin <= (planned if self.planned else now) and planned < window.end:
+            self.latencies.append(latency)
+        slot = int((planned - window.begin) // SLOT)
+        if latency > self.slowest.get(slot, 0.0):
+            self.slowest[slot] = latency
 
     def cut_short(self, now: float) -> None:
         window = self.window
@@ -88,8 +106,7 @@ class Tally:
 
     def unanswered(self, planned: float, now: float) -> None:
         self.errors["no answer"] += 1
-        if self.window.begin <= planned < self.window.end:
-            self.latencies.append(now - planned)
+        self._record(planned, now, now - planned)
 
 
 class Loop:
@@ -133,9 +150,13 @@ class Loop:
 
     def cut_short(self, caller: _Caller) -> None:
         """This caller's request was not sent, and no further operation begins."""
+        self.under_way.remove(caller)
+        self.stop()
+
+    def stop(self) -> None:
+        """Ends the window now. What is under way may still end."""
         self.tally.cut_short(self.scheduler.time())
         self.again_until, self._planning = -inf, False
-        self.under_way.remove(caller)
         self.check()
 
     def add_caller(self, calls: Calls) -> None:
@@ -151,10 +172,9 @@ class Loop:
         window, now = self.tally.window, self.scheduler.time()
         while (planned := window.start + self._started / self._rate) <= now and planned < window.end:
             if len(self.under_way) >= MOST:
-                self.tally.errors[NOT_SENT] += ceil((window.end - planned) * self._rate)
-                self._planning = False
-                return
-            _Caller(self, self._calls[self._started % len(self._calls)], planned)
+                self.tally.ended(planned, now, NOT_SENT)
+            else:
+                _Caller(self, self._calls[self._started % len(self._calls)], planned)
             self._started += 1
         self._planning = self._planning and planned < window.end
         if self._planning:

@@ -28,6 +28,9 @@ _FAMILY: Final = re.compile(rb"^(\w+)(?:\{[^}]*\})? (\S+)$", re.MULTILINE)
 _LOG_SYNCS: Final = b"etcd_disk_wal_fsync_duration_seconds_count"
 _COMMITS: Final = b"etcd_disk_backend_commit_duration_seconds_count"  # each syncs twice
 _METRICS_SECONDS: Final = 10.0
+_QUIET_SECONDS: Final = 0.12  # more than the time between two commits of etcd
+_QUIET_SHARE: Final = 0.1  # of a core, for each member
+SETTLE_SECONDS: Final = 2.0
 
 DISK_TRIES, DISK_SECONDS, DISK_BYTES = 200, 1.0, 4096
 
@@ -61,6 +64,28 @@ async def cost(members: Iterable[Member], *, before: bool) -> Cost:
         processes = [process_cost(pid) for pid in pids]
         pages = await asyncio.gather(*map(_metrics, there))
     return Cost.sum(_one(process, page) for process, page in zip(processes, pages, strict=True))
+
+
+async def settle(members: Iterable[Member]) -> tuple[float, bool]:
+    """Waits after a load until the members on this machine are quiet, for at most SETTLE_SECONDS.
+
+    Returns the seconds of CPU that they used meanwhile, and whether they became quiet.
+    """
+    pids = [member.host_pid for member in members if member.host_pid is not None]
+    if not pids:
+        return 0.0, True
+
+    def cpu() -> float:
+        return sum(found.cpu or 0.0 for pid in pids if (found := process_cost(pid)))
+
+    deadline = time.monotonic() + SETTLE_SECONDS
+    first = latest = cpu()
+    while time.monotonic() < deadline:
+        await asyncio.sleep(_QUIET_SECONDS)
+        previous, latest = latest, cpu()
+        if latest - previous < _QUIET_SHARE * _QUIET_SECONDS * len(pids):
+            return latest - first, True
+    return latest - first, False
 
 
 def _one(process: Cost | None, page: dict[bytes, float]) -> Cost:

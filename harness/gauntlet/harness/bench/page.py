@@ -8,13 +8,15 @@ from itertools import groupby
 from typing import Final
 
 from gauntlet.harness.bench.cells import SIZES, Cell
-from gauntlet.harness.bench.conclusion import conclusions, ratios, svg_chart
-from gauntlet.harness.bench.results import Results
+from gauntlet.harness.bench.conclusion import Ratio, conclusions, ratios, svg_chart
+from gauntlet.harness.bench.results import NEVER_MS, Results
 from gauntlet.harness.bench.text import (
     COLUMNS,
     MORE,
     Row,
     Table,
+    cost_table,
+    cost_title,
     head,
     how_to_read,
     machine_of,
@@ -23,6 +25,7 @@ from gauntlet.harness.bench.text import (
     title,
     warnings,
 )
+from gauntlet.harness.bench.timeline import latency_chart
 from gauntlet.harness.report.chart import Curve, Panel, draw
 from gauntlet.harness.report.shell import document
 
@@ -40,6 +43,7 @@ def as_html(results: Results) -> str:
         if not table.once:
             body += _curves(results, table.nodes)
         body.append(_table(table, COLUMNS))
+    body += _over_time(results)
     if panels := growth(results):
         body.append("<h2>As it grows</h2>")
         body += (draw(panels[first : first + 2]) for first in range(0, len(panels), 2))
@@ -63,16 +67,42 @@ def _opening(results: Results) -> str:
     parts += (
         f"<section><h1>{html.escape(said[target])}.</h1>"
         f'<p class="lead">Speed of {html.escape(target)} relative to {html.escape(results.targets[0])}: the'
-        f" estimate and its confidence interval.</p>{svg_chart(its)}</section>"
+        f" estimate and its confidence interval.</p>{svg_chart(its)}{_costs(results, target, its)}</section>"
         for target, its in ratios(results).items()
     )
     return "".join(parts)
 
 
+def _costs(results: Results, target: str, its: Sequence[Ratio]) -> str:
+    table = cost_table(results, target, its)
+    if not table:
+        return ""
+    lines = []
+    for number, row in enumerate(table):
+        tag = "td" if number else "th"
+        lines.append(f"<tr>{''.join(f'<{tag}>{html.escape(text)}</{tag}>' for text in row)}</tr>")
+    lead = f'<p class="lead">{html.escape(cost_title(results, target))}.</p>'
+    return f'{lead}<div class="wide"><table class="costs">{"".join(lines)}</table></div>'
+
+
+def _over_time(results: Results) -> Iterator[str]:
+    """Yields a chart for each compared cell. Those with an activity are open, and so is the first."""
+    charts = {cell: chart for cell in results.compared if (chart := latency_chart(results, cell))}
+    if charts:
+        yield (
+            '<h2>Latency over time</h2><p class="lead">The longest wait of the requests that began at each'
+            " moment, in each target's median round. The time before 0 is the warm-up.</p>"
+        )
+    for number, (cell, chart) in enumerate(charts.items()):
+        state = " open" if cell.beside or cell.once or not number else ""
+        name = html.escape(f"{cell.words(results.varied)}, {results.size(cell.nodes)}")
+        yield f"<details{state}><summary>{name}</summary>{chart}</details>"
+
+
 def _curves(results: Results, nodes: int) -> Iterator[str]:
     """Latency over what was answered, of open loops. Rates that few rounds climbed to are left out."""
     there = [cell for cell in results.cells if cell.rate and cell.nodes == nodes]
-    for (load, _), group in groupby(there, lambda cell: (cell.load, cell.sizes)):
+    for series, group in groupby(there, lambda cell: cell.series):
         cells = list(group)
         panels = []
         for figure in ("p50", "p99"):
@@ -84,11 +114,14 @@ def _curves(results: Results, nodes: int) -> Iterator[str]:
                     and (rate := results.figure(cell, target, "rate"))
                     and rate.middle
                     and (latency := results.shown(cell, target, figure))
+                    and latency < NEVER_MS / 2
                 ]
                 for target in results.targets
             }
             curves = {target: curve for target, curve in curves.items() if curve}
-            panels.append(Panel(f"{load}: {figure}", "requests per second", "ms", curves))
+            panels.append(
+                Panel(f"{series.words(results.varied)}: {figure}", "requests per second", "ms", curves)
+            )
         if panels[0].curves:
             yield draw(panels)
 
@@ -101,7 +134,9 @@ def growth(results: Results) -> list[Panel]:
         for cell in results.cells:
             sizes = {"nodes": cell.nodes, **dict(cell.sizes)}
             if cell.callers and (value := sizes.pop(size, None)):
-                alike.setdefault((cell.load, cell.callers, tuple(sizes.items())), {})[value] = cell
+                alike.setdefault((cell.load, cell.beside, cell.callers, tuple(sizes.items())), {})[value] = (
+                    cell
+                )
         for grown in alike.values():
             curves: dict[str, Curve] = {
                 target: [

@@ -17,7 +17,9 @@ from gauntlet.harness.text.redaction import redact
 
 AUTO, NONE, ALL = "auto", "none", "all"
 LEADER, SPREAD = "leader", "spread"
+SHORT, LONG = "short", "long"
 ROUNDS = 5
+SHORTEST_KEY = len("/bench/00000000")
 
 
 class Usual(tuple[int, ...]):
@@ -58,6 +60,28 @@ class BenchPlan:
     allow_used_prefix: bool = False
     credentials: str = ""
     time_budget: float | None = None  # seconds in all; None: as `budget` says
+    beside: tuple[str, ...] = (NONE,)  # activities; those that run together are joined by +
+    key_size: tuple[int, ...] = ()  # bytes; without any, keys are not padded
+    auth: bool = False
+    turns: str = AUTO
+
+    @property
+    def alternates(self) -> bool:
+        """Whether the targets run at the same time, and take short turns where a cell allows that."""
+        if len(self.targets) < 2 or self.turns == LONG or self._why_no_short_turns():
+            return False
+        # Two copies of a user's command may share a database, which would also go on outside their turns.
+        has_command = any(TargetSpec.parse(target).features.any_program for target in self.targets)
+        return self.turns == SHORT or not has_command
+
+    def _why_no_short_turns(self) -> str:
+        if self.delay:
+            return "a delayed link cannot be suspended"
+        for target in self.targets:
+            features = TargetSpec.parse(target).features
+            if not features.local_processes or features.behind_proxy:
+                return f"Gauntlet cannot suspend all processes of {target}"
+        return ""
 
     @property
     def names(self) -> dict[str, str]:
@@ -89,8 +113,16 @@ class BenchPlan:
         """Returns the description of one of the targets at one of the sizes."""
         spec, flags = split_target(target)
         terms = dataclasses.asdict(self.terms)
+        auth = self.auth and TargetSpec.parse(spec).features.managed
         return Options(
-            spec, nodes=nodes, flags=flags, tls=self.tls, toxiproxy=self.toxiproxy, seed=self.seed, **terms
+            spec,
+            nodes=nodes,
+            flags=flags,
+            tls=self.tls,
+            auth=auth,
+            toxiproxy=self.toxiproxy,
+            seed=self.seed,
+            **terms,
         )
 
     def __post_init__(self) -> None:
@@ -112,6 +144,12 @@ class BenchPlan:
                 raise BenchPlanError(f"{option(field.name)} must be at least {least:g}, not {min(numbers):g}")
         if max(self.keys) > 10**8:  # their numbers have eight digits
             raise BenchPlanError("--keys must be at most 100000000")
+        if any(size < SHORTEST_KEY for size in self.key_size):
+            raise BenchPlanError(f"--key-size must be at least {SHORTEST_KEY}")
+        if self.turns not in (AUTO, SHORT, LONG):
+            raise BenchPlanError(f"--turns takes auto, short or long, not {self.turns!r}")
+        if self.turns == SHORT and (why := self._why_no_short_turns()):
+            raise BenchPlanError(f"--turns short: {why}")
         if self.to not in (LEADER, SPREAD):
             raise BenchPlanError(f"--to takes leader or spread, not {self.to!r}")
         if unknown := sorted(set(self.rates_for.split(",")) - {ALL, *self.loads}):

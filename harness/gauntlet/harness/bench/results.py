@@ -20,11 +20,13 @@ from struct import error as StructError
 from typing import Annotated, Any, Final, NamedTuple, Self
 
 import msgspec
+from gauntlet.harness.bench.beside import Span
 from gauntlet.harness.bench.cells import KEEPS_UP, Cell, members, units_of
 from gauntlet.harness.bench.histogram import supports
-from gauntlet.harness.bench.intervals import WIDEST, Spread, error_rate, paired
+from gauntlet.harness.bench.intervals import WIDEST, Spread, cost_error_rate, error_rate, paired
 from gauntlet.harness.bench.job import histogram
 from gauntlet.harness.bench.loads import Sizes
+from gauntlet.harness.bench.loops import NEVER
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import BASELINE_FORMAT, FIELD
 from gauntlet.harness.text.redaction import redact
@@ -34,6 +36,10 @@ from porcupine.history import HistoryError
 FORMAT: Final = BASELINE_FORMAT.version
 PERCENTILES: Final = {"p50": 50.0, "p99": 99.0, "p99.9": 99.9, "max": 100.0}
 WORST: Final = ("max", "errors")
+NEVER_MS: Final = NEVER * 1000  # the latency of a request that was refused
+
+Timeline = tuple[tuple[float, float], ...]
+"""Seconds since the end of the warm-up, each with the longest latency in ms of the requests begun then."""
 
 
 _Finite = Annotated[float, msgspec.Meta(gt=-1e300, lt=1e300)]  # against NaN, nothing would be a regression
@@ -45,6 +51,7 @@ class _SavedCell(msgspec.Struct):
     sizes: dict[str, int]
     in_flight: int = 0
     rate: _Finite = 0.0
+    beside: str = ""
 
 
 class _SavedSample(msgspec.Struct):
@@ -54,6 +61,8 @@ class _SavedSample(msgspec.Struct):
     figures: dict[str, _Finite]
     latencies: str = ""
     errors: dict[str, int] = msgspec.field(default_factory=dict)
+    timeline: list[tuple[_Finite, _Finite]] = []
+    activities: list[tuple[str, _Finite]] = []
 
 
 class _Moment(msgspec.Struct):
@@ -107,6 +116,8 @@ class Sample:
     figures: Mapping[str, float]  # by the names in FIGURES
     latencies: bytes = b""  # a histogram of us
     errors: Mapping[str, int] = field(default_factory=dict)
+    timeline: Timeline = ()
+    activities: tuple[Span, ...] = ()
 
     @cached_property
     def count(self) -> int:
@@ -127,6 +138,10 @@ class Sample:
             found["latencies"] = self.latencies.decode()
         if self.errors:
             found["errors"] = dict(self.errors)
+        if self.timeline:
+            found["timeline"] = self.timeline
+        if self.activities:
+            found["activities"] = self.activities
         return found
 
     @classmethod
@@ -138,6 +153,8 @@ class Sample:
             value["figures"],
             value.get("latencies", "").encode(),
             value.get("errors", {}),
+            tuple((seconds, ms) for seconds, ms in value.get("timeline", ())),
+            tuple(Span(*span) for span in value.get("activities", ())),
         )
 
 
@@ -155,6 +172,7 @@ FIGURES: Final = {
     "p99.9": Figure("p99.9", "ms", lower=True),
     "max": Figure("max", "ms", lower=True),
     "cpu": Figure("CPU", "us", lower=True),
+    "deferred": Figure("deferred CPU", "us", lower=True),
     "memory": Figure("memory", "MB", lower=True),
     "written": Figure("written", "B", lower=True),
     "syncs": Figure("syncs", "", lower=True),
@@ -191,9 +209,16 @@ class Results:
     def cells(self) -> list[Cell]:
         """In the order of the loads; of each the closed loops first, then the open ones."""
         found = dict.fromkeys(sample.cell for sample in self.samples)
-        loads = list(dict.fromkeys(cell.load for cell in found))
+        loads = list(dict.fromkeys((cell.load, cell.beside) for cell in found))
         return sorted(
-            found, key=lambda cell: (cell.nodes, loads.index(cell.load), cell.sizes, cell.rate, cell.callers)
+            found,
+            key=lambda cell: (
+                cell.nodes,
+                loads.index((cell.load, cell.beside)),
+                cell.sizes,
+                cell.rate,
+                cell.callers,
+            ),
         )
 
     @cached_property
@@ -201,7 +226,7 @@ class Results:
         """The cells that get a conclusion. Of open loops they are all that were asked for, or the one that
         keeps the fastest target half busy."""
         found: list[Cell] = []
-        for _, group in groupby(self.cells, lambda cell: (cell.nodes, cell.load, cell.sizes)):
+        for _, group in groupby(self.cells, lambda cell: cell.series):
             cells = list(group)
             found += [cell for cell in cells if not cell.rate]
             if open_loops := [cell for cell in cells if cell.rate]:
@@ -271,7 +296,11 @@ class Results:
         """With its interval. early: the wider one that may end the cell's rounds."""
         if not (ratios := [max(ratio, 1 / WIDEST) for ratio in self.ratios(cell, target, name)]):
             return None
-        error = error_rate(len(self.compared) * (len(self.targets) - 1), len(ratios) * early)
+        others = len(self.targets) - 1
+        if name == self.speed_figure(cell):
+            error = error_rate(len(self.compared) * others, len(ratios) * early)
+        else:
+            error = cost_error_rate(self._cost_count * others)
         return paired(ratios, error, self._resolution(cell, target) if name == "rate" else 0.0)
 
     def _resolution(self, cell: Cell, target: str) -> float:
@@ -286,10 +315,31 @@ class Results:
         return ratio.inverse() if ratio and FIGURES[name].lower else ratio
 
     def speed_figure(self, cell: Cell) -> str:
-        """In an open loop it is p99, or p50 where that has too few latencies."""
+        """In an open loop it is p99, or p50 where that has too few latencies. If the first target refuses too
+        many requests to have a p99, it is the rate of those that were served."""
         if not cell.rate:
             return "seconds" if cell.once else "rate"
-        return "p50" if self.shown(cell, self.targets[0], "p99") is None else "p99"
+        p99 = self.shown(cell, self.targets[0], "p99")
+        if self.is_never_served(cell, self.targets[0], "p99"):
+            return "rate"
+        return "p50" if p99 is None else "p99"
+
+    def is_never_served(self, cell: Cell, target: str, name: str) -> bool:
+        """Returns whether this percentile falls on refused requests in most rounds."""
+        values = self.values(cell, target, name)
+        return name in PERCENTILES and bool(values) and median_low(values) >= NEVER_MS
+
+    def cost_figures(self, cell: Cell) -> list[str]:
+        """Returns the figures that get a conclusion beside the speed. Of each, less is better."""
+        names = ["p99", "cpu", "memory"]
+        if cell.beside or cell.once:  # One long stall may hold up too few requests to show in p99.
+            names.insert(1, "max")
+        speed = self.speed_figure(cell)
+        return [name for name in names if name != speed and self.values(cell, self.targets[0], name)]
+
+    @cached_property
+    def _cost_count(self) -> int:
+        return sum(len(self.cost_figures(cell)) for cell in self.compared)
 
     def check_about(self, path: Path) -> None:
         """HarnessError unless it has what the tables and pages need. A baseline needs none of it."""

@@ -14,7 +14,9 @@ from contextlib import AsyncExitStack
 from multiprocessing.connection import Connection
 from typing import Any
 
-from gauntlet.harness.bench.job import GRACE, Job, Measured, measured
+from gauntlet.harness.bench.channel import Dialer
+from gauntlet.harness.bench.clock import Clock
+from gauntlet.harness.bench.job import Job, Measured, measured, wait_for_load
 from gauntlet.harness.bench.loads import SETUP_SECONDS
 from gauntlet.harness.bench.loops import Tally, Window
 from gauntlet.harness.client import EtcdClient
@@ -23,6 +25,7 @@ from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.settings.terms import PREFIX, probe_key
 from gauntlet.harness.transport.channel import wire_channel
 from gauntlet.workloads.client import Client
+from gauntlet.workloads.logins import Logins
 from gauntlet.workloads.registry import find
 from gauntlet.workloads.workload import Place, Settings
 
@@ -49,21 +52,27 @@ class _Errors:
             self.failed.add(asyncio.current_task())
 
 
-async def measure_steps(job: Job, pipe: Connection) -> Measured:
+async def measure_steps(job: Job, pipe: Connection, clock: Clock | None = None) -> Measured:
     """Every caller is a client with a connection of its own. In an open loop a step waits for a client that
     is free, and its time counts all the same."""
     history, members, shared = _Errors(), list(job.endpoints), dict[str, Any]()
-    guard = job.guard
+    guard, clock, logins = job.guard, clock or Clock(), Logins()
     settings = Settings(
         job.sizes.seed + job.sizes.part, job.callers, job.sizes.keys, guard.prefix if guard else PREFIX
     )
     kinds = find(job.load)
     async with AsyncExitStack() as stack:
+        dialer = Dialer(guard, job.user)
+        if job.user is not None:
+            await dialer.connect(stack, members[0], job.tls)  # which gets a token if the cluster wants one
 
         def connect(member: str) -> Client:
             connection = EtcdClient(member, tls=job.tls, timeout=TIMEOUT, dial=guarded(wire_channel, guard))
             stack.push_async_callback(connection.close)
-            return Client(history.number(), member, connection, history, TIMEOUT)
+            client = Client(history.number(), member, connection, history, TIMEOUT, logins=logins)
+            if job.user is not None and dialer.token:
+                client.be(job.user.name, job.user.password)
+            return client
 
         clients = []
         for number in range(job.callers):
@@ -76,24 +85,27 @@ async def measure_steps(job: Job, pipe: Connection) -> Measured:
         window: Window = pipe.recv()
         tally = history.tally = Tally(window, bool(job.rate))
         cpu = time.process_time()
-        turns = _Turns(tally, job.rate, history.failed, guard)
+        turns = _Turns(tally, job.rate, history.failed, guard, clock)
         living = [asyncio.create_task(client.live(turns.turn)) for client in clients]
-        await asyncio.wait(living, timeout=window.end + GRACE - asyncio.get_running_loop().time())
+        await wait_for_load(living, tally, clock, lambda: tally.cut_short(clock.time()))
         for task in living:
             if not task.cancel():
                 task.result()  # a workload that raises is no measurement
         for planned in turns.under_way.values():
-            tally.unanswered(planned, asyncio.get_running_loop().time())
+            tally.unanswered(planned, clock.time())
         await asyncio.gather(*living, return_exceptions=True)
         if guard is not None and guard.trespass is not None:
             raise guard.trespass
-        return measured(tally, time.process_time() - cpu)
+        return measured(tally, time.process_time() - cpu, clock.time())
 
 
 class _Turns:
     """Says when a client takes its next step, which is also when its last one has ended."""
 
-    def __init__(self, tally: Tally, rate: float, failed: set[object], guard: Guard | None) -> None:
+    def __init__(
+        self, tally: Tally, rate: float, failed: set[object], guard: Guard | None, clock: Clock
+    ) -> None:
+        self._clock = clock
         self._guard = guard
         self.under_way: dict[object, float] = {}  # by task: when its step was planned
         self._failed = failed
@@ -102,18 +114,21 @@ class _Turns:
         self._planned = itertools.count()
 
     async def turn(self) -> bool:
-        now, window, task = asyncio.get_running_loop().time(), self._tally.window, asyncio.current_task()
+        now, window, task = self._clock.time(), self._tally.window, asyncio.current_task()
         last = self.under_way.pop(task, None)
         if self._guard is not None and self._guard.refusals:
             self._tally.cut_short(now)
             return False
-        if last is not None and task not in self._failed:  # else its errors are counted
+        if last is not None and task in self._failed:
+            self._tally.refused(last, now)
+        elif last is not None:
             self._tally.ended(last, now)
         self._failed.discard(task)
         planned = window.start + next(self._planned) / self._rate if self._rate else max(now, window.start)
         if planned >= window.end:
             return False
-        if planned > now:
+        while planned > now:  # The clock may stand still during a sleep.
             await asyncio.sleep(planned - now)
+            now = self._clock.time()
         self.under_way[task] = planned
         return True

@@ -8,10 +8,12 @@ from itertools import groupby
 from typing import Final, NamedTuple
 
 from gauntlet.harness.bench.cells import Cell, members
-from gauntlet.harness.bench.conclusion import MARGIN, conclusions, ratios, text_chart, word_for
+from gauntlet.harness.bench.conclusion import MARGIN, Ratio, conclusions, costs, ratios, text_chart, word_for
 from gauntlet.harness.bench.histogram import BEYOND
 from gauntlet.harness.bench.intervals import ERROR_RATE
-from gauntlet.harness.bench.results import FIGURES, Results
+from gauntlet.harness.bench.plan import SHORT
+from gauntlet.harness.bench.results import FIGURES, NEVER_MS, PERCENTILES, Results
+from gauntlet.harness.errors import counted
 from gauntlet.harness.plan import describe_target
 from gauntlet.harness.report import markdown
 from gauntlet.harness.settings.spec import Kind, TargetSpec
@@ -31,7 +33,7 @@ COLUMNS: Final = (
     "errors",
     "saturation",
 )
-MORE: Final = ("busy", "client", "written", "syncs")
+MORE: Final = ("busy", "client", "written", "syncs", "deferred")
 DISPENSABLE: Final = ("p99", "cpu", "p50", "errors", "rounds", "memory", "p99.9", "max", "saturation", *MORE)
 """What goes where there is no room, from the last one on."""
 
@@ -93,6 +95,21 @@ def how_to_read(results: Results) -> list[str]:
         "Memory is the members' peak. Written and syncs are per request. Client busy is the utilization of"
         " the busiest client process: near 100%, the client is the limit.",
     ]
+    if "turns" in results.about:
+        said.append(
+            'A refused request counts as never served, so a percentile can be "never". CPU includes the work'
+            " that members deferred until after the load."
+        )
+    if results.about.get("turns") == SHORT:
+        said.append(
+            "With callers in flight and no activity, the targets took short turns, and were suspended"
+            " in between."
+        )
+    if any(cell.beside for cell in results.cells):
+        said.append(
+            "Beside an activity, the load lasted until that had ended. Time is the activity's duration,"
+            " and CPU includes its work."
+        )
     if any(cell.load == "watch" for cell in results.cells):
         said.append(
             'For watch, "per second" counts events, while callers and planned rates count writes. Each'
@@ -129,7 +146,43 @@ def warnings(results: Results) -> list[str]:
     """What nobody may miss who reads the conclusion."""
     busy = results.about["machine"].get("busy", 0)
     said = f"WARNING: other work kept the machine {busy:.0%} busy. Speeds are unreliable: compare only CPU."
-    return [said] * (busy > BUSY)
+    found = [said] if busy > BUSY else []
+    for target in results.targets:
+        failing = [cell for cell in results.compared if any(results.values(cell, target, "errors"))]
+        if failing:
+            more = f", and in {counted(len(failing) - 1, 'more cell')}" if len(failing) > 1 else ""
+            found.append(f"WARNING: {target} did not serve every request in {failing[0].words()}{more}.")
+    return found
+
+
+def cost_table(results: Results, target: str, its: Sequence[Ratio]) -> list[list[str]]:
+    """Returns the heads and a row for each cell: its tail latency, CPU and memory relative to the first
+    target, with intervals and conclusions. It is empty if there are no such figures."""
+    by_cell = [{cost.figure: str(cost) for cost in costs(results, ratio.cell, target)} for ratio in its]
+    names = [name for name in FIGURES if any(name in figures for figures in by_cell)]
+    if not names:
+        return []
+    table = [["", *(FIGURES[name].title for name in names)]]
+    for ratio, figures in zip(its, by_cell, strict=True):
+        table.append([ratio.name, *(figures.get(name, "") for name in names)])
+    return table
+
+
+def cost_title(results: Results, target: str) -> str:
+    return f"{target} relative to {results.targets[0]}, where lower is better"
+
+
+def _cost_lines(table: Sequence[Sequence[str]], width: int | None) -> list[str]:
+    """Aligns the columns. If they do not fit, each figure gets a line below its cell."""
+    widths = [max(map(len, column)) for column in zip(*table, strict=True)]
+    lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in table]
+    if width is None or max(map(len, lines)) <= width:
+        return lines
+    lines = []
+    for name, *figures in table[1:]:
+        lines.append(name)
+        lines += (f"  {title:6}  {text}" for title, text in zip(table[0][1:], figures, strict=True) if text)
+    return lines
 
 
 def tables(results: Results) -> Iterator[Table]:
@@ -185,6 +238,8 @@ def as_text(results: Results, width: int | None) -> str:
     parts = [opening] * bool(said)
     for target, its in ratios(results).items():
         parts.append("\n".join([fill(f"speed of {target}"), *text_chart(its, width or 100)]))
+        if relative := cost_table(results, target, its):
+            parts.append("\n".join(map(fill, [cost_title(results, target), *_cost_lines(relative, width)])))
     labels = dict(zip(results.targets, results.targets, strict=True))
     if width and max(map(len, labels)) > width // 4:
         labels = {target: f"[{number}]" for number, target in enumerate(labels, 1)}
@@ -241,6 +296,11 @@ def as_markdown(results: Results) -> str:
             f"## {markdown.as_text(results.targets[0])} against the fastest of the others",
             "\n".join(_against_the_fastest(results)),
         ]
+    for target, its in ratios(results).items():
+        if relative := cost_table(results, target, its):
+            lines = [f"| {' | '.join(map(markdown.as_text, row))} |" for row in relative]
+            lines.insert(1, "|---" * len(relative[0]) + "|")
+            parts += [f"## {markdown.as_text(cost_title(results, target))}", "\n".join(lines)]
     for table in tables(results):
         columns = table.columns((*COLUMNS, *MORE))
         lines = [
@@ -283,6 +343,8 @@ def head(name: str) -> str:
 
 
 def _figure(name: str, value: float) -> str:
+    if name in PERCENTILES and value >= NEVER_MS / 2:  # The median of an even number of rounds is a mean.
+        return "never"
     if name in ("rate", "written", "memory", "busy", "errors"):
         return f"{value:,.0f}"
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"

@@ -7,36 +7,27 @@ import os
 import shutil
 import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AsyncExitStack
-from random import Random
+from collections.abc import Awaitable, Callable
 from typing import ClassVar, Final, cast
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import Http2Channel
-from gauntlet.harness.bench.channel import channel
-from gauntlet.harness.bench.generator import send_all
-from gauntlet.harness.bench.histogram import supports
-from gauntlet.harness.bench.loads import PUT, RANGE, Described, Sizes
-from gauntlet.harness.bench.meter import process_cost
-from gauntlet.harness.confinement.guard import Guard
-from gauntlet.harness.targets import PROCESS, Member, Target, TargetError
+from gauntlet.harness.bench import activities
+from gauntlet.harness.bench.activities import Activity, Scene
+from gauntlet.harness.bench.loads import PUT, Described
+from gauntlet.harness.bench.meter import Cost, forget_peak, process_cost
+from gauntlet.harness.bench.requests import LONGEST, snapshot
+from gauntlet.harness.targets import PROCESS, Target, TargetError
 from gauntlet.harness.targets.base import LOCAL_FILES
 from gauntlet.harness.targets.local_member import LocalMember
 from gauntlet.harness.tools.spawn import spawn, tail
-from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.membership import cluster
 from google.protobuf.message import Message
 
-SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
-HASH_KV: Final = "/etcdserverpb.Maintenance/HashKV"
 MEMBER_ADD: Final = "/etcdserverpb.Cluster/MemberAdd"
 MEMBER_PROMOTE: Final = "/etcdserverpb.Cluster/MemberPromote"
 MEMBER_REMOVE: Final = "/etcdserverpb.Cluster/MemberRemove"
-LONGEST: Final = 120.0  # seconds
-PUTS: Final = 12_000
-BYSTANDER_PAUSE: Final = 0.002  # seconds
 LOOK: Final = 0.02  # seconds between two looks, and two writes
 LOOK_SECONDS: Final = 0.5  # that one look may take: a member that begins may let the first ones wait for ever
 
@@ -47,24 +38,48 @@ class Timed(Described, ABC):
     spares: ClassVar[int] = 0
     processes: ClassVar[bool] = True  # does it start and end members?
     whole_store: ClassVar[bool] = False  # does it read other keys than its own?
-
-    def __init__(self, guard: Guard | None = None) -> None:
-        self._guard = guard
+    has_bystander: ClassVar[bool] = False  # does a light load run beside it?
+    requests: ClassVar[int] = 0  # among which the written bytes are divided; 0: they are no figure
 
     @classmethod
     def possible(cls, target: Target) -> bool:
         return not cls.processes or target.can(PROCESS)
 
     @abstractmethod
-    async def measure(self, target: Target, leader: Member, sizes: Sizes) -> dict[str, float]:
+    async def measure(self, scene: Scene) -> dict[str, float]:
         """Figures by their names in results.py, `seconds` among them; `cpu` only of others than the
         members. Leaves the cluster whole."""
+
+    async def measure_with_cost(self, scene: Scene) -> dict[str, float]:
+        """Returns the figures of `measure`, with what it has cost the members that run on this machine."""
+        before = _costs(scene.target)
+        for pid in before:
+            forget_peak(pid)
+        figures = await self.measure(scene)
+        after = _costs(scene.target)
+        if not after:
+            return figures
+        seconds = sum(cost.cpu or 0.0 for cost in after.values())
+        seconds -= sum(cost.cpu or 0.0 for pid, cost in before.items() if pid in after)
+        figures["cpu"] = figures.get("cpu", 0.0) + seconds * 1e6
+        figures["memory"] = sum(cost.memory or 0 for cost in after.values()) / 1e6
+        first, last = before.get(scene.leader.host_pid), after.get(scene.leader.host_pid)
+        if self.requests and first and last and first.written is not None and last.written is not None:
+            figures["written"] = (last.written - first.written) / self.requests
+        return figures
+
+
+def _costs(target: Target) -> dict[int | None, Cost]:
+    """Returns what the members that run on this machine have cost so far, by process ID."""
+    pids = [member.host_pid for member in target.members.values()]
+    return {pid: cost for pid in pids if (cost := process_cost(pid))}
 
 
 class Restart(Timed):
     """The leader is told to end; from its next start until it completes a linearizable read."""
 
-    async def measure(self, target: Target, leader: Member, sizes: Sizes) -> dict[str, float]:
+    async def measure(self, scene: Scene) -> dict[str, float]:
+        leader = scene.leader
         await leader.terminate()
         begin = time.monotonic()
         await leader.restart()
@@ -85,12 +100,11 @@ class Restore(Timed):
     def possible(cls, target: Target) -> bool:
         return target.can(LOCAL_FILES) and all(member.runs.etcdutl for member in _local_members(target))
 
-    async def measure(self, target: Target, leader: Member, sizes: Sizes) -> dict[str, float]:
-        members = _local_members(target)
+    async def measure(self, scene: Scene) -> dict[str, float]:
+        members = _local_members(scene.target)
         saved = members[0].plan.data.with_name("snapshot")
-        async with AsyncExitStack() as stack:
-            file = stack.enter_context(saved.open("wb"))
-            async for message in _snapshot(await _to(stack, leader)):
+        with saved.open("wb") as file:
+            async for message in snapshot(await scene.connect()):
                 file.write(pb.SnapshotResponse.FromString(message).blob)
         for member in members:
             await member.kill()
@@ -111,80 +125,57 @@ class Failover(Timed):
 
     members = 3
 
-    async def measure(self, target: Target, leader: Member, sizes: Sizes) -> dict[str, float]:
+    async def measure(self, scene: Scene) -> dict[str, float]:
+        target, leader = scene.target, scene.leader
         others = [member for member in target.members.values() if member is not leader]
-        async with AsyncExitStack() as stack:
-            channels = [await _to(stack, member) for member in others]
-            begin = time.monotonic()
-            await leader.kill()
-            await _first_write(channels, pb.PutRequest(key=sizes.key(0), value=b"after").SerializeToString())
-            found = time.monotonic() - begin
+        channels = [await scene.connect(member) for member in others]
+        begin = time.monotonic()
+        await leader.kill()
+        await _first_write(
+            channels, pb.PutRequest(key=scene.sizes.key(0), value=b"after").SerializeToString()
+        )
+        found = time.monotonic() - begin
         await leader.restart()
         await target.wait_healthy(LONGEST)
         return {"seconds": found}
 
 
-class Disturbing(Timed):
-    """Work that may hold others up. The latencies are those of a bystander, who reads one key from the
-    member's memory every 2 ms meanwhile."""
+class _OneActivity(Timed):
+    """An activity happens once, while a bystander reads from the member's memory."""
 
+    activity: ClassVar[type[Activity]]
     processes = False
+    has_bystander = True
+    requests = 1
 
-    @abstractmethod
-    async def work(self, to: Http2Channel, sizes: Sizes) -> int:
-        """Returns how many requests it made."""
-
-    async def measure(self, target: Target, leader: Member, sizes: Sizes) -> dict[str, float]:
-        read = pb.RangeRequest(key=sizes.key(0), serializable=True).SerializeToString()
-        waits = []
-        async with AsyncExitStack() as stack:
-            to, bystander = [await _to(stack, leader, self._guard) for _ in range(2)]
-            before, begin = process_cost(leader.host_pid), time.monotonic()
-            work = asyncio.create_task(self.work(to, sizes))
-            stack.push_async_callback(ended, work)
-            while not work.done():
-                asked = time.monotonic()
-                await bystander.unary(RANGE, read, LONGEST)
-                waits.append((time.monotonic() - asked) * 1000)
-                await asyncio.wait([work], timeout=BYSTANDER_PAUSE)
-            requests, seconds, after = work.result(), time.monotonic() - begin, process_cost(leader.host_pid)
-        found = {"seconds": seconds, "max": max(waits)}
-        if supports(len(waits), 99):
-            found["p99"] = sorted(waits)[int(0.99 * len(waits))]
-        if before and after and before.written is not None and after.written is not None:
-            found["written"] = (after.written - before.written) / requests
-        return found
+    async def measure(self, scene: Scene) -> dict[str, float]:
+        activity = self.activity(scene)
+        await activity.prepare()
+        begin = time.monotonic()
+        await activity.run()
+        return {"seconds": time.monotonic() - begin}
 
 
-class Snapshot(Disturbing):
+class Snapshot(_OneActivity):
     """A client fetches the whole store, as `etcdctl snapshot save` does. Latencies are a bystander's."""
 
+    activity = activities.Backup
     whole_store = True
 
-    async def work(self, to: Http2Channel, sizes: Sizes) -> int:
-        async for _ in _snapshot(to):
-            pass
-        return 1
 
-
-class Hash(Disturbing):
+class Hash(_OneActivity):
     """A client asks for the hash of the whole store, as members do to compare. Latencies are a
     bystander's."""
 
-    async def work(self, to: Http2Channel, sizes: Sizes) -> int:
-        await to.unary(HASH_KV, b"", LONGEST)
-        return 1
+    activity = activities.Hash
 
 
-class Commit(Disturbing):
+class Commit(_OneActivity):
     """12,000 puts, eight at a time: many commits of the database, and a snapshot that cuts the log.
     Latencies are a bystander's."""
 
-    async def work(self, to: Http2Channel, sizes: Sizes) -> int:
-        random, value = Random(sizes.seed), bytes(sizes.value_size)
-        puts = (pb.PutRequest(key=sizes.key(random.randrange(sizes.keys)), value=value) for _ in range(PUTS))
-        await send_all(to, PUT, puts)
-        return PUTS
+    activity = activities.Writes
+    requests = activities.Writes.PUTS
 
 
 class Join(Timed):
@@ -193,20 +184,20 @@ class Join(Timed):
 
     spares = 1
 
-    async def measure(self, target: Target, leader: Member, sizes: Sizes) -> dict[str, float]:
+    async def measure(self, scene: Scene) -> dict[str, float]:
+        target = scene.target
         (spare,) = target.spares.values()
-        async with AsyncExitStack() as stack:
-            to = await _to(stack, leader)
-            add = pb.MemberAddRequest(peerURLs=[spare.peer_url], isLearner=True)
-            added = pb.MemberAddResponse.FromString(await _when_allowed(to, MEMBER_ADD, add))
-            begin = time.monotonic()
-            await spare.join(cluster(added.members, spare))
-            await _when_allowed(to, MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=added.member.ID))
-            await _until(spare.is_healthy)
-            found = time.monotonic() - begin
-            await _when_allowed(to, MEMBER_REMOVE, pb.MemberRemoveRequest(ID=added.member.ID))
-            await spare.leave()
-            await target.wait_healthy(LONGEST)
+        to = await scene.connect()
+        add = pb.MemberAddRequest(peerURLs=[spare.peer_url], isLearner=True)
+        added = pb.MemberAddResponse.FromString(await _when_allowed(to, MEMBER_ADD, add))
+        begin = time.monotonic()
+        await spare.join(cluster(added.members, spare))
+        await _when_allowed(to, MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=added.member.ID))
+        await _until(spare.is_healthy)
+        found = time.monotonic() - begin
+        await _when_allowed(to, MEMBER_REMOVE, pb.MemberRemoveRequest(ID=added.member.ID))
+        await spare.leave()
+        await target.wait_healthy(LONGEST)
         return {"seconds": found}
 
 
@@ -219,23 +210,6 @@ def _children_cpu() -> float:
     """Microseconds, of those that have ended."""
     times = os.times()
     return (times.children_user + times.children_system) * 1e6
-
-
-async def _snapshot(to: Http2Channel) -> AsyncIterator[bytes]:
-    stream = await to.stream(SNAPSHOT, LONGEST)
-    await stream.send(b"")
-    await stream.half_close()
-    while (message := await stream.receive()) is not None:
-        yield message
-
-
-async def _to(stack: AsyncExitStack, member: Member, guard: Guard | None = None) -> Http2Channel:
-    """A connection that stands."""
-    found = channel(member.direct, member.tls, guard)
-    stack.push_async_callback(found.close)
-    async with asyncio.timeout(LONGEST):
-        await found.ready()
-    return found
 
 
 async def _when_allowed(to: Http2Channel, path: str, request: Message) -> bytes:

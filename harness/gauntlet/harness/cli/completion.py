@@ -92,6 +92,15 @@ def loads(incomplete: str) -> Words:
     return [(f"{before}{comma}{name}", load.about()) for name, load in (LOADS | TIMED).items()]
 
 
+def activities(incomplete: str) -> Words:
+    """Returns the activities and faults that can follow the last comma or plus sign."""
+    from gauntlet.harness.bench.activities import ACTIVITIES
+    from gauntlet.harness.faults.registry import known_faults
+
+    before = incomplete[: max(incomplete.rfind(","), incomplete.rfind("+")) + 1]
+    return [(before + name, kind.about()) for name, kind in (ACTIVITIES | known_faults()).items()]
+
+
 def areas(_incomplete: str) -> Words:
     from gauntlet.harness.conformance.case import AREAS
 

@@ -6,6 +6,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Sequence
+from dataclasses import fields, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -13,7 +14,8 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 from gauntlet.harness.bench.intervals import LEAST_ROUNDS
-from gauntlet.harness.bench.plan import BenchPlan, split_target
+from gauntlet.harness.bench.plan import AUTO, LONG, BenchPlan, split_target
+from gauntlet.harness.bench.plan import option as option_of
 from gauntlet.harness.cli import completion, settings
 from gauntlet.harness.cli.commands.lists import Entry, show
 from gauntlet.harness.cli.completion import offer
@@ -37,6 +39,8 @@ def _numbers(ctx: click.Context, param: click.Parameter, values: Sequence[str]) 
     for value in values:
         if not re.fullmatch(r"\d+(,\d+)*", value):
             raise click.BadParameter(f"{value!r} is no number, nor several with commas")
+    if not values:
+        return ()
     return tuple(map(int, joined(ctx, param, values).split(",")))
 
 
@@ -68,7 +72,7 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
 @cluster(
     "--delay", type=Duration(unit=0.001), default=_BENCH.delay, help="One-way delay of each link; 5 is 5ms."
 )
-@plan_options("tls", "toxiproxy", group="Cluster")
+@plan_options("tls", "auth", "toxiproxy", group="Cluster")
 @plan_options(*TERMS)
 @_list(
     "--load",
@@ -78,6 +82,13 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     default=",".join(_BENCH.loads),
     help="What clients ask, or a workload class as module:Class; --list has them all.",
     shell_complete=offer(completion.loads),
+)
+@_list(
+    "--beside",
+    metavar="NAME,...",
+    default=",".join(_BENCH.beside),
+    help="An activity from --list, or a fault, during each load. A,B measures each; A+B runs both at once.",
+    shell_complete=offer(completion.activities),
 )
 @_sizes("--in-flight", "Callers, each with one request under way.")
 @_list(
@@ -90,11 +101,17 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
 @load("--connections", metavar="N", default=_BENCH.connections, help="Connections, shared by all callers.")
 @load("--to", metavar="WHOM", default=_BENCH.to, help="Clients ask the leader, or all members (spread).")
 @_sizes("--keys", "Number of keys.")
+@_list("--key-size", metavar="N,...", callback=_numbers, help="Bytes of a key. Unless this is given, 15.")
 @_sizes("--value-size", "Bytes of a value. Unless this is given, `kubernetes` has 2,200.")
-@_sizes("--watchers", "Watchers of the key that `watch` writes.")
-@_sizes("--leases", "Leases that `lease` renews.")
+@_sizes("--watchers", "Watchers, for --load watch and --beside watchers.")
+@_sizes("--leases", "Leases, for --load lease and --beside expiry.")
 @load("--processes", metavar="N", default=_BENCH.processes, help="Processes that generate the load.")
-@load("--seed", metavar="N", default=_BENCH.seed, help="Decides which keys are asked for.")
+@load(
+    "--seed",
+    metavar="N",
+    default=_BENCH.seed,
+    help="Decides which keys are asked for, and whom a fault hits.",
+)
 @load(
     "--rounds",
     metavar="N",
@@ -108,6 +125,12 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     " none with --rounds.",
 )
 @load("--seconds", type=Duration(), default=_BENCH.seconds, help="Length of one measurement.")
+@load(
+    "--turns",
+    metavar="KIND",
+    default=_BENCH.turns,
+    help="short: the targets run together and alternate. long: one at a time. auto: short if possible.",
+)
 @output("--save", metavar="FILE", type=a_file, help="Write everything that was measured, as JSON.")
 @output("--show", "again", metavar="FILE", type=a_file, help="Measure nothing, and show what --save wrote.")
 @output("--html", metavar="FILE", type=a_file, help="Write a page with curves.")
@@ -123,10 +146,11 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
 @output("--fail-undecided", is_flag=True, help="Exit with 2 where a comparison with --baseline cannot tell.")
 @result_as_json
 @output("--directory", "place", metavar="DIR", type=a_file, default=".", help="For the members' disks.")
-@option("--list", "listed", is_flag=True, help="Print the loads and exit.")
+@option("--list", "listed", is_flag=True, help="Print the loads and activities, and exit.")
 @settings.no_config()
 def bench(
     loads: str,
+    beside: str,
     delay: float,
     listed: bool,
     place: Path,
@@ -146,7 +170,9 @@ def bench(
     failed or was interrupted.
     """
     import msgspec
+    from gauntlet.harness.bench.activities import ACTIVITIES
     from gauntlet.harness.bench.as_json import as_json as for_programs
+    from gauntlet.harness.bench.baseline import turns_of
     from gauntlet.harness.bench.cells import check_loads
     from gauntlet.harness.bench.compare import Comparison
     from gauntlet.harness.bench.conclusion import undecided
@@ -165,11 +191,17 @@ def bench(
         del values["value_size"]
     if source("rounds") is not ParameterSource.DEFAULT and values["rounds"] == _BENCH.rounds:
         values["time_budget"] = values["time_budget"] or 0.0
+    values["beside"] = tuple(beside.split(","))
     plan = _make_plan(values | {"loads": tuple(loads.split(",")), "delay": int(delay_ms)})
     if listed:
         entries = [Entry(name, "Requests", each.about()) for name, each in LOADS.items()]
         entries += [Entry(name, "What happens once", each.about()) for name, each in TIMED.items()]
+        if not as_json:  # Programs pass every name of that list to --load.
+            entries += [
+                Entry(name, "Activities, for --beside", kind.about()) for name, kind in ACTIVITIES.items()
+            ]
         note = "--load takes several with commas, and module:Class for a workload of your own."
+        note += " --beside also takes the names in `gauntlet faults`."
         return show(entries, note, as_json)
     check_loads(plan)
     for path in (save, html, markdown):
@@ -178,10 +210,16 @@ def bench(
     before = None if baseline is None else Results.load(baseline)
     if fail_undecided and before is None:
         raise click.UsageError("--fail-undecided needs --baseline")
+    unused: list[str] = []
     if again is not None:
         (results := Results.load(again)).check_about(again)
     else:
         settings.warn_of_cluster_settings()
+        if before is not None and turns_of(before) == LONG and plan.turns == AUTO and plan.alternates:
+            plan = replace(plan, turns=LONG)
+        unused = _unused_options(plan)
+        for line in (*unused, *_sensitivity(plan, before, threshold)):
+            say(line)
         wanted = undecided if before is None else partial(_undecided, before, threshold)
         with answered_by(interrupted), scratch("gauntlet-bench-", place) as directory:
             comparison = Comparison(plan, directory.resolve(), say, wanted)
@@ -202,13 +240,15 @@ def bench(
     if not as_json:
         print(as_text(results, width_of(sys.stdout)))  # last: whoever reads it may have gone
         settings.print_notes()
+        for line in unused:
+            print(folded(line, width_of(sys.stdout), indent="    "))
     code, judged = (
         (0, None) if before is None else _judge(before, results, threshold, fail_undecided, as_json)
     )
     failures = results.about["failures"]
     if as_json:
         code = FAILED if failures else code
-        more = {"baseline": judged, "passed_over": settings.notes(), "exit_code": code}
+        more = {"baseline": judged, "passed_over": settings.notes() + unused, "exit_code": code}
         print(msgspec.json.format(msgspec.json.encode(for_programs(results) | more)).decode())
     elif failures:
         raise HarnessError(f"not everything was measured: {failures[0]}")
@@ -233,16 +273,36 @@ def _make_plan(values: dict[str, Any]) -> BenchPlan:
     return plan
 
 
+def _unused_options(plan: BenchPlan) -> list[str]:
+    """Returns a sentence for each typed option that does not have its full effect."""
+    from gauntlet.harness.bench.cells import why_unused
+
+    typed = [field.name for field in fields(plan) if settings.is_typed(field.name)]
+    return [f"passed over {option_of(name)}: {why}" for name in typed if (why := why_unused(plan, name))]
+
+
+def _sensitivity(plan: BenchPlan, before: Results | None, threshold: float) -> list[str]:
+    """Returns what the plan can detect, if it compares anything."""
+    from gauntlet.harness.bench import baseline, conclusion
+
+    if before is not None:
+        return [baseline.sensitivity(before, plan, threshold)]
+    return [conclusion.sensitivity(plan)] if len(plan.targets) > 1 else []
+
+
 def _undecided(before: Results, threshold: float, now: Results) -> set[Cell]:
     """Of a baseline without intervals, no number of rounds decides anything."""
     from gauntlet.harness.bench import baseline
 
     found = baseline.changes(before, now, threshold, early=True)
-    return {
-        change.cell
-        for change in found
-        if change.verdict == baseline.UNDECIDED and len(before.of(change.cell, change.target)) >= LEAST_ROUNDS
-    }
+    cells = set()
+    for change in found:
+        is_suspect = (
+            change.gated and change.verdict == baseline.UNDECIDED and change.ratio.middle > 1 + threshold
+        )
+        if (change.is_doubtful or is_suspect) and len(before.of(change.cell, change.target)) >= LEAST_ROUNDS:
+            cells.add(change.cell)
+    return cells
 
 
 def _judge(
@@ -257,11 +317,21 @@ def _judge(
             raise HarnessError(
                 f"nothing that was measured is in the baseline: it lacks these loads on {target}"
             )
-    differences, changes = list(baseline.differences(before, now)), baseline.changes(before, now, threshold)
+    differences, compared = list(baseline.differences(before, now)), baseline.changes(before, now, threshold)
+    changes = [change for change in compared if change.gated]
+    reported = [change for change in compared if not change.gated]
+    ungated_worse = [change for change in reported if change.verdict == baseline.WORSE]
     worse = [change for change in changes if change.verdict == baseline.WORSE]
     open_ones = [change for change in changes if change.verdict == baseline.UNDECIDED]
     lines = [f"{now.targets[0]} is the yardstick, and is not checked: name what you test behind it"]
     lines = lines * (now.targets[0] not in judged) + differences
+    if baseline.turns_of(before) != baseline.turns_of(now):
+        lines.append(
+            f"the baseline had {baseline.turns_of(before)} turns, and this {baseline.turns_of(now)} ones"
+        )
+    lines += [f"{change.verdict}, not gated: {change.words()}" for change in reported]
+    if reported:
+        lines.append("an earlier release saved this baseline: save a new one to gate these figures too")
     lines += [f"undecided: {change.words()}" for change in open_ones]
     lines += [f"worse than the baseline: {change.words()}" for change in worse]
     if open_ones and not worse:
@@ -272,10 +342,11 @@ def _judge(
     elif not changes:
         lines.append("no figure could be compared with the baseline")
     elif not worse:
-        lines.append(f"nothing is worse than in the baseline by more than {threshold:.0%}")
+        subject = "no gated figure" if ungated_worse else "nothing"
+        lines.append(f"{subject} is worse than in the baseline by more than {threshold:.0%}")
     for line in () if quietly else lines:
         print(folded(line, width_of(sys.stdout), indent="  "))
-    doubtful = open_ones or differences or not changes
+    doubtful = any(change.is_doubtful for change in changes) or differences or not changes
     code = WORSE if worse else UNDECIDED if fail_undecided and doubtful else 0
     said = {"threshold": threshold, "differences": differences, "changes": [it.to_json() for it in changes]}
-    return code, said
+    return code, said | {"not_gated": [change.to_json() for change in reported]}

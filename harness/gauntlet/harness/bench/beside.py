@@ -1,0 +1,69 @@
+"""The values of --beside: which activities they name, and how those run during a measurement."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Sequence
+from functools import cache
+from statistics import median
+from typing import NamedTuple
+
+from gauntlet.harness.bench.activities import ACTIVITIES, Activity
+from gauntlet.harness.bench.fault_activity import FaultActivity, as_activity
+from gauntlet.harness.bench.plan import BenchPlanError
+from gauntlet.harness.bench.requests import concurrently
+from gauntlet.harness.errors import unknown
+from gauntlet.harness.faults.registry import known_faults, parse_faults
+
+
+class Span(NamedTuple):
+    """An activity, and for how many seconds after the warm-up it went on."""
+
+    label: str
+    seconds: float
+
+
+class Progress(NamedTuple):
+    spans: Sequence[Span] = ()
+    seconds: float | None = None
+    """The usual duration of the slowest activity among those whose duration is a figure."""
+
+
+@cache
+def activities_of(beside: str) -> tuple[type[Activity], ...]:
+    """Returns the activities of a value such as `watchers+compaction`, and none for an empty one."""
+    if not beside:
+        return ()
+    found = []
+    for name in dict.fromkeys(beside.split("+")):
+        if name in ACTIVITIES:
+            found.append(ACTIVITIES[name])
+        elif name in known_faults() or ":" in name:
+            found.append(as_activity(parse_faults(name)[0]))
+        else:
+            names = [*ACTIVITIES, *known_faults()]
+            raise BenchPlanError(unknown("activity", name, names, "gauntlet bench --list"))
+    if sum(issubclass(activity, FaultActivity) for activity in found) > 1:
+        raise BenchPlanError(f"--beside {beside}: a load runs beside one fault at a time")
+    return tuple(found)
+
+
+async def run_activities(activities: Sequence[Activity], seconds: float) -> Progress:
+    """Runs prepared activities together. Returns when all have ended and so many seconds have passed."""
+    began = time.monotonic()
+    spans, usual_durations = [], []
+
+    async def run(activity: Activity) -> None:
+        durations: list[float] = []
+        while not durations or (activity.repeats and time.monotonic() < began + seconds):
+            start = time.monotonic()
+            await activity.run()
+            durations.append(time.monotonic() - start)
+        spans.append(Span(activity.label, round(time.monotonic() - began, 3)))
+        if activity.is_timed:
+            usual_durations.append(median(durations))
+
+    await concurrently(map(run, activities))
+    await asyncio.sleep(began + seconds - time.monotonic())
+    return Progress(sorted(spans), max(usual_durations, default=None))

@@ -1,0 +1,66 @@
+"""The time of one target's measurement, which stands still during the turns of other targets."""
+
+from __future__ import annotations
+
+import asyncio
+import mmap
+import time
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, Final
+
+# The places of the numbers that the processes share.
+_SKIPPED, _LOAD_IS_OVER = 0, 1
+_BYTES: Final = 16
+
+
+class Clock:
+    """The monotonic clock, in seconds, without the time for which it was paused.
+
+    The harness and its load generators share a clock by opening the same file. Only the harness changes it,
+    and it keeps the generators suspended from before `pause` until after `resume`.
+    """
+
+    def __init__(self, path: Path | None = None) -> None:
+        self._paused_at: float | None = None
+        if path is None:
+            memory = mmap.mmap(-1, _BYTES)
+        else:
+            with path.open("a+b") as file:
+                file.truncate(_BYTES)
+                memory = mmap.mmap(file.fileno(), _BYTES)
+        self._shared = memoryview(memory).cast("d")
+
+    def time(self) -> float:
+        if self._paused_at is not None:
+            return self._paused_at
+        while True:
+            skipped = self._shared[_SKIPPED]
+            now = time.monotonic()
+            if skipped == self._shared[_SKIPPED]:  # Otherwise this process was suspended in between.
+                return now - skipped
+
+    def pause(self) -> None:
+        self._paused_at = self.time()
+
+    def resume(self) -> None:
+        if self._paused_at is not None:
+            self._shared[_SKIPPED] = time.monotonic() - self._paused_at
+            self._paused_at = None
+
+    @property
+    def load_is_over(self) -> bool:
+        """Whether the harness has ended a load before the end of its window."""
+        return bool(self._shared[_LOAD_IS_OVER])
+
+    @load_is_over.setter
+    def load_is_over(self, is_over: bool) -> None:
+        self._shared[_LOAD_IS_OVER] = float(is_over)
+
+    async def wait(self, futures: Iterable[asyncio.Future[Any]], seconds: float) -> bool:
+        """Waits for the futures for at most so many seconds of this clock. Returns whether all are done."""
+        deadline = self.time() + seconds
+        pending = set(futures)
+        while pending and (left := deadline - self.time()) > 0:
+            _, pending = await asyncio.wait(pending, timeout=left)
+        return all(future.done() for future in pending)

@@ -1,0 +1,122 @@
+"""A fault of the catalogue as an activity beside a load."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Mapping
+from random import Random
+from typing import Any, ClassVar
+
+from gauntlet.harness.bench.activities import Activity
+from gauntlet.harness.bench.generators import BenchError
+from gauntlet.harness.engine.needs import needs_of_fault
+from gauntlet.harness.engine.recorder import RunClock
+from gauntlet.harness.faults.fault import ROOT, USERS, Fault, FaultContext
+from gauntlet.harness.faults.leader import LeaderObserver
+from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
+from gauntlet.harness.faults.registry import BUILT_IN
+from gauntlet.harness.faults.schedule import Schedule
+from gauntlet.harness.targets import NETWORK, Target
+from gauntlet.harness.targets.capabilities import FAILPOINTS
+from gauntlet.harness.targets.session import CALL_SECONDS
+from gauntlet.harness.tools.tasks import ended
+from gauntlet.workloads.client import Client
+
+
+class _NoRecords:
+    """Takes the place of a run's history and files, which a benchmark does not keep."""
+
+    def __init__(self) -> None:
+        self._numbers = itertools.count()
+
+    def now(self) -> int:
+        return 0
+
+    def number(self) -> int:
+        return next(self._numbers)
+
+    def write(self, value: Mapping[str, Any]) -> None:
+        pass
+
+    def flush(self) -> None:
+        pass
+
+
+class FaultActivity(Activity):
+    """The fault is in force for the planned time. The activity ends when every member serves again."""
+
+    fault: ClassVar[type[Fault]]
+    sizes = ()
+    is_timed = False
+
+    @classmethod
+    def name(cls) -> str:
+        return cls.fault.name()
+
+    @classmethod
+    def refusal(cls, target: Target) -> str | None:
+        return cls.fault.refusal(target.capabilities, target.member_names)
+
+    async def prepare(self) -> None:
+        target, stack = self.scene.target, self.scene.stack
+        self._records = _NoRecords()
+        self._clients: list[Client] = []
+        self._is_root = bool(self.scene.dialer.token) and target.spec.features.managed
+        witnesses = {
+            name: await stack.enter_async_context(target.connect(member.direct, CALL_SECONDS))
+            for name, member in target.members.items()
+        }
+        for witness in witnesses.values():
+            witness.token = self.scene.dialer.token or None
+        self._observer = LeaderObserver(target.witnesses(witnesses), RunClock(), self._records)
+        await self._observer.sample()
+        stack.push_async_callback(ended, asyncio.create_task(self._observer.run()))
+
+    async def run(self) -> None:
+        scene = self.scene
+        # With the leader first, the seed chooses members with the same roles on every target.
+        members = sorted(scene.target.members, key=lambda name: name != scene.leader.name)
+        params = self.fault.draw(Random(f"{scene.sizes.seed}/{self.name()}"), members)
+        plan = FaultPlan((Phase(0.0, (PlannedFault("f1", self.fault, 0.0, scene.seconds, params),)),))
+        context = FaultContext(scene.target, self._observer.current, self._connect, as_root=self._as_root)
+        schedule = Schedule(plan, context, self._records)
+        await schedule.run(RunClock())
+        record = next(record for record in schedule.records if record["id"] == "f1")
+        if why := record["evidence"].get("refused"):
+            raise BenchError(f"{self.name()} was not injected: {why}")
+        if not record["evidence"]["took_effect"]:
+            self.remark = f"{self.name()} showed no effect"
+        self.label = f"{record['words']} ({scene.leader.name} led)"
+
+    def _connect(self, name: str) -> Client:
+        target = self.scene.target
+        member = {**target.spares, **target.members}[name]
+        connection = target.connect(member.direct, CALL_SECONDS)
+        self.scene.stack.push_async_callback(connection.close)
+        client = Client(self._records.number(), name, connection, self._records, CALL_SECONDS)
+        if self._is_root:
+            client.be(ROOT, ROOT)
+        self._clients.append(client)
+        return client
+
+    def _as_root(self, is_root: bool) -> None:
+        self._is_root = is_root
+        for client in self._clients:
+            if is_root:
+                client.be(ROOT, ROOT)
+            else:
+                client.logout()
+
+
+def as_activity(kind: type[Fault]) -> type[Activity]:
+    """Returns the activity that injects this fault."""
+
+    class OfFault(FaultActivity):
+        fault = kind
+        needs = needs_of_fault(kind)
+        needs_failpoints = kind.needs == FAILPOINTS
+        switches_auth = kind.changes == USERS
+        is_confinable = kind in BUILT_IN and kind.needs == NETWORK  # It breaks only our own connections.
+
+    return OfFault

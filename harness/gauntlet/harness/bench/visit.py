@@ -1,0 +1,442 @@
+"""One part of a benchmark on one target in one round, from the start of the cluster to its end."""
+
+from __future__ import annotations
+
+import shutil
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Final
+
+from gauntlet.api.errors import RpcError
+from gauntlet.harness.bench.activities import Scene
+from gauntlet.harness.bench.beside import Progress, Span, activities_of, run_activities
+from gauntlet.harness.bench.cells import (
+    KEEPS_UP,
+    Cell,
+    Part,
+    climb,
+    members,
+    parts_of,
+    units_of,
+    varied,
+)
+from gauntlet.harness.bench.channel import Dialer, User
+from gauntlet.harness.bench.fault_activity import FaultActivity
+from gauntlet.harness.bench.figures import cost_figures, latency_figures, load_figures, timeline_of
+from gauntlet.harness.bench.generators import BenchError, Generators, Load
+from gauntlet.harness.bench.job import Job
+from gauntlet.harness.bench.loads import writes
+from gauntlet.harness.bench.meter import (
+    SETTLE_SECONDS,
+    cost,
+    settle,
+)
+from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan
+from gauntlet.harness.bench.requests import find_leader, response_seconds, write_keys
+from gauntlet.harness.bench.results import Sample
+from gauntlet.harness.bench.timed import TIMED, Timed
+from gauntlet.harness.bench.turns import Participant
+from gauntlet.harness.confinement.claim import Claim, claim_cluster
+from gauntlet.harness.confinement.guard import put_cost
+from gauntlet.harness.engine.clients import turn_auth_on_unrecorded
+from gauntlet.harness.engine.needs import GROWN
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.faults.fault import ROOT
+from gauntlet.harness.provision.cluster import lacks, provide
+from gauntlet.harness.provision.needs import ALL_LINKS, Needs
+from gauntlet.harness.records.examination import Examination, Severity, in_a_line
+from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.terms import MIB, PREFIX, new_run_prefix
+from gauntlet.harness.targets import NETWORK, Member, Target, TargetSpecError
+from gauntlet.harness.targets.base import examination_of
+from gauntlet.harness.targets.links import CLIENT, Toxic
+from gauntlet.harness.targets.proc import process_tree
+from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
+from gauntlet.harness.transport.credentials import Credentials
+
+HOPS: Final = 4  # of a write and its response
+BYSTANDER_RATE: Final = 350.0  # reads a second
+
+Say = Callable[[str], None]
+
+
+def needs_of(plan: BenchPlan, part: Part) -> Needs:
+    needs = Needs(links=ALL_LINKS if plan.delay else frozenset())
+    if part.load in TIMED:
+        needs |= Needs(spares=TIMED[part.load].spares)
+    for activity in activities_of(part.beside):
+        needs |= activity.needs
+        if activity.needs.spares:
+            needs |= Needs(spares=GROWN - part.nodes)
+    return needs
+
+
+def provide_for(plan: BenchPlan, given: str, part: Part, **manner: Any) -> Target:
+    """Returns the cluster for a part, not yet started. `manner` is passed on to `provide`.
+
+    Raises TargetSpecError if the cluster cannot have the delay or an activity.
+    """
+    needs, activities = needs_of(plan, part), activities_of(part.beside)
+    options = plan.cluster(given, part.nodes)
+    if any(activity.needs_failpoints for activity in activities) and TargetSpec.parse(given).local:
+        options = replace(options, failpoints=True)
+    target = provide(options, needs, proxied=bool(needs.links), **manner)
+    if plan.delay and not target.can(NETWORK):
+        raise TargetSpecError(f"--delay needs links that Gauntlet can slow down, and {target.name} has none")
+    for activity in activities:
+        if why := activity.refusal(target) or lacks(target, activity.needs):
+            raise TargetSpecError(f"--beside {activity.name()} on {target.name}: {why}")
+        if plan.delay and issubclass(activity, FaultActivity):
+            raise TargetSpecError(f"--beside {activity.name()}: a fault needs plain links, without --delay")
+    return target
+
+
+def fill_mib(plan: BenchPlan, part: Part) -> float:
+    """Returns what the part's keys take of a write budget."""
+    if not part.is_filled:
+        return 0.0
+    key = replace(part.sizes, prefix=_keys_of(new_run_prefix(plan.prefix))).key(0)
+    return part.sizes.keys * put_cost(len(key), part.sizes.value_size) / MIB
+
+
+class Visit:
+    """Its steps are `start`, the closed loops, `measure_the_rest` and `stop`, each taken through `attempt`.
+
+    A closed loop is one call of `measure`, or of the three steps that it is made of.
+    """
+
+    def __init__(
+        self,
+        plan: BenchPlan,
+        part: Part,
+        name: str,
+        number: int,
+        generators: Generators,
+        directory: Path,
+        say: Say,
+    ) -> None:
+        self.name = name
+        self.version = ""
+        self.failure = ""
+        self.goes_on = True
+        self.response_seconds = 0.0
+        self.samples: list[Sample] = []
+        self.caveats: list[str] = []
+        self.examination = Examination()
+        self._plan = plan
+        self._part = part
+        self._sizes = part.sizes
+        self._round = number
+        self._generators = generators
+        self._directory = directory
+        self._say = say
+        self._dialer = Dialer()
+        self._claim: Claim | None = None
+        self._cluster_stack = AsyncExitStack()
+        self._cell_stack = AsyncExitStack()
+        self._writing = _writing_cells(plan, part)  # measurements to come
+
+    @property
+    def words(self) -> str:
+        if TargetSpec.parse(self._plan.names[self.name]).external:
+            return self.name
+        return f"{self.name}, {members(self._part.nodes)}"
+
+    async def attempt(self, step: Callable[[Visit], Awaitable[object]]) -> None:
+        """Takes a step. If the target fails it, `failure` says why, and the samples so far are kept."""
+        try:
+            await step(self)
+            return
+        except TargetSpecError:
+            raise
+        except HarnessError as error:
+            why = ": ".join(filter(None, (str(error), error.telling)))
+        except (RpcError, TimeoutError) as error:
+            why = f"{self._part.cell().words()}: {str(error) or 'no response in time'}"
+        self._say(f"  {why}")
+        self.failure = self.failure or why
+        self.goes_on = False
+
+    # ---- the cluster ----
+
+    async def start(self, quietly: bool) -> None:
+        """Starts or claims the cluster, and writes the keys. With `quietly`, the start says nothing."""
+        plan, part = self._plan, self._part
+        say = (lambda _line: None) if quietly else self._say
+        target = self._target = provide_for(
+            plan, plan.names[self.name], part, directory=self._directory, say=say
+        )
+        if part.load in TIMED and (why := self._why_not_timed()):
+            self._say(f"  {part.load}: {why}")
+            self.goes_on = False
+            return
+        self._cluster_stack.callback(shutil.rmtree, self._directory, ignore_errors=True)
+        await self._cluster_stack.enter_async_context(target)
+        self._cluster_stack.push_async_callback(self._kill_members)
+        if plan.delay:
+            slow = [Toxic("latency", way, {"latency": plan.delay}) for way in (UPSTREAM, DOWNSTREAM)]
+            await target.links.poison("delay", target.links.all(), slow)
+        self.version = ", ".join(dict.fromkeys(target.versions.values()))
+        self.examination = examination_of(target)
+        warnings = self.examination.problems_of(Severity.WARNING)
+        self.caveats += (f"{target.name}: {in_a_line([problem.cause])}." for problem in warnings)
+        await self._claim_cluster()
+        await self._set_up_user()
+        if part.is_filled:
+            await self._fill()
+
+    async def stop(self) -> None:
+        async with self._cluster_stack:
+            await self._cell_stack.aclose()
+        if self._claim is not None and self._claim.trouble:
+            raise BenchError(self._claim.trouble)
+
+    def _why_not_timed(self) -> str | None:
+        needed = TIMED[self._part.load].members
+        if len(self._target.member_names) < needed:
+            return f"needs --nodes {needed}"
+        return lacks(self._target, needs_of(self._plan, self._part))
+
+    @property
+    def _members(self) -> list[Member]:
+        return list(self._target.members.values())
+
+    async def _kill_members(self) -> None:
+        """A leader that is asked to end would wait for a successor, and the data goes anyway."""
+        features = self._target.spec.features
+        if features.local_processes and not features.any_program:
+            for member in self._members:
+                if member.running:
+                    await member.kill()
+
+    async def _claim_cluster(self) -> None:
+        """On an external cluster, the part gets room for its keys, and a share of the rest of the write
+        budget by the number of its measurements."""
+        plan, parts = self._plan, parts_of(self._plan)
+        spare = plan.write_budget / plan.rounds - sum(fill_mib(plan, part) for part in parts)
+        shares = sum(_writing_cells(plan, part) or 1 for part in parts)
+        budget = fill_mib(plan, self._part) + spare * (self._writing or 1) / shares
+        load = f"{self._part.cell().words()} as fast as it responds, up to {max(plan.in_flight):,} in flight"
+        terms = replace(plan.terms, prefix=new_run_prefix(plan.prefix), write_budget=budget)
+        claim = await self._cluster_stack.enter_async_context(
+            claim_cluster(self._target, terms, load, self._say)
+        )
+        if claim is None:
+            return
+        self._claim, self._dialer.guard = claim, claim.guard
+        self._sizes = replace(self._sizes, prefix=_keys_of(claim.guard.prefix))
+        if claim.warning:
+            self.caveats.append(f"{claim.warning}.")
+        if 0 < self._sizes.key_size < (length := len(self._sizes.key(0))):
+            self.caveats.append(
+                f"With the prefix, keys on {self.name} have {length} bytes: more than --key-size."
+            )
+
+    async def _set_up_user(self) -> None:
+        if not self._target.spec.features.managed:
+            credentials = Credentials.read(self._plan.credentials)
+            if credentials.user:
+                self._dialer.user = User(credentials.user, credentials.password)
+            return
+        if self._plan.auth:
+            await turn_auth_on_unrecorded(self._target)
+        if self._plan.auth or any(activity.switches_auth for activity in activities_of(self._part.beside)):
+            self._dialer.user = User(ROOT, ROOT)
+
+    async def _fill(self) -> None:
+        """Writes the keys that loads read and change."""
+        member = self._members[0]
+        try:
+            async with AsyncExitStack() as stack:
+                await write_keys(await self._dialer.connect(stack, member.direct, member.tls), self._sizes)
+        except (RpcError, TimeoutError) as error:
+            raise BenchError(f"{self.name} does not take the keys of the load: {error}") from error
+
+    async def _scene(self) -> Scene:
+        prefix, guard = self._sizes.prefix, self._dialer.guard
+        if ":" in self._part.load:
+            prefix = f"{guard.prefix if guard else PREFIX}/".encode()
+        leader = await find_leader(self._members, self._dialer)
+        return Scene(
+            self._target, leader, self._dialer, self._sizes, prefix, self._plan.seconds, self._cell_stack
+        )
+
+    # ---- loads ----
+
+    async def time_a_response(self) -> None:
+        async with self._cell_stack:
+            scene = await self._scene()
+            self.response_seconds = await response_seconds(await scene.connect(), self._sizes)
+
+    def participant(self) -> Participant:
+        processes = self._generators.processes
+        for member in self._members:
+            if member.host_pid is not None:
+                processes += process_tree(member.host_pid)
+        return Participant(processes, self._generators.clock)
+
+    async def measure(self, cell: Cell, lag: float = 0.0) -> None:
+        """Measures a load in one long turn. The warm-up is longer by `lag` seconds."""
+        await self.prepare_load(cell)
+        await self.run_load(lag)
+        await self.record_load()
+
+    async def prepare_load(self, cell: Cell) -> None:
+        scene = await self._scene()
+        self._cell = cell
+        self._progress = Progress()
+        self._activities = [activity(scene) for activity in activities_of(cell.beside)]
+        for activity in self._activities:
+            await activity.prepare()
+        if self._activities:
+            await settle(self._members)
+        await self._generators.connect(self._job(cell, scene.leader))
+        self._pids = [member.pid for member in self._members]
+        self._cost_before = await cost(self._members, before=True)
+
+    async def run_load(self, lag: float = 0.0) -> None:
+        async def beside() -> None:
+            self._progress = await run_activities(self._activities, self._plan.seconds)
+
+        self._load = await self._generators.run(self._plan.seconds, lag, beside if self._activities else None)
+
+    async def record_load(self) -> None:
+        """Waits for the work that the members have deferred, and adds the sample."""
+        cell, load = self._cell, self._load
+        self._target.check()
+        deferred, is_quiet = await settle(self._members)
+        after = await cost(self._members, before=False)
+        await self._cell_stack.aclose()
+        units = units_of(cell.load, self._sizes)
+        figures = load_figures(load, units)
+        if self._pids == [member.pid for member in self._members]:
+            figures |= cost_figures(self._cost_before, after, deferred, max(load.operations * units, 1))
+        else:
+            self._add_caveat("members were restarted, so their CPU and memory are unknown")
+        if self._has_skipped_cells():
+            figures.pop("memory", None)
+        if self._progress.seconds is not None:
+            figures["seconds"] = self._progress.seconds
+        if not is_quiet:
+            self._add_caveat(
+                f"members were still busy {SETTLE_SECONDS:g} s after the load, so CPU is too low"
+            )
+        for activity in self._activities:
+            if activity.remark:
+                self._add_caveat(activity.remark)
+        if load.cut_short is not None:
+            self._say(f"  {cell.words()}: the write budget ended it after {load.cut_short:.2f} s")
+            self.caveats.append(
+                f"The write budget cut {cell.load} on {self.name} short, so those figures are rough: use a"
+                " larger --write-budget, fewer measurements, or --disposable."
+            )
+        if not (load.rate or load.errors):
+            self._say(f"  {cell.words()}: nothing ended within {self._plan.seconds:g} s; give more --seconds")
+        self._add_sample(cell, figures, load, self._progress.spans)
+        result = f"{figures['rate']:,.0f} a second"
+        if self._plan.alternates:
+            result += f" on {self.name}"
+        self._say(f"  {cell.words(varied(self._plan))}: {result}{_most(load.errors)}")
+
+    async def measure_the_rest(self, only: Sequence[Cell]) -> None:
+        """Measures the open loops, or what happens once. If `only` has cells, it measures no others."""
+        plan, part = self._plan, self._part
+        if part.load in TIMED:
+            await self._measure_once(TIMED[part.load]())
+        elif only:
+            for cell in only:
+                if cell.rate:
+                    await self.measure(cell, HOPS * plan.delay / 1000)
+        elif plan.has_rates(part.load):
+            peak = max(sample.figures["rate"] for sample in self.samples) / units_of(part.load, part.sizes)
+            lag = min(plan.seconds, *(sample.figures.get("p50", 0.0) / 1000 for sample in self.samples))
+            for rate in climb(peak) if plan.rates == AUTO else plan.given_rates:
+                await self.measure(part.cell(rate=rate), lag)
+                if plan.rates == AUTO and self._load.rate < KEEPS_UP * rate:
+                    break
+
+    def _job(self, cell: Cell, leader: Member) -> Job:
+        plan, guard = self._plan, self._dialer.guard
+        asked = [leader] if plan.to == LEADER else self._members
+        if CLIENT in needs_of(plan, self._part).links:
+            endpoints = tuple(member.endpoint for member in asked)
+        else:
+            endpoints = tuple(self._target.tested_endpoints[member.name] for member in asked)
+        callers = cell.callers or max(plan.in_flight)
+        budget = guard.budget - guard.spent if guard else 0
+        if writes(cell.load):
+            budget //= max(self._writing, 1) + 1  # The count is an estimate.
+            self._writing -= 1
+        connections = min(plan.connections, callers)
+        return Job(
+            cell.load,
+            self._sizes,
+            endpoints,
+            asked[0].tls,
+            connections,
+            callers,
+            cell.rate,
+            guard,
+            budget,
+            self._dialer.user,
+        )
+
+    def _has_skipped_cells(self) -> bool:
+        """Returns whether the store is smaller than at this point of a planned round, and so its memory."""
+        if self._round <= self._plan.rounds:
+            return False
+        measured = [*(sample.cell for sample in self.samples), self._cell]
+        return measured != self._part.closed_loops(self._plan)[: len(measured)]
+
+    def _add_caveat(self, remark: str) -> None:
+        self.caveats.append(f"{self.name}, {self._part.cell().words()}: {remark}.")
+
+    def _add_sample(self, cell: Cell, figures: dict[str, float], load: Load, spans: Sequence[Span]) -> None:
+        latencies, timeline = load.latencies.encode(), timeline_of(load.slowest)
+        self.samples.append(
+            Sample(cell, self.name, self._round, figures, latencies, load.errors, timeline, tuple(spans))
+        )
+
+    # ---- what happens once ----
+
+    async def _measure_once(self, timed: Timed) -> None:
+        if not timed.possible(self._target):
+            self._say(f"  {timed.name()}: not on this target")
+            return
+        scene, cell = await self._scene(), self._part.cell()
+        figures: dict[str, float] = {}
+
+        async def measure() -> None:
+            figures.update(await timed.measure_with_cost(scene))
+
+        if timed.has_bystander:
+            leader, dialer = scene.leader, self._dialer
+            one_key = replace(self._sizes, keys=1)
+            job = Job("serializable", one_key, (leader.direct,), leader.tls, 1, 1, BYSTANDER_RATE)
+            await self._generators.connect(replace(job, guard=dialer.guard, user=dialer.user))
+            load = await self._generators.run(0.0, during=measure)
+            figures |= latency_figures(load.latencies)
+            self._add_sample(cell, figures, load, [Span(timed.name(), round(figures["seconds"], 3))])
+        else:
+            await measure()
+            self.samples.append(Sample(cell, self.name, self._round, figures))
+        self._say(f"  {cell.words(varied(self._plan))}: {figures['seconds']:.2f} s")
+
+
+def _writing_cells(plan: BenchPlan, part: Part) -> int:
+    return part.count_cells(plan) if writes(part.load) else 0
+
+
+def _keys_of(run_prefix: str) -> bytes:
+    return f"{run_prefix}/bench/".encode()
+
+
+def _most(errors: Counter[str]) -> str:
+    """Returns the number of errors and the most frequent one, as the end of a line."""
+    if not errors:
+        return ""
+    ((error, _),) = errors.most_common(1)
+    return f"; {errors.total():,} errors, as {error}"
