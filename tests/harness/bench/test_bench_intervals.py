@@ -115,8 +115,8 @@ def test_intervals_cover_as_often_as_they_say():
 
     within = [paired(some(4, 0.7, 0.1), 0.1) for _ in range(2000)]
     between = [unpaired(some(8, 10, 0.05), some(5, 7, 0.2), 0.1) for _ in range(2000)]
-    for found in (within, between):
-        assert 0.88 < sum(spread.low < 0.7 < spread.high for spread in found) / 2000 < 0.93
+    for found, most in ((within, 0.93), (between, 0.98)):  # Ranks come in steps, so they cover more.
+        assert 0.88 < sum(spread.low < 0.7 < spread.high for spread in found) / 2000 < most
 
 
 def test_all_looks_together_stay_within_the_error_rate():

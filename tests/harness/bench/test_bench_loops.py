@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 from gauntlet.api.errors import Code, RpcError
-from gauntlet.harness.bench.loops import MOST, NOT_SENT, Answer, Loop, Operation, Tally, Window
+from gauntlet.harness.bench.loops import MOST, NEVER, NOT_SENT, Answer, Loop, Operation, Tally, Window
 
 WINDOW = Window(start=0.0, begin=1.0, end=5.0)
 QUICK = 0.001  # seconds of an answer
@@ -128,7 +128,8 @@ def test_the_next_request_of_an_operation_follows_from_the_answer() -> None:
     loop = Loop(two_requests, [Counting()], time, Window(0.0, 0.0, 2.5), lambda: None, callers=1)
     time.pass_until(10.0)
     assert seen == [("/Lock", b"a"), ("/Unlock", b"a+")] * 2
-    assert loop.tally.latencies == [2.0]
+    assert loop.tally.latencies == [2.0, 2.0]
+    assert loop.tally.within == 1
 
 
 def test_a_late_client_is_not_done_before_it_has_sent_all() -> None:
@@ -139,3 +140,13 @@ def test_a_late_client_is_not_done_before_it_has_sent_all() -> None:
     time.now = 5.1  # with an answer and the next requests both overdue
     time.pass_until(10.0)
     assert sent == [50]
+
+
+def test_a_refusal_is_no_shorter_wait_than_a_late_response():
+    late, refused = (played(Server(Time(), (2.0, 3.0), refuses), rate=100.0) for refuses in (False, True))
+    assert len(refused.latencies) == len(late.latencies)
+    assert min(refused.latencies) > max(late.latencies)
+
+
+def test_a_stall_that_outlasts_the_window_shows_in_a_closed_loop():
+    assert max(played(Server(Time(), still=(4.0, 7.0)), callers=1).latencies) == pytest.approx(3, abs=0.01)

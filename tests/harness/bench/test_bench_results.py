@@ -12,14 +12,17 @@ from subprocess import PIPE, Popen
 
 import pytest
 from gauntlet.harness import cli
+from gauntlet.harness.bench.as_json import as_json
 from gauntlet.harness.bench.baseline import WORSE, changes
+from gauntlet.harness.bench.beside import Span
 from gauntlet.harness.bench.cells import Cell, climb, in_order
+from gauntlet.harness.bench.figures import timeline_of
 from gauntlet.harness.bench.generators import shares
 from gauntlet.harness.bench.job import Job, encoded, histogram
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.page import as_html
 from gauntlet.harness.bench.plan import BenchPlan, split_target
-from gauntlet.harness.bench.results import PERCENTILES, Results, Sample
+from gauntlet.harness.bench.results import NEVER_MS, PERCENTILES, Results, Sample
 from gauntlet.harness.bench.text import as_markdown, as_text
 
 SIZES = (("keys", 1000), ("value_size", 256))
@@ -303,6 +306,12 @@ def test_a_plan_repeats_itself() -> None:
         ("--in-flight many", "'many' is no number"),
         ("--rates fast", "--rates takes auto, none or numbers"),
         ("--target simulated", "its time is virtual"),
+        ("--beside compation", "compaction"),
+        ("--beside kill+pause", "one fault at a time"),
+        ("--beside backup --load restart", "restart happens once"),
+        ("--beside compaction --target endpoints:127.0.0.1:1", "needs --disposable"),
+        ("--turns short --delay 5", "cannot be suspended"),
+        ("--key-size 3", "--key-size must be at least 15"),
         ("--fail-undecided", "needs --baseline"),
         ("--time-budget soon", "soon"),
         ("--threshold 10", "give it as 10%"),
@@ -451,3 +460,36 @@ def test_output_opens_with_the_conclusion(theirs, said):
     busy = Results({**ABOUT, "machine": {**ABOUT["machine"], "busy": 0.6}}, found.targets, found.samples)
     assert as_text(busy, 80).startswith("WARNING: other work kept the machine 60% busy")
     assert as_html(busy).index("WARNING") < as_html(busy).index("<h1>")
+
+
+@pytest.mark.parametrize(("figure", "title"), [("p99", "p99"), ("cpu", "CPU"), ("memory", "memory")])
+def test_each_figure_has_a_conclusion(figure, title):
+    same = dict.fromkeys(("rate", "p99", "cpu", "memory"), (70, 71, 72))
+    found = results({"a": {CLOSED: same}, "b": {CLOSED: same | {figure: (140, 142, 144)}}})
+    for shown in (as_text(found, None), as_html(found)):
+        assert f"times its speed; {title} is higher: 2.00 (2.00-2.00)" in shown
+        assert shown.count("1.00 (1.00-1.00) same") == 2
+    assert as_json(found)["comparisons"][0]["figures"][figure]["conclusion"] == "higher"
+
+
+@pytest.mark.parametrize("first_p99", [180, NEVER_MS])
+def test_a_target_that_refuses_more_is_slower(first_p99):
+    first = {"rate": [950] * 3, "p99": [first_p99] * 3}
+    second = {"rate": [800] * 3, "p99": [NEVER_MS] * 3, "errors": [200] * 3}
+    text = as_text(results({"a": {opened(1000): first}, "b": {opened(1000): second}}), None)
+    assert text.startswith("WARNING: b did not serve every request in put at 1,000 a second.\nb is slower")
+    assert "never" in text
+
+
+def test_a_saved_timeline_keeps_its_peak_and_is_drawn_with_its_activity(tmp_path):
+    timeline = timeline_of(dict.fromkeys(range(-50, 5000), 0.001) | {777: 0.5, 2000: NEVER_MS / 1000})
+    assert len(timeline) < 160
+    assert sorted(ms for _, ms in timeline)[-3:] == [1, 500, NEVER_MS]
+    sample = Sample(
+        replace(CLOSED, beside="backup"), "a", 1, {"rate": 5}, b"", {}, timeline, (Span("<b>", 40),)
+    )
+    Results(ABOUT, ["a"], [sample]).save(tmp_path / "saved")
+    found = Results.load(tmp_path / "saved")
+    assert found.samples == [sample]
+    for text in ("a, round 1: &lt;b&gt;, 40.00 s", ">refused<", ">1,000 ms<"):
+        assert text in as_html(found)

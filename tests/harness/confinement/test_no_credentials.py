@@ -198,7 +198,8 @@ def test_confined_entry_points_on_endpoints(external, tmp_path):
     external.run(f"gauntlet hunt {target} {LOAD} --faults none --for 1s --first 1 --jobs 1 --out hunt")
     external.run(f"gauntlet conformance {target} --case 'kv.put_*' --json c.json --html c.html", 0)
     external.run(f"gauntlet cleanup {target}", 0)
-    external.run(f"gauntlet bench {target} --load put --rounds 1", 3)  # it takes no password
+    sizes = "--keys 5 --in-flight 1 --rates none --rounds 1 --seconds 0.1"
+    external.run(f"gauntlet bench {target} --load put --beside watchers {sizes} --save b.json", 0)
     external.run(f"gauntlet run --target endpoints:https://tester:{OF_A_STORE}@127.0.0.1:1", 3)
     external.pytest(target=external.target)
 

@@ -194,10 +194,8 @@ def test_the_ready_made_suites(used, suite):
     ],
 )
 def test_ctrl_c_and_kill(tmp_path, out, words, monkeypatch):
-    limited = not words.startswith("bench")  # which has no login
-    if limited:
-        monkeypatch.setenv("ETCDCTL_USER", f"limited:{PASSWORD}")
-    with Bystander(real_etcd(), tmp_path / "etcd", auth=limited) as used:
+    monkeypatch.setenv("ETCDCTL_USER", f"limited:{PASSWORD}")
+    with Bystander(real_etcd(), tmp_path / "etcd", auth=True) as used:
         for how, code in ((signal.SIGINT, 3), (signal.SIGKILL, -9)):
             with started(
                 *GAUNTLET, *words.split(), "--target", used.target, "--write-budget", "4"

@@ -18,14 +18,22 @@ from statistics import median
 from typing import Any, Final, NamedTuple
 
 from gauntlet.harness.bench.cells import Cell, parts_of
-from gauntlet.harness.bench.intervals import LEAST_ROUNDS, Noise, Spread, baseline_reach, error_rate, unpaired
+from gauntlet.harness.bench.intervals import (
+    LEAST_ROUNDS,
+    Noise,
+    Spread,
+    baseline_reach,
+    error_rate,
+    unpaired,
+    without_stalls,
+)
 from gauntlet.harness.bench.plan import LONG, BenchPlan, option
 from gauntlet.harness.bench.results import FIGURES, PERCENTILES, Results
 
 WORSE, NOT_WORSE, UNDECIDED = "worse", "not worse", "undecided"
 _SETTINGS: Final = ("auth", "connections", "delay", "processes", "seconds", "tls", "to")  # in no cell
 # A median that is worse by such a factor is not put down to noise. Tail latencies vary far more.
-BEYOND_NOISE, TAIL_BEYOND_NOISE = 1.56, 5.0
+BEYOND_NOISE, TAIL_BEYOND_NOISE = 1.6, 5.0
 _NEARLY_ZERO: Final = 1e-9  # takes the place of 0, which has no logarithm
 
 
@@ -62,7 +70,25 @@ def judged_targets(before: Results, now: Results) -> Sequence[str]:
 
 
 def _look(before: Results, now: Results) -> Callable[[Results, Cell, str, str], list[float]]:
-    return Results.values if now.targets[0] in judged_targets(before, now) else Results.ratios
+    return Results.values if now.targets[0] in judged_targets(before, now) else _ratios
+
+
+def _ratios(results: Results, cell: Cell, target: str, name: str) -> list[float]:
+    """Returns the ratios to the first target. A round in which that one stalled would flatter the others,
+    and is left out if enough remain."""
+    yardstick = {
+        sample.round: value
+        for sample in results.of(cell, results.targets[0])
+        if (value := sample.figures.get(name, 0)) > 0
+    }
+    steady = without_stalls(list(yardstick.values())) if yardstick else []
+    if len(steady) < LEAST_ROUNDS:
+        return results.ratios(cell, target, name)
+    return [
+        sample.figures[name] / yardstick[sample.round]
+        for sample in results.of(cell, target)
+        if name in sample.figures and yardstick.get(sample.round) in steady
+    ]
 
 
 class _Series(NamedTuple):
@@ -160,7 +186,7 @@ def changes(before: Results, now: Results, threshold: float, early: bool = False
         if min(len(old), len(new)) < LEAST_ROUNDS and name not in _judged_figures(cell):
             allowed = max(threshold, _beyond_noise(name) - 1)
         verdict = _verdict(old, new, ratio, FIGURES[name].lower, allowed, _beyond_noise(name))
-        remark = f" relative to {now.targets[0]}" if look is Results.ratios else ""
+        remark = f" relative to {now.targets[0]}" if look is _ratios else ""
         if now.shown(cell, target, name) is None:
             remark += " (of too few latencies)"
         if now.is_never_served(cell, target, name):

@@ -24,8 +24,10 @@ _SHOWN, _EARLY, _COSTS = 0.5, 0.2, 0.2  # shares of it
 LEAST_ROUNDS: Final = 3  # that have an interval
 WIDEST: Final = 1000.0  # factor to either side
 _MEDIAN_ERROR: Final = 1.2  # the standard error of a median of few values, relative to that of their mean
+_OWN_NOISE: Final = 0.05  # the share of the risk that goes to trusting a cell that is calmer than the others
 # A round has stalled if it is further from the median than both a factor and so many median deviations.
 _STALL_FACTOR, _STALL_DEVIATIONS = 1.25, 8
+_STALL_FACTOR_OF_THREE: Final = 1.6  # Two rounds often agree by luck, so the third has to be further off.
 
 
 class Spread(NamedTuple):
@@ -78,6 +80,15 @@ def paired(ratios: Sequence[float], error: float, resolution: float = 0.0) -> Sp
     return _around(fmean(logs), t_quantile(error, count - 1) * deviation / math.sqrt(count))
 
 
+def without_stalls(values: Sequence[float]) -> list[float]:
+    """Returns the positive values of some rounds, without those that lie far from the majority."""
+    middle = median(map(math.log, values))
+    distances = [abs(math.log(value) - middle) for value in values]
+    factor = _STALL_FACTOR if len(values) > LEAST_ROUNDS else _STALL_FACTOR_OF_THREE
+    limit = max(math.log(factor), _STALL_DEVIATIONS * median(distances))
+    return [value for value, distance in zip(values, distances, strict=True) if distance <= limit]
+
+
 class Noise(NamedTuple):
     """The standard deviation of the logarithms of some rounds, and its degrees of freedom."""
 
@@ -89,11 +100,7 @@ class Noise(NamedTuple):
         """Pools the noise of several series of positive values. Rounds that have stalled are left out."""
         squares, degrees = 0.0, 0
         for values in series:
-            logs = [math.log(value) for value in values]
-            middle = median(logs)
-            usual = median(abs(log - middle) for log in logs)
-            limit = max(math.log(_STALL_FACTOR), _STALL_DEVIATIONS * usual)
-            kept = [log for log in logs if abs(log - middle) <= limit]
+            kept = [math.log(value) for value in without_stalls(values)]
             mean = fmean(kept)
             squares += sum((log - mean) ** 2 for log in kept)
             degrees += len(kept) - 1
@@ -109,9 +116,13 @@ def baseline_reach(before: Sequence[float], rounds: int, error: float, pooled: N
     if min(len(before), rounds) < LEAST_ROUNDS:
         return math.inf
     own = Noise.of(before)
-    bound = t_quantile(error, own.degrees) * own.deviation
-    if pooled is not None:
-        bound = min(bound, t_quantile(error, pooled.degrees) * max(own.deviation, pooled.deviation))
+    if pooled is None or pooled == own:
+        bound = t_quantile(error, own.degrees) * own.deviation
+    else:
+        bound = min(
+            t_quantile(error * _OWN_NOISE, own.degrees) * own.deviation,
+            t_quantile(error * (1 - _OWN_NOISE), pooled.degrees) * max(own.deviation, pooled.deviation),
+        )
     return bound * _MEDIAN_ERROR * math.sqrt(1 / len(before) + 1 / rounds)
 
 
@@ -120,17 +131,23 @@ def unpaired(
 ) -> Spread:
     """Returns the median of `now` over that of `before`, both positive, with an interval by rule 4.
 
-    In case the new rounds are noisier than the old, the interval reaches at least as far as their quartiles
-    are from the opposite quartiles of the baseline.
+    The new rounds may be noisier than the old. So the interval also spans the bounds that their ranks give
+    for their median, measured from the opposite quartiles of the baseline.
     """
     found = _around(math.log(median(now) / median(before)), baseline_reach(before, len(now), error, pooled))
-    (old_low, old_high), (new_low, new_high) = _quartiles(before), _quartiles(now)
-    return Spread(found.middle, min(found.low, new_low / old_high), max(found.high, new_high / old_low))
+    old = sorted(without_stalls(before))
+    quarter = len(old) // 4
+    low, high = _median_bounds(now)
+    return Spread(found.middle, min(found.low, low / old[-1 - quarter]), max(found.high, high / old[quarter]))
 
 
-def _quartiles(values: Sequence[float]) -> tuple[float, float]:
-    """Returns the least and the greatest value that remain without the outer quarters."""
-    ordered, outer = sorted(values), len(values) // 4
+def _median_bounds(values: Sequence[float]) -> tuple[float, float]:
+    """Returns two of the values, beyond each of which the true median lies with a chance of at most
+    ERROR_RATE (the sign test). If there are too few for that, returns the least and the greatest."""
+    ordered, count = sorted(values), len(values)
+    outer = 0
+    while sum(math.comb(count, below) for below in range(outer + 2)) / 2**count <= ERROR_RATE:
+        outer += 1
     return ordered[outer], ordered[-1 - outer]
 
 

@@ -337,7 +337,7 @@ class Visit:
             self._say(f"  {cell.words()}: nothing ended within {self._plan.seconds:g} s; give more --seconds")
         self._add_sample(cell, figures, load, self._progress.spans)
         result = f"{figures['rate']:,.0f} a second"
-        if self._plan.alternates:
+        if len(self._plan.targets) > 1:
             result += f" on {self.name}"
         self._say(f"  {cell.words(varied(self._plan))}: {result}{_most(load.errors)}")
 

@@ -1,0 +1,126 @@
+"""Every activity does what it says, and runs beside every load."""
+
+import asyncio
+import json
+from contextlib import AsyncExitStack
+from types import SimpleNamespace
+
+import pytest
+import support
+from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness import cli
+from gauntlet.harness.bench.activities import ACTIVITIES, OLD_VERSIONS, Scene, Writes
+from gauntlet.harness.bench.beside import run_activities
+from gauntlet.harness.bench.cells import SIZES, Cell, parts_of, why_unused
+from gauntlet.harness.bench.channel import Dialer
+from gauntlet.harness.bench.loads import LOADS, RANGE, Sizes
+from gauntlet.harness.bench.plan import BenchPlan
+from gauntlet.harness.bench.requests import current_revision, write_keys
+from gauntlet.harness.bench.results import NEVER_MS, Results
+from gauntlet.harness.bench.timed import TIMED
+from gauntlet.harness.faults.fault import APPLICATION
+from gauntlet.harness.faults.registry import BUILT_IN, known_faults
+from support.one_member import alone, run_member
+
+SMALL = Sizes(keys=20, value_size=10, watchers=3, leases=4)
+REVISIONS = {"catch-up": OLD_VERSIONS, "compaction": OLD_VERSIONS, "expiry": 2 * SMALL.leases, "writes": 30}
+SHORT = "--keys 20 --watchers 3 --leases 4 --in-flight 3 --rounds 1 --save saved"
+
+
+@pytest.mark.parametrize("name", ACTIVITIES)
+def test_an_activity_on_a_member(name, tmp_path, monkeypatch):
+    monkeypatch.setattr(Writes, "PUTS", REVISIONS["writes"])
+    client, peer = support.free_ports(2)
+    member = SimpleNamespace(direct=f"127.0.0.1:{client}", tls=None)
+
+    async def work(_member):
+        async with AsyncExitStack() as stack:
+            target = SimpleNamespace(members={"m1": member})
+            scene = Scene(target, member, Dialer(), SMALL, SMALL.prefix, 0.01, stack)
+            channel = await scene.connect()
+            await write_keys(channel, SMALL)
+            first = await current_revision(channel, SMALL)
+            activity = ACTIVITIES[name](scene)
+            await activity.prepare()
+            progress = await run_activities([activity], 0.01)
+            assert [span.label for span in progress.spans] == [name]
+            assert (progress.seconds is not None) is activity.is_timed
+            assert await current_revision(channel, SMALL) - first == REVISIONS.get(name, 0)
+            read = channel.unary(RANGE, pb.RangeRequest(key=SMALL.key(0), revision=first).SerializeToString())
+            (outcome,) = await asyncio.gather(read, return_exceptions=True)
+            assert isinstance(outcome, RpcError) is (name == "compaction")
+
+    run_member(alone(tmp_path, client, peer), work)
+
+
+def test_no_activity_hides_a_fault():
+    assert not ACTIVITIES.keys() & known_faults().keys()
+
+
+@pytest.mark.parametrize("size", SIZES)
+def test_a_size_makes_cells_or_is_named_as_unused(size):
+    pairs = [(load, beside) for load in (*LOADS, "mine:Mine") for beside in ("none", "kill", *ACTIVITIES)]
+    for load, beside in pairs + [(load, "none") for load in TIMED]:
+        plan = BenchPlan(loads=(load,), beside=(beside,), **{size: (20, 30)})
+        cells = {part.cell() for part in parts_of(plan)}
+        assert len(cells) == (1 if why_unused(plan, size) else 2), (load, beside)
+        assert {
+            Cell.from_json(json.loads(json.dumps(cell.to_json(), sort_keys=True))) for cell in cells
+        } == cells
+
+
+def test_keys_have_the_size_that_was_asked_for():
+    sizes = Sizes(keys=5, key_size=200)
+    _, request = next(LOADS["put"](sizes).operation())
+    assert pb.PutRequest.FromString(request).key in map(sizes.key, range(5))
+    assert len(sizes.key(4)) == 200
+
+
+def measured(options, folder):
+    assert cli.call(f"bench {options} {SHORT}".split()) == 0
+    return Results.load(folder / "saved").samples
+
+
+@pytest.fixture
+def folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+@pytest.mark.integration
+def test_a_load_with_a_login_beside_a_crash(folder, capsys):
+    samples = measured("--load put --beside kill --auth --rates 100 --seconds 0.2 --html page", folder)
+    for sample in samples:
+        assert sample.figures["max"] == NEVER_MS
+        assert "cpu" not in sample.figures
+        assert not any("user name is empty" in error for error in sample.errors)
+    assert "passed over --watchers" in capsys.readouterr().out
+    assert "m1 killed" in (folder / "page").read_text()
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("load", [*LOADS, "gauntlet.workloads.register:Register"])
+def test_a_load_beside_every_activity(load, folder):
+    together = "+".join(name for name in ACTIVITIES if name != "compaction")  # which would end the catch-up
+    options = f"--target etcd:3.7.4 --auth --tls --load {load} --beside compaction,{together}"
+    samples = measured(f"{options} --rates none --seconds 0.2", folder)
+    assert {span.label for sample in samples for span in sample.activities} == set(ACTIVITIES)
+    for sample in samples:
+        assert not sample.errors
+        assert min(sample.figures[name] for name in ("rate", "cpu", "memory", "seconds")) > 0
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("fault", [fault.name() for fault in BUILT_IN if fault.needs != APPLICATION])
+def test_a_load_beside_every_fault(fault, folder, capsys):
+    options = f"--load put --nodes 3 --to spread --beside {fault} --rates none --seconds 0.5"
+    code = cli.call(f"bench {options} {SHORT}".split())
+    printed = capsys.readouterr().err
+    if f"--beside {fault} on reference: {fault} needs" in printed:
+        assert code == 3
+        pytest.skip(printed.splitlines()[-1])
+    assert code == 0, printed
+    (sample,) = Results.load(folder / "saved").samples
+    assert sample.activities[0].seconds >= 0.5
+    assert sample.timeline
