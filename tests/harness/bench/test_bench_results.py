@@ -308,7 +308,7 @@ def test_a_plan_repeats_itself() -> None:
         ("--target simulated", "its time is virtual"),
         ("--beside compation", "compaction"),
         ("--beside kill+pause", "one fault at a time"),
-        ("--beside backup --load restart", "restart happens once"),
+        ("--beside pause --load restart", "restart happens once"),
         ("--beside compaction --target endpoints:127.0.0.1:1", "needs --disposable"),
         ("--turns short --delay 5", "cannot be suspended"),
         ("--key-size 3", "--key-size must be at least 15"),
@@ -426,6 +426,7 @@ def test_members_get_even_shares_of_connections(processes: int) -> None:
     "options",
     [
         "--load restart,hash,commit,join",
+        "--load restart,snapshot,join --beside lists+watchers --auth",
         "--load failover,put --nodes 3 --to spread --processes 2 --delay 20",
     ],
 )

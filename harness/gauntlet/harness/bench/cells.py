@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple, Self
 
 from gauntlet.harness.bench.activities import ACTIVITIES
 from gauntlet.harness.bench.beside import activities_of
+from gauntlet.harness.bench.fault_activity import FaultActivity
 from gauntlet.harness.bench.loads import LOADS, Sizes
 from gauntlet.harness.bench.plan import AUTO, NONE, SHORT, BenchPlan, BenchPlanError, Usual
 from gauntlet.harness.bench.timed import TIMED
@@ -148,8 +149,11 @@ def check_loads(plan: BenchPlan) -> None:
         for activity in activities_of(beside):
             if any(map(plan.terms.confine, plan.targets)) and not activity.is_confinable:
                 raise BenchPlanError(f"--beside {activity.name()} is not confined: it needs --disposable")
-        if once := [load for load in plan.loads if load in TIMED]:
-            raise BenchPlanError(f"--beside needs a load that sends requests, and {once[0]} happens once")
+            once = [load for load in plan.loads if load in TIMED]
+            if once and issubclass(activity, FaultActivity):
+                raise BenchPlanError(
+                    f"--beside {beside}: a fault needs a steady load, and {once[0]} happens once"
+                )
 
 
 def why_unused(plan: BenchPlan, name: str) -> str:

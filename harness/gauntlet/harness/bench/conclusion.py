@@ -21,7 +21,7 @@ USUAL_NOISE: Final = 0.05  # between the ratios of two rounds
 SUSPECT: Final = 1.25  # An undecided cost that differs by this factor is worth further rounds.
 _COLOURS: Final = {FASTER: "var(--good)", SLOWER: "var(--bad)", SAME: "var(--text)", NOISY: "var(--soft)"}
 _SHORT: Final = {SAME: "same", NOISY: "too noisy"}
-_LABELS, _AXIS, _NUMBERS, _ROW = 330, 520, 300, 22  # pixels
+_LABELS, _AXIS, _NUMBERS, _ROW, _LETTER = 330, 520, 300, 22, 7  # pixels
 
 
 class Ratio(NamedTuple):
@@ -179,9 +179,10 @@ def text_chart(its: Sequence[Ratio], width: int) -> Iterator[str]:
 
 def svg_chart(its: Sequence[Ratio]) -> str:
     reach, height = _reach(its), _ROW * (len(its) + 1)
+    labels = max(_LABELS, _LETTER * max(len(ratio.name) for ratio in its) + 20)
 
     def x(value: float) -> str:
-        return f"{_LABELS + _AXIS * _place(value, reach):.1f}"
+        return f"{labels + _AXIS * _place(value, reach):.1f}"
 
     parts = []
     for power in range(-reach, reach + 1):
@@ -191,12 +192,12 @@ def svg_chart(its: Sequence[Ratio]) -> str:
     for number, ratio in enumerate(its, 1):
         y, colour, speed = _ROW * number + _ROW // 2, _COLOURS[ratio.word], ratio.speed
         parts += [
-            f'<text x="{_LABELS - 20}" y="{y + 4}" text-anchor="end">{escape(ratio.name)}</text>',
+            f'<text x="{labels - 20}" y="{y + 4}" text-anchor="end">{escape(ratio.name)}</text>',
             f'<path d="M{x(speed.low)} {y}H{x(speed.high)}" stroke="{colour}" stroke-width="3"/>',
             f'<circle cx="{x(speed.middle)}" cy="{y}" r="5" fill="{colour}"/>',
-            f'<text x="{_LABELS + _AXIS + 20}" y="{y + 4}" fill="{colour}">{speed} {ratio.word}</text>',
+            f'<text x="{labels + _AXIS + 20}" y="{y + 4}" fill="{colour}">{speed} {ratio.word}</text>',
         ]
     return (
-        f'<svg viewBox="0 0 {_LABELS + _AXIS + _NUMBERS} {height}" font-size="13" fill="currentColor"'
+        f'<svg viewBox="0 0 {labels + _AXIS + _NUMBERS} {height}" font-size="13" fill="currentColor"'
         f' role="img" aria-label="Speed ratios, with their confidence intervals">{"".join(parts)}</svg>'
     )

@@ -122,7 +122,7 @@ def _curves(results: Results, nodes: int) -> Iterator[str]:
             panels.append(
                 Panel(f"{series.words(results.varied)}: {figure}", "requests per second", "ms", curves)
             )
-        if panels[0].curves:
+        if panels[0].curves and len(cells) > 1:
             yield draw(panels)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
@@ -26,7 +27,7 @@ from gauntlet.harness.bench.cells import (
 from gauntlet.harness.bench.channel import Dialer, User
 from gauntlet.harness.bench.fault_activity import FaultActivity
 from gauntlet.harness.bench.figures import cost_figures, latency_figures, load_figures, timeline_of
-from gauntlet.harness.bench.generators import BenchError, Generators, Load
+from gauntlet.harness.bench.generators import OPEN_END, BenchError, Generators, Load
 from gauntlet.harness.bench.job import Job
 from gauntlet.harness.bench.loads import writes
 from gauntlet.harness.bench.meter import (
@@ -54,6 +55,7 @@ from gauntlet.harness.targets import NETWORK, Member, Target, TargetSpecError
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.links import CLIENT, Toxic
 from gauntlet.harness.targets.proc import process_tree
+from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 from gauntlet.harness.transport.credentials import Credentials
 
@@ -288,14 +290,17 @@ class Visit:
         scene = await self._scene()
         self._cell = cell
         self._progress = Progress()
-        self._activities = [activity(scene) for activity in activities_of(cell.beside)]
+        await self._prepare_activities(scene)
+        await self._generators.connect(self._job(cell, scene.leader))
+        self._pids = [member.pid for member in self._members]
+        self._cost_before = await cost(self._members, before=True)
+
+    async def _prepare_activities(self, scene: Scene) -> None:
+        self._activities = [activity(scene) for activity in activities_of(self._part.beside)]
         for activity in self._activities:
             await activity.prepare()
         if self._activities:
             await settle(self._members)
-        await self._generators.connect(self._job(cell, scene.leader))
-        self._pids = [member.pid for member in self._members]
-        self._cost_before = await cost(self._members, before=True)
 
     async def run_load(self, lag: float = 0.0) -> None:
         async def beside() -> None:
@@ -407,10 +412,17 @@ class Visit:
             self._say(f"  {timed.name()}: not on this target")
             return
         scene, cell = await self._scene(), self._part.cell()
+        await self._prepare_activities(scene)
         figures: dict[str, float] = {}
 
         async def measure() -> None:
-            figures.update(await timed.measure_with_cost(scene))
+            beside = asyncio.create_task(run_activities(self._activities, OPEN_END))
+            try:
+                figures.update(await timed.measure_with_cost(scene))
+                if beside.done():  # Its member may have been stopped on purpose.
+                    self._add_caveat(f"the activity broke off ({beside.exception()})")
+            finally:
+                await ended(beside)
 
         if timed.has_bystander:
             leader, dialer = scene.leader, self._dialer
