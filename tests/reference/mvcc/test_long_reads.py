@@ -122,8 +122,8 @@ def test_compactions_that_overtake_a_read() -> None:
         assert not jobs[0].step(1000)
 
     ranges = (
-        *({}, {"keys_only": True}, {"limit": 7}, {"sort_target": "VALUE", "sort_order": "DESCEND"}),
-        *({"revision": 100}, {"revision": 100, "count_only": True}),
+        *({}, {"keys_only": True}, {"limit": 25}, {"sort_target": "VALUE", "sort_order": "DESCEND"}),
+        *({"revision": 100}, {"revision": 100, "limit": 25}),
     )
     for fields in ranges:
         jobs.clear()
@@ -160,7 +160,8 @@ def test_only_what_has_many_keys_to_look_at_is_long() -> None:
 
     assert is_long(**ALL)
     assert is_long(**ALL, limit=1, sort_order=pb.RangeRequest.DESCEND)
-    assert is_long(**ALL, count_only=True, revision=5)
+    assert is_long(**ALL, limit=1, revision=5)
+    assert not is_long(**ALL, count_only=True, revision=5)
     assert not is_long(**ALL, count_only=True)
     assert not is_long(**ALL, limit=1)
     assert not is_long(key=b"k01")

@@ -71,8 +71,10 @@ class CompactionJob:
                 self._leaves_keys |= rev not in dropped
         self.deleted += len(dropped)
         self._hasher.add(pairs, lambda rev, _: rev not in dropped)
-        if len(pairs) == limit:
+        if pairs:
             self._start = revision.successor(pairs[-1][0])
+            store.index.trim_logs(self._start)
+        if len(pairs) == limit:
             return
         store.backend.put(META, FINISHED, revision.key_of(self.revision))
         if self._keep_hash and (self._leaves_keys or not self._had_keys):

@@ -12,6 +12,9 @@ Rules (etcd's key index):
 - A hash leaves that tombstone out: releases that removed it must come to the same hash (`kept_for_hash`).
 - A key whose generations are all gone leaves the index.
 
+Every page of a list has the count of its whole range. At a past revision that is the present count, less the
+keys created since, plus those deleted since (`keylog`).
+
 A revision is kept as its backend key (see `revision`), a pair as it is stored: both are the bucket's own
 objects. What reads the past takes such a key as `bound`: it sees what was there before it.
 
@@ -22,13 +25,12 @@ while it would go through a million objects of a class again and again, for a se
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
-from heapq import merge
-from itertools import islice
-from typing import Final
+from collections.abc import Iterable, Sequence
+from typing import Any, Final
 
 from gauntlet.reference.formats.varint import take
 from gauntlet.reference.mvcc import revision
+from gauntlet.reference.mvcc.keylog import KeyLog
 from sortedcontainers import SortedList
 
 Entry = tuple[bytes, int, int, bytes]
@@ -42,13 +44,17 @@ PAIR: Final = 3
 History = Sequence[Entry]
 """Oldest first, and never empty."""
 _SHORT = 16  # entries of a history that is copied for each new one
+_FEW = 64  # keys that are faster to visit than to count from the logs
 _TABLES = 251  # a prime, since a dictionary goes by the low bits of the same hash
 
 
-class _Table(dict[bytes, History]):
+class _Table(dict[bytes, Any]):
     """The histories of some keys. One dictionary of all would stop everything whenever it grows, for a fifth
     of a second at a million keys. A class of its own, since the garbage collector forgets a plain dictionary
-    of tuples, and goes through all of it as through a new one after the next write."""
+    of tuples, and goes through all of it as through a new one after the next write.
+
+    Most keys have a single change. The table then holds that Entry in place of a History, which saves an
+    object for each key. An Entry is recognized by its last element, which is bytes."""
 
     __slots__ = ()
 
@@ -60,17 +66,21 @@ class KeyIndex:
     def __init__(self, changes: Iterable[tuple[bytes, Entry]] = ()) -> None:
         """`changes`: each with its key, in revision order."""
         tables = self._tables = [_Table() for _ in range(_TABLES)]
+        self._creations, self._deletions = KeyLog(), KeyLog()
         keys: list[bytes] = []
         deleted: dict[bytes, None] = {}
         for key, entry in changes:
             table = tables[hash(key) % _TABLES]
-            history = table.get(key)
-            if history is None:
+            stored = table.get(key)
+            if stored is None:
                 keys.append(key)
-            table[key] = (entry,) if history is None else _with(history, entry)
+            table[key] = entry if stored is None else _with(stored, entry)
             if not entry[VERSION]:
+                if stored is not None and key not in deleted:
+                    self._deletions.append(key, entry[REVISION])
                 deleted[key] = None
-            elif deleted:
+            elif stored is None or key in deleted:
+                self._creations.append(key, entry[REVISION])
                 deleted.pop(key, None)
         self._live: SortedList = SortedList([key for key in keys if key not in deleted])
         self._dead: SortedList = SortedList(deleted)
@@ -82,31 +92,35 @@ class KeyIndex:
     def add(self, key: bytes, entry: Entry) -> None:
         """Records a put, or the delete of a key that exists."""
         table = self._tables[hash(key) % _TABLES]
-        history = table.get(key)
-        if history is None:
-            table[key] = (entry,)
-            self._live.add(key)
-            return
-        if not entry[VERSION]:
+        stored = table.get(key)
+        table[key] = entry if stored is None else _with(stored, entry)
+        version = entry[VERSION]
+        if version == 0:
             self._live.remove(key)
             self._dead.add(key)
-        elif not history[-1][VERSION]:
-            self._dead.remove(key)
+            self._deletions.append(key, entry[REVISION])
+        elif version == 1:
+            if stored is not None:
+                self._dead.remove(key)
             self._live.add(key)
-        table[key] = _with(history, entry)
+            self._creations.append(key, entry[REVISION])
 
     def history(self, key: bytes) -> Sequence[Entry]:
         """Empty for a key that the index does not have."""
-        return self._tables[hash(key) % _TABLES].get(key, ())
+        stored: Any = self._tables[hash(key) % _TABLES].get(key, ())
+        return (stored,) if stored and type(stored[-1]) is bytes else stored
 
     def current(self, key: bytes) -> Entry | None:
         """The last put of a key that exists."""
-        history = self._tables[hash(key) % _TABLES].get(key)
-        return history[-1] if history and history[-1][VERSION] else None
+        stored = self._tables[hash(key) % _TABLES].get(key)
+        if stored is None:
+            return None
+        entry: Entry = stored if type(stored[-1]) is bytes else stored[-1]
+        return entry if entry[VERSION] else None
 
     def previous(self, key: bytes, rev: bytes, main: int) -> bytes:
         """The pair one revision before the change `rev` of `main`; empty if that revision created it."""
-        history = self._tables[hash(key) % _TABLES].get(key, ())
+        history = self.history(key)
         at = len(history) - 1 if history and history[-1][REVISION] is rev else bisect_left(history, (rev,))
         if at == len(history) or history[at][CREATED] == main:
             return b""
@@ -125,7 +139,7 @@ class KeyIndex:
         """A range in key order, now (no bound) or as of a past revision: at most `limit` entries when that is
         positive, and how many there are."""
         if bound:
-            found = list(self._at(key, end, bound))
+            found = self.first(key, end, bound, 0)
             return found[:limit] if limit > 0 else found, len(found)
         if not end:
             entry = self.current(key)
@@ -134,18 +148,34 @@ class KeyIndex:
         return found, self.count(key, end) if 0 < limit == len(found) else len(found)
 
     def first(self, key: bytes, end: bytes, bound: bytes, limit: int) -> list[Entry]:
-        """The same without the count, and without a look at the keys behind the limit."""
-        if bound:
-            return list(islice(self._at(key, end, bound), limit if limit > 0 else None))
-        tables = self._tables
-        return [tables[hash(name) % _TABLES][name][-1] for name in self.live_keys(key, end, limit)]
+        """The same without the count. A read of the past takes time for the whole `extent` of its range."""
+        if not bound:
+            return self._newest(self.live_keys(key, end, limit))
+        names = self._known_keys(key, end)
+        found = []
+        for name, entry in zip(names, self._newest(names), strict=True):
+            if entry[REVISION] < bound:
+                if entry[VERSION]:
+                    found.append(entry)
+                continue
+            history = self.history(name)
+            before = bisect_left(history, (bound,))
+            if before and history[before - 1][VERSION]:
+                found.append(history[before - 1])
+        return found[:limit] if limit > 0 else found
 
-    def count(self, key: bytes, end: bytes) -> int:
-        """The number of keys of a range that exist now."""
+    def count(self, key: bytes, end: bytes, bound: bytes = b"") -> int:
+        """Returns the number of keys in a range, now (no bound) or as of a past revision."""
+        if bound and self.extent(key, end) <= _FEW:
+            return len(self.first(key, end, bound, 0))
         if not end:
             return 0 if self.current(key) is None else 1
         low, high = _bounds(self._live, key, end)
-        return max(0, high - low)
+        count = max(0, high - low)
+        if bound:
+            stop = None if end == b"\x00" else end
+            count += self._deletions.count(key, stop, bound) - self._creations.count(key, stop, bound)
+        return count
 
     def extent(self, key: bytes, end: bytes) -> int:
         """How many keys of a range a read of the past has to look at: those that are deleted, too."""
@@ -165,20 +195,38 @@ class KeyIndex:
         starts.sort()
         return list(zip([key, *starts], [*starts, end], strict=True))
 
+    def first_part_end(self, key: bytes, end: bytes, size: int) -> bytes:
+        """Returns where the first of the `parts` ends, without finding the others."""
+        if end:
+            for keys in (self._live, self._dead):
+                low, high = _bounds(keys, key, end)
+                if low + size < high:
+                    end = keys[low + size]
+        return end
+
+    def trim_logs(self, bound: bytes) -> None:
+        """Frees what only a count at an earlier bound would need."""
+        self._creations.trim(bound)
+        self._deletions.trim(bound)
+
     def compact(self, key: bytes, main: int) -> bytes | None:
         """Forgets of one key what a compaction at `main` removes. Returns the oldest revision that is left,
         None if there is none."""
-        table = self._tables[hash(key) % _TABLES]
-        history = table.get(key)
-        if history is None:
+        history = self.history(key)
+        if not history:
             return None
         place = _oldest_kept(history, main)
+        if not place:
+            return history[0][REVISION]
+        table = self._tables[hash(key) % _TABLES]
         if place == len(history):
             del table[key]
             self._dead.remove(key)
             return None
-        if place:
-            rest = history[place:]
+        rest = history[place:]
+        if len(rest) == 1:
+            table[key] = rest[0]
+        else:
             table[key] = rest if len(rest) > _SHORT else tuple(rest)
         return history[place][REVISION]
 
@@ -191,34 +239,30 @@ class KeyIndex:
         rev, _, version, _ = history[place]
         return rev if version and rev < revision.bound_after(main) else None
 
-    def _at(self, key: bytes, end: bytes, bound: bytes) -> Iterator[Entry]:
-        tables = self._tables
-        names: Iterable[bytes]
+    def _known_keys(self, key: bytes, end: bytes) -> list[bytes]:
+        """Returns the keys of a range in order, including those that are deleted."""
         if not end:
-            names = (key,) if self.history(key) else ()
-        else:
-            high = None if end == b"\x00" else end
-            if high is not None and high <= key:
-                return
-            span = {"minimum": key, "maximum": high, "inclusive": (True, False)}
-            names = merge(self._live.irange(**span), self._dead.irange(**span))
-        for name in names:
-            history = tables[hash(name) % _TABLES][name]
-            entry = history[-1]
-            if entry[REVISION] >= bound:
-                before = bisect_left(history, (bound,))
-                if not before:
-                    continue
-                entry = history[before - 1]
-            if entry[VERSION]:
-                yield entry
+            return [key] if self.history(key) else []
+        stop = None if end == b"\x00" else end
+        live = list(self._live.irange(key, stop, inclusive=(True, False)))
+        dead = list(self._dead.irange(key, stop, inclusive=(True, False)))
+        return sorted(live + dead) if dead else live
+
+    def _newest(self, keys: list[bytes]) -> list[Entry]:
+        """Returns the last change of each key. Short loops let the processor overlap its cache misses."""
+        tables = self._tables
+        found = list(map(dict.__getitem__, [tables[hash(key) % _TABLES] for key in keys], keys))
+        return [stored if type(stored[-1]) is bytes else stored[-1] for stored in found]
 
 
-def _with(history: History, entry: Entry) -> History:
-    if isinstance(history, list):
-        history.append(entry)
-        return history
-    return (*history, entry) if len(history) < _SHORT else [*history, entry]
+def _with(stored: Any, entry: Entry) -> History:
+    """Returns the history that consists of a value of a `_Table` and a new entry."""
+    if isinstance(stored, list):
+        stored.append(entry)
+        return stored
+    if type(stored[-1]) is bytes:
+        return stored, entry
+    return (*stored, entry) if len(stored) < _SHORT else [*stored, entry]
 
 
 def _oldest_kept(history: History, main: int) -> int:

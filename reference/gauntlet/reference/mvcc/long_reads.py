@@ -4,13 +4,14 @@ Rules:
 
 - All of an answer is of one revision, that of the beginning, whatever is written or compacted meanwhile: it
   is read from a `Past`.
+- A page in key order visits no keys beyond the part in which it ends. The index counts the rest.
 
-Each function is a generator that yields between its steps and returns what `operations` would have.
+A long read is a generator that yields between its steps and returns what `operations` would have.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from heapq import nlargest, nsmallest
 from itertools import islice
 from typing import NamedTuple
@@ -33,9 +34,12 @@ def is_long(store: Store, request: pb.RangeRequest, view: View | None = None) ->
     key, end = request.key, request.range_end
     if not end:
         return False
-    if (view or store).bound(request.revision):
+    bound = (view or store).bound(request.revision)
+    if request.count_only:
+        return False
+    if bound:
         return store.index.extent(key, end) > 2 * STEP
-    if request.count_only or 0 < operations.most_read(request) <= STEP:
+    if 0 < operations.most_read(request) <= STEP:
         return False
     return store.index.count(key, end) > 2 * STEP
 
@@ -55,99 +59,91 @@ def range_in(view: View, request: pb.RangeRequest) -> Steps[bytes]:
     return operations.range_body(view, request)[0]
 
 
-def count_keys(view: View, request: pb.RangeRequest) -> Steps[int]:
+def count_keys(view: View | Store, request: pb.RangeRequest) -> int:
     """How many keys a range has. Raises COMPACTED or FUTURE_REV."""
-    at = request.revision
-    if not view.bound(at):
-        return view.range(request.key, request.range_end, at, 0, True).count
-    count = 0
-    for key, end in view.store.index.parts(request.key, request.range_end, STEP):
-        count += view.range(key, end, at, 0, True).count
-        yield
-    return count
+    return view.range(request.key, request.range_end, request.revision, count_only=True).count
 
 
 class Page(NamedTuple):
-    """The first pairs of a range, in a response that has nothing else. `size`: its bytes with a header."""
+    """The first pairs of a range, in a response that has nothing else. `size`: its bytes with a header.
+    `total`: the number of keys in the whole range."""
 
     response: pb.RangeResponse
     more: bool
     size: int
+    total: int
 
 
 def read_page(store: Store, request: pb.RangeRequest, limit: int) -> Steps[Page]:
     """At most `limit` pairs (all if it is not positive) of a request with a revision and without filters and
     sort order, at no cost for those behind them. Raises COMPACTED or FUTURE_REV."""
+    now = Past(store)
+    count = count_keys(now, request)
+    more = 0 < limit < count
     response = pb.RangeResponse()
-    kvs = response.kvs
-    key = request.key
-    while True:
-        asked = min(STEP, limit + 1 - len(kvs)) if limit > 0 else STEP
-        found = store.index.first(key, request.range_end, store.bound(request.revision), asked)
-        for entry in found:
-            kv = kvs.add()
-            kv.MergeFromString(entry[PAIR])
-            if request.keys_only:
-                kv.value = b""
-        if len(found) < asked or len(kvs) == limit + 1:
-            break
-        key = kvs[-1].key + b"\x00"
+    for fields in _first_pairs(now, request, limit if more else count):
+        response.MergeFromString(fields)
         yield
     # Upstream sizes the response of its own inner range, which counts what was read.
-    more, count = 0 < limit < len(kvs), len(kvs)
-    if more:
-        del kvs[limit:]
     header = pb.ResponseHeader(revision=store.current_revision)
-    rest = pb.RangeResponse(header=header, more=more, count=count)
-    return Page(response, more, response.ByteSize() + rest.ByteSize())
+    rest = pb.RangeResponse(header=header, more=more, count=limit + 1 if more else count)
+    return Page(response, more, response.ByteSize() + rest.ByteSize(), count)
 
 
 def _range(view: View, request: pb.RangeRequest) -> Steps[bytes]:
     """The body of an answer."""
+    count = count_keys(view, request)
     if request.count_only:
-        return operations.last_fields(False, (yield from count_keys(view, request)))
-    parts = view.store.index.parts(request.key, request.range_end, STEP)
-    if operations.is_plain(request):
-        return (yield from _stored_pairs(view, parts, request.limit, request.revision))
-    return (yield from _chosen_pairs(view, parts, request))
-
-
-def _stored_pairs(view: View, parts: list[tuple[bytes, bytes]], limit: int, at: int) -> Steps[bytes]:
-    """In key order, as they are stored."""
-    fields: list[bytes] = []
-    taken = count = 0
-    for key, end in parts:
-        left = max(0, limit - taken)
-        found = view.range(key, end, at, left, limit > 0 and not left)
-        fields.append(operations.pair_fields(found.encoded))
-        taken += len(found.encoded)
-        count += found.count
+        return operations.last_fields(False, count)
+    if not operations.is_plain(request):
+        return (yield from _chosen_pairs(view, request, count))
+    more = 0 < request.limit < count
+    body = []
+    for fields in _first_pairs(view, request, request.limit if more else count):
+        body.append(fields)
         yield
-    return b"".join((*fields, operations.last_fields(taken < count, count)))
+    return b"".join((*body, operations.last_fields(more, count)))
 
 
-def _chosen_pairs(view: View, parts: list[tuple[bytes, bytes]], request: pb.RangeRequest) -> Steps[bytes]:
-    """Filtered, sorted, or without their values."""
-    at, limit, most = request.revision, request.limit, operations.most_read(request)
+def _first_pairs(view: View, request: pb.RangeRequest, wanted: int) -> Iterator[bytes]:
+    """Yields the first `wanted` pairs of a range as fields of a response, one step's worth at a time."""
+    index, key, end = view.store.index, request.key, request.range_end
+    size = min(wanted, STEP)
+    while wanted > 0:
+        stop = index.first_part_end(key, end, size)
+        found = index.first(key, stop, view.bound(request.revision), wanted)
+        yield operations.pair_fields([entry[PAIR] for entry in found], request.keys_only)
+        if stop == end:
+            return
+        key = stop
+        wanted -= len(found)
+        # Parts grow while they consist of keys that did not exist at the revision.
+        size = min(max(wanted, 2 * (size - len(found))), STEP)
+
+
+def _chosen_pairs(view: View, request: pb.RangeRequest, count: int) -> Steps[bytes]:
+    """Returns the body of a response that is filtered or sorted. The range has `count` keys."""
+    limit = request.limit
     sort_key = operations.SORT_KEYS[request.sort_target]
+    by_key = request.sort_target == pb.RangeRequest.KEY
     last_first = request.sort_order == pb.RangeRequest.DESCEND
-    few = 0 < limit <= STEP and not most
+    few = 0 < limit <= STEP
+    parts = view.store.index.parts(request.key, request.range_end, STEP)
     kvs: list[mvccpb.KeyValue] = []
-    count = 0
-    for key, end in parts:
-        if most and len(kvs) == most:
-            count += view.range(key, end, at, 0, True).count
+    for key, end in reversed(parts) if by_key and last_first else parts:
+        found, _ = operations.read_pairs(view, request, key, end)
+        if by_key:
+            kvs += reversed(found) if last_first else found
+            if 0 < limit < len(kvs):
+                break
         else:
-            left = most - len(kvs) if most else 0
-            found, there = operations.read_pairs(view, request, key, end, at, left)
             kvs += found
-            count += there
             if few:  # equal elements stay in key order, as when all are sorted
                 kvs = (nlargest if last_first else nsmallest)(limit + 1, kvs, key=sort_key)
         yield
     more = 0 < limit < len(kvs)
     ordered: Iterable[mvccpb.KeyValue] = kvs
-    if not (operations.in_key_order(request) or few):
+    if not (by_key or few):
         ordered = yield from in_order(kvs, sort_key, reverse=last_first)
     chosen = islice(ordered, limit if more else None)
     fields: list[bytes] = []

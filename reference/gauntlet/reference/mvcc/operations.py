@@ -17,6 +17,7 @@ Who writes gets the changes beside the response, for the watches and the leases.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 from typing import Any, Protocol
 
 from gauntlet.api import errors
@@ -28,6 +29,7 @@ from gauntlet.reference.mvcc.decoded import Compare, Put
 from gauntlet.reference.mvcc.keyindex import CREATED, PAIR, REVISION, VERSION, Entry
 from gauntlet.reference.mvcc.revision import main_of
 from gauntlet.reference.mvcc.store import Change, RangeResult, Store, WriteTxn
+from google.protobuf import descriptor_pb2, message_factory
 
 LeaseExists = Callable[[int], bool]
 
@@ -77,15 +79,14 @@ def range_body(view: View, request: pb.RangeRequest) -> tuple[bytes, int]:
     if request.count_only:
         result = view.range(key, end, request.revision, 0, True)
         return last_fields(False, result.count), result.revision
-    most = most_read(request)
     if is_plain(request):
-        result = view.range(key, end, request.revision, most)
+        result = view.range(key, end, request.revision, most_read(request))
         stored = result.encoded
         more = 0 < limit < len(stored)
         if more:
             del stored[limit:]
-        return pair_fields(stored) + last_fields(more, result.count), result.revision
-    kvs, count = read_pairs(view, request, key, end, request.revision, most)
+        return pair_fields(stored, request.keys_only) + last_fields(more, result.count), result.revision
+    kvs, count = read_pairs(view, request, key, end)
     if not in_key_order(request):
         kvs.sort(key=SORT_KEYS[request.sort_target], reverse=request.sort_order == pb.RangeRequest.DESCEND)
     more = 0 < limit < len(kvs)
@@ -94,21 +95,21 @@ def range_body(view: View, request: pb.RangeRequest) -> tuple[bytes, int]:
 
 
 def is_plain(request: pb.RangeRequest) -> bool:
-    """Whether the answer is the first pairs of the range as they are stored."""
-    return in_key_order(request) and not (request.keys_only or has_filters(request))
+    """Whether the answer is the first pairs of the range in key order."""
+    return in_key_order(request) and not has_filters(request)
 
 
 def most_read(request: pb.RangeRequest) -> int:
     """How many pairs have to be read to know the first ones, and whether there are more; 0 for all."""
     limit = request.limit
-    return limit + 1 if 0 < limit < _MAX_INT64 and in_key_order(request) and not has_filters(request) else 0
+    return limit + 1 if 0 < limit < _MAX_INT64 and is_plain(request) else 0
 
 
 def read_pairs(
-    view: View, request: pb.RangeRequest, key: bytes, end: bytes, revision: int, most: int
+    view: View, request: pb.RangeRequest, key: bytes, end: bytes
 ) -> tuple[list[mvccpb.KeyValue], int]:
-    """The first `most` pairs of [key, end) as far as they pass the filters, and how many there are in all."""
-    result = view.range(key, end, revision, most)
+    """The pairs of [key, end) as far as they pass the filters, and how many there are in all."""
+    result = view.range(key, end, request.revision)
     return (_filter(result.kvs, request) if has_filters(request) else result.kvs), result.count
 
 
@@ -164,7 +165,7 @@ _COUNT = b"\x20"
 _PREFIXES = [_KVS + encode(length) for length in range(2048)]
 
 
-def pair_fields(stored: list[bytes]) -> bytes:
+def pair_fields(stored: list[bytes], keys_only: bool = False) -> bytes:
     """Pairs as the field `kvs` of a response."""
     parts: list[bytes] = []
     append = parts.append
@@ -173,7 +174,27 @@ def pair_fields(stored: list[bytes]) -> bytes:
         length = len(raw)
         append(prefixes[length] if length < 2048 else _KVS + encode(length))
         append(raw)
-    return b"".join(parts)
+    fields = b"".join(parts)
+    if keys_only:
+        response = _response_without_values().FromString(fields)
+        response.DiscardUnknownFields()
+        fields = response.SerializeToString()
+    return fields
+
+
+@cache
+def _response_without_values() -> Any:
+    """Returns a message class with the `kvs` of a RangeResponse, in which a value is an unknown field.
+
+    With it, protobuf drops the values of many pairs in one call, and makes no Python object for any of them.
+    """
+    file = descriptor_pb2.FileDescriptorProto(name="keys_only.proto")
+    pair = file.message_type.add()
+    mvccpb.KeyValue.DESCRIPTOR.CopyToProto(pair)
+    pair.field.remove(next(field for field in pair.field if field.name == "value"))
+    response = file.message_type.add(name="Response")
+    response.field.add(name="kvs", number=2, label="LABEL_REPEATED", type="TYPE_MESSAGE", type_name=pair.name)
+    return message_factory.GetMessages([file])[response.name]
 
 
 def last_fields(more: bool, count: int) -> bytes:

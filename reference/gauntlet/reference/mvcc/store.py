@@ -107,6 +107,7 @@ class Store:
         self.leases_at_start: dict[bytes, int] = {}
         """The lease of every key that has one, as of now; nobody keeps it up to date."""
         self.index = KeyIndex(self._stored_changes())
+        self.index.trim_logs(revision.bound_after(self.compact_revision))
         self.current_revision = max(self.current_revision, self.compact_revision, scheduled or 0)
         if scheduled is not None and scheduled > max(self.compact_revision, 0):
             self.compact(scheduled)
@@ -144,10 +145,10 @@ class Store:
     def read(self, view: View, key: bytes, end: bytes, at: int, limit: int, count_only: bool) -> RangeResult:
         """`range` for any view."""
         bound, current = view.bound(at), view.current_revision
-        if count_only and not bound:
-            return RangeResult([], self.index.count(key, end), current)
+        if count_only:
+            return RangeResult([], self.index.count(key, end, bound), current)
         found, count = self.index.read(key, end, bound, limit)
-        return RangeResult([] if count_only else found, count, current)
+        return RangeResult(found, count, current)
 
     def bound_for(self, view: View, at: int) -> bytes:
         """`bound` for any view."""

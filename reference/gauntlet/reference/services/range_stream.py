@@ -23,7 +23,6 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.types import DEFECT, ServerStream
 from gauntlet.reference.mvcc import checks, long_reads, operations
-from gauntlet.reference.mvcc.store import Past
 from gauntlet.reference.services.base import Service
 from gauntlet.reference.steps import Steps
 
@@ -138,7 +137,7 @@ class RangeStream:
             if request.revision <= 0:
                 request.revision = self._revision
         if request.count_only:
-            count = yield from long_reads.count_keys(Past(store), request)
+            count = long_reads.count_keys(store, request)
             self._send_last(pb.RangeResponse(), count, more=False)
             return
         if not operations.in_key_order(request):
@@ -151,13 +150,11 @@ class RangeStream:
         # With a limit below zero there is none, and no chunks either.
         page = yield from long_reads.read_page(store, request, wanted)
         kvs = page.response.kvs
+        count = self._sent + page.total
         self._sent += len(kvs)
         if page.more:
             request.key = kvs[-1].key + b"\x00"
         if not page.more or self._sent == limit:
-            count = self._sent
-            if page.more:
-                count += yield from long_reads.count_keys(Past(store), request)
             self._send_last(page.response, count, page.more)
         elif not self._ended:
             self._stream.send(pb.RangeStreamResponse(range_response=page.response))
