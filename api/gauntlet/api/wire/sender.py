@@ -91,7 +91,7 @@ class Sender:
         self._large: deque[tuple[Answered, Callable[[], None]]] = deque()
         self._making: Answered | None = None
         self.answers = 0
-        self.out: list[bytes] = []
+        self.out: list[bytes | memoryview] = []
         self.scheduled = False
         self.streams = streams
         self.waiting: OrderedDict[Stream, None] = OrderedDict()
@@ -307,7 +307,8 @@ class Sender:
         size = min(stream.pending_bytes, stream.send_window, self.send_window, self.peer_frame_size)
         pending = stream.pending
         assert pending is not None
-        pieces: list[bytes | memoryview] = [_HEAD.pack(size << 8, 0, stream.id)]
+        pieces = self.out
+        pieces.append(_HEAD.pack(size << 8, 0, stream.id))
         left = size
         while left:
             piece = pending[0]
@@ -327,7 +328,9 @@ class Sender:
             self.answers -= size
         self.budget -= max(size, FRAME_COST)
         self.sent_since_ping = True
-        self.write(b"".join(pieces))
+        if not self.scheduled:
+            self.scheduled = True
+            self._wake()
 
     def drop_pending(self, stream: Stream) -> None:
         """Forget what a stream that is over still had to send."""

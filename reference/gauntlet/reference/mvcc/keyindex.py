@@ -25,7 +25,8 @@ while it would go through a million objects of a class again and again, for a se
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import filterfalse, islice
 from typing import Any, Final
 
 from gauntlet.reference.formats.varint import take
@@ -67,23 +68,25 @@ class KeyIndex:
         """`changes`: each with its key, in revision order."""
         tables = self._tables = [_Table() for _ in range(_TABLES)]
         self._creations, self._deletions = KeyLog(), KeyLog()
-        keys: list[bytes] = []
-        deleted: dict[bytes, None] = {}
+        is_deleted: dict[bytes, bool] = {}  # for each key that has a tombstone
         for key, entry in changes:
             table = tables[hash(key) % _TABLES]
-            stored = table.get(key)
-            if stored is None:
-                keys.append(key)
-            table[key] = entry if stored is None else _with(stored, entry)
+            is_new = (stored := table.setdefault(key, entry)) is entry
+            if not is_new:
+                table[key] = _with(stored, entry)
             if not entry[VERSION]:
-                if stored is not None and key not in deleted:
+                if not (is_new or is_deleted.get(key)):
                     self._deletions.append(key, entry[REVISION])
-                deleted[key] = None
-            elif stored is None or key in deleted:
+                is_deleted[key] = True
+            elif is_new:
                 self._creations.append(key, entry[REVISION])
-                deleted.pop(key, None)
-        self._live: SortedList = SortedList([key for key in keys if key not in deleted])
-        self._dead: SortedList = SortedList(deleted)
+            elif is_deleted.get(key):
+                self._creations.append(key, entry[REVISION])
+                is_deleted[key] = False
+        # The log has already done most of the sorting.
+        never_deleted = filterfalse(is_deleted.__contains__, self._creations)
+        self._live: SortedList = SortedList([*never_deleted, *filterfalse(is_deleted.get, is_deleted)])
+        self._dead: SortedList = SortedList(filter(is_deleted.get, is_deleted))
 
     def __len__(self) -> int:
         """The number of keys that exist now."""
@@ -132,8 +135,8 @@ class KeyIndex:
         """The keys of a range that exist now, at most `limit` when positive."""
         if not end:
             return [] if self.current(key) is None else [key]
-        low, high = _bounds(self._live, key, end)
-        return list(self._live.islice(low, min(high, low + limit) if limit > 0 else high))
+        keys = _within(self._live, key, end)
+        return list(islice(keys, limit) if 0 < limit < len(self._live) else keys)
 
     def read(self, key: bytes, end: bytes, bound: bytes, limit: int) -> tuple[list[Entry], int]:
         """A range in key order, now (no bound) or as of a past revision: at most `limit` entries when that is
@@ -151,17 +154,17 @@ class KeyIndex:
         """The same without the count. A read of the past takes time for the whole `extent` of its range."""
         if not bound:
             return self._newest(self.live_keys(key, end, limit))
-        names = self._known_keys(key, end)
-        found = []
+        if not end:
+            return self._before(key, bound)
+        names = self.live_keys(key, end)
+        if dead := list(_within(self._dead, key, end)):
+            names = sorted(names + dead)
+        found: list[Entry] = []
         for name, entry in zip(names, self._newest(names), strict=True):
-            if entry[REVISION] < bound:
-                if entry[VERSION]:
-                    found.append(entry)
-                continue
-            history = self.history(name)
-            before = bisect_left(history, (bound,))
-            if before and history[before - 1][VERSION]:
-                found.append(history[before - 1])
+            if entry[REVISION] >= bound:
+                found += self._before(name, bound)
+            elif entry[VERSION]:
+                found.append(entry)
         return found[:limit] if limit > 0 else found
 
     def count(self, key: bytes, end: bytes, bound: bytes = b"") -> int:
@@ -212,13 +215,14 @@ class KeyIndex:
     def compact(self, key: bytes, main: int) -> bytes | None:
         """Forgets of one key what a compaction at `main` removes. Returns the oldest revision that is left,
         None if there is none."""
-        history = self.history(key)
-        if not history:
+        table = self._tables[hash(key) % _TABLES]
+        stored = table.get(key)
+        if stored is None:
             return None
+        history: History = (stored,) if type(stored[-1]) is bytes else stored
         place = _oldest_kept(history, main)
         if not place:
             return history[0][REVISION]
-        table = self._tables[hash(key) % _TABLES]
         if place == len(history):
             del table[key]
             self._dead.remove(key)
@@ -239,19 +243,16 @@ class KeyIndex:
         rev, _, version, _ = history[place]
         return rev if version and rev < revision.bound_after(main) else None
 
-    def _known_keys(self, key: bytes, end: bytes) -> list[bytes]:
-        """Returns the keys of a range in order, including those that are deleted."""
-        if not end:
-            return [key] if self.history(key) else []
-        stop = None if end == b"\x00" else end
-        live = list(self._live.irange(key, stop, inclusive=(True, False)))
-        dead = list(self._dead.irange(key, stop, inclusive=(True, False)))
-        return sorted(live + dead) if dead else live
+    def _before(self, key: bytes, bound: bytes) -> list[Entry]:
+        """Returns the put that was current before `bound`, or nothing if the key did not exist then."""
+        history = self.history(key)
+        earlier = bisect_left(history, (bound,))
+        return [history[earlier - 1]] if earlier and history[earlier - 1][VERSION] else []
 
     def _newest(self, keys: list[bytes]) -> list[Entry]:
-        """Returns the last change of each key. Short loops let the processor overlap its cache misses."""
+        """Returns the last change of each key."""
         tables = self._tables
-        found = list(map(dict.__getitem__, [tables[hash(key) % _TABLES] for key in keys], keys))
+        found = [tables[hash(key) % _TABLES][key] for key in keys]
         return [stored if type(stored[-1]) is bytes else stored[-1] for stored in found]
 
 
@@ -274,6 +275,12 @@ def _oldest_kept(history: History, main: int) -> int:
         if not history[place][VERSION]:
             return place
     return after - 1 if after and history[after - 1][VERSION] else after
+
+
+def _within(keys: SortedList, key: bytes, end: bytes) -> Iterator[bytes]:
+    """Iterates over the keys of a range."""
+    found: Iterator[bytes] = keys.irange(key, None if end == b"\x00" else end, inclusive=(True, False))
+    return found
 
 
 def _bounds(keys: SortedList, key: bytes, end: bytes) -> tuple[int, int]:

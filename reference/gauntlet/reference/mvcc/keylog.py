@@ -8,6 +8,8 @@ Revisions are backend keys (see `revision`).
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections.abc import Iterator
+from itertools import chain
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
@@ -30,6 +32,10 @@ class KeyLog:
         self._chunks: list[_Chunk] = []
         self._keys: list[bytes] = []
         self._revisions: list[bytes] = []
+
+    def __iter__(self) -> Iterator[bytes]:
+        """Iterates over the keys of all records, chunk by chunk."""
+        return chain(*(chunk.keys for chunk in self._chunks), self._keys)
 
     def append(self, key: bytes, revision: bytes) -> None:
         """Records a key at a revision that is later than all others."""

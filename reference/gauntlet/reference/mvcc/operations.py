@@ -167,13 +167,10 @@ _PREFIXES = [_KVS + encode(length) for length in range(2048)]
 
 def pair_fields(stored: list[bytes], keys_only: bool = False) -> bytes:
     """Pairs as the field `kvs` of a response."""
-    parts: list[bytes] = []
-    append = parts.append
-    prefixes = _PREFIXES
-    for raw in stored:
-        length = len(raw)
-        append(prefixes[length] if length < 2048 else _KVS + encode(length))
-        append(raw)
+    parts = stored * 2
+    lengths = list(map(len, stored))  # A pass of its own lets the processor overlap its cache misses.
+    parts[::2] = [_PREFIXES[length] if length < 2048 else _KVS + encode(length) for length in lengths]
+    parts[1::2] = stored
     fields = b"".join(parts)
     if keys_only:
         response = _response_without_values().FromString(fields)

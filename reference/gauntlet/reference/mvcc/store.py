@@ -26,7 +26,7 @@ from weakref import WeakSet
 from gauntlet.api import errors
 from gauntlet.api.messages import mvccpb
 from gauntlet.reference.backend import KEY, META, Backend
-from gauntlet.reference.formats.varint import MASK64, encode, field_bytes, field_uint
+from gauntlet.reference.formats.varint import MASK64, encode, field_bytes
 from gauntlet.reference.mvcc import revision
 from gauntlet.reference.mvcc.compaction import FINISHED, SCHEDULED, CompactionJob
 from gauntlet.reference.mvcc.hashing import HashCache, hash_changes, hash_everything
@@ -40,7 +40,7 @@ _READ_AT_ONCE = 1000
 
 # Tags of mvccpb.KeyValue. Every pair begins with key, create_revision, mod_revision and version.
 _KEY, _VALUE, _LEASE = b"\x0a", b"\x2a", b"\x30"
-_PAIR = _KEY + b"%b%b\x10%b\x18%b\x20%b"
+_CREATED, _MODIFIED, _VERSION = b"\x10", b"\x18", b"\x20"
 
 
 class View(Protocol):
@@ -193,11 +193,22 @@ class Store:
         created, version = (main, 1) if last is None else (last[CREATED], last[VERSION] + 1)
         modified = encode(main)
         since = modified if last is None else encode(created)
-        raw = _PAIR % (encode(len(key)), key, since, modified, encode(version))
+        fields = [
+            _KEY,
+            encode(len(key)),
+            key,
+            _CREATED,
+            since,
+            _MODIFIED,
+            modified,
+            _VERSION,
+            encode(version),
+        ]
         if value:
-            raw = b"".join((raw, _VALUE, encode(len(value)), value))
+            fields += (_VALUE, encode(len(value)), value)
         if lease:
-            raw += field_uint(_LEASE, lease & MASK64)
+            fields += (_LEASE, encode(lease & MASK64))
+        raw = b"".join(fields)
         self.index.add(key, (rev, created, version, raw))
         self.backend.put(KEY, rev, raw)
         return key, lease, rev, raw

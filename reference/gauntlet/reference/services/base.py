@@ -29,6 +29,8 @@ from gauntlet.reference.steps import Steps
 REQUIRE_LEADER = "hasleader"
 CLIENT_VERSION = "client-api-version"
 LARGE_REQUEST = 1024  # bytes
+# The tag and the length of a response's header, by that length.
+_HEADER_PREFIXES = [b"\x0a" + encode(length) for length in range(128)]
 
 
 class Service:
@@ -39,7 +41,8 @@ class Service:
         self.guard = guard
         self.turns = guard.turns
         config = node.config
-        self._identity = b"\x08" + encode(config.cluster_id) + b"\x10" + encode(config.member_id)
+        self._before_revision = b"\x08%b\x10%b\x18" % (encode(config.cluster_id), encode(config.member_id))
+        self._term_field = b""
         self._encoded = b""  # the last of `only_a_header`: between two writes all are the same
         self._encoded_revision = self._encoded_term = -1
 
@@ -67,10 +70,13 @@ class Service:
     def only_a_header(self, revision: int) -> bytes:
         """A whole response that has nothing else: all kinds have the header in field 1."""
         term = self.node.raft.raft.term
-        if revision != self._encoded_revision or term != self._encoded_term:
-            header = b"%b\x18%b\x20%b" % (self._identity, encode(revision), encode(term))
-            self._encoded = b"\x0a%c%b" % (len(header), header)
-            self._encoded_revision, self._encoded_term = revision, term
+        if term != self._encoded_term:
+            self._term_field = b"\x20" + encode(term)
+            self._encoded_revision, self._encoded_term = -1, term
+        if revision != self._encoded_revision:
+            header = self._before_revision + encode(revision) + self._term_field
+            self._encoded = _HEADER_PREFIXES[len(header)] + header
+            self._encoded_revision = revision
         return self._encoded
 
     def propose(self, context: Context, name: str, request: Any, reply: Reply) -> None:
