@@ -10,11 +10,13 @@ import os
 import sys
 from types import SimpleNamespace
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.lease import Lessor
 from gauntlet.reference.server.main import main
+from gauntlet.reference.services import range_stream
 from gauntlet.reference.services.kv import KvService
+from gauntlet.reference.services.lease import LeaseService
 from gauntlet.reference.services.watch import WatchStream
 
 STORES = {}
@@ -218,6 +220,71 @@ def no_start_after_a_compaction():
 def a_plain_delete_crashes():
     """An API server deletes only in txns, so only the tidying between cases meets this."""
     KvService.delete_range = lambda *_: os._exit(2)
+
+
+def on_streamed_lists(change):
+    """Changes the last response of each."""
+    send = range_stream.RangeStream._send_last
+
+    def changed(stream, response, count, more):
+        change(stream, response)
+        send(stream, response, count, more)
+
+    range_stream.RangeStream._send_last = changed
+
+
+@store
+def streamed_lists_are_empty():
+    on_streamed_lists(lambda _stream, response: response.ClearField("kvs"))
+
+
+@store
+def a_streamed_list_begins_with_an_empty_response():
+    on_streamed_lists(lambda stream, _response: stream._stream.send(pb.RangeStreamResponse()))
+
+
+@store
+def streams_are_refused_with_another_status():
+    on_streamed_lists(lambda stream, _response: stream._end(RpcError(Code.UNKNOWN, "not implemented")))
+
+
+@store
+def a_slow_watcher_is_dropped():
+    """kine 218: it gets no more events, and is not told."""
+    begin = WatchStream.__init__
+
+    def dropping(watch, service, stream):
+        waiting = 0
+
+        def send(*message):
+            nonlocal waiting
+            waiting += stream.backlog > 1_000_000
+            if waiting < 100:
+                stream.send(*message)
+
+        fake = SimpleNamespace(send=send, backlog=0, on_drain=stream.on_drain, context=stream.context)
+        begin(watch, service, fake)
+
+    WatchStream.__init__ = dropping
+
+
+@store
+def concurrent_grants_all_succeed():
+    """t4 120."""
+    grant, waiting = LeaseService.grant, {}
+
+    def shared(service, context, request, reply):
+        lease = request.ID
+
+        def reply_to_all(response):
+            for respond in waiting.pop(lease):
+                respond(response)
+
+        waiting.setdefault(lease, []).append(reply)
+        if len(waiting[lease]) == 1:
+            grant(service, context, request, reply_to_all)
+
+    LeaseService.grant = shared
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The Kubernetes profile fails every store of faulty_stores.py."""
+"""A conformance case fails every store of faulty_stores.py."""
 
 import asyncio
 import runpy
@@ -31,6 +31,11 @@ FAILS = {
     "a_key_is_watched_as_a_prefix": ("object_live", "event"),
     "no_start_after_a_compaction": ("compacted_and_restarted", "a restart"),
     "a_plain_delete_crashes": ("create_and_get", "died with exit code 2"),
+    "streamed_lists_are_empty": ("own_objects_in_order", "number of objects in RangeStream"),
+    "a_streamed_list_begins_with_an_empty_response": ("object_live", "objects in each response"),
+    "streams_are_refused_with_another_status": ("own_objects_in_order", "the status UNIMPLEMENTED"),
+    "a_slow_watcher_is_dropped": ("every_event_or_is_cancelled", "read late"),
+    "concurrent_grants_all_succeed": ("grants_of_an_id_succeeds", "successes among"),
 }
 
 
@@ -49,7 +54,7 @@ def test_the_profile_fails_a_store(name):
     ending, said = FAILS[name]
     target, chosen = (
         f"command:{sys.executable} {SCRIPT} {name} {{flags}}",
-        REGISTRY.select(["kubernetes"], [f"*{ending}"]),
+        REGISTRY.select(["kubernetes", "lease"], [f"*{ending}"]),
     )
     (result,) = asyncio.run(run_suite(target, chosen, seed=1, profile=read_profile("kubernetes"))).results
     assert result.status.bad

@@ -25,6 +25,8 @@ class Trait(StrEnum):
     LEASES_ARE_TTLS = "leases-are-ttls"
     LATE_COMPACTION = "late-compaction"
     INEXACT_CONFLICTS = "inexact-conflicts"
+    SKIPPED_REVISIONS = "skipped-revisions"
+    BARE_KEY_LISTS = "bare-key-lists"
 
 
 MEANINGS: Final = {
@@ -34,7 +36,10 @@ MEANINGS: Final = {
     " previous value may name any",
     Trait.LATE_COMPACTION: "a compaction may keep older revisions, which must then be served correctly",
     Trait.INEXACT_CONFLICTS: "a txn that fails may compare and read at any two revisions during the call",
+    Trait.SKIPPED_REVISIONS: "revisions rise, and may skip numbers",
+    Trait.BARE_KEY_LISTS: "in a `keys_only` list, the other fields of a pair may be anything",
 }
+BESIDE_THE_KEY: Final = c.KV._fields[1:]
 _OWN_LEASES: Final = 1 << 61  # where the IDs of one lease for each write begin
 
 
@@ -52,6 +57,13 @@ def apply_traits(run: Run, traits: Collection[str]) -> None:
         ]
     if Trait.NO_KEY_VERSIONS in traits:
         _change_pairs(run, lambda _key, _value, _lease: {"version": None})
+    if Trait.BARE_KEY_LISTS in traits:
+        run.history = [
+            replace(operation, response=without_fields(operation.response, BESIDE_THE_KEY))
+            if isinstance(operation.call, c.Range) and operation.call.keys_only
+            else operation
+            for operation in run.history
+        ]
     for watcher in run.watches if Trait.PREVIOUS_VALUES_ALWAYS in traits else ():
         watcher.may_have_previous = True
 

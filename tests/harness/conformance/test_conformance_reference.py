@@ -21,7 +21,9 @@ from gauntlet.harness.conformance.runner import Outcome, Status, run_suite
 
 assert cases.__name__
 
-WRITTEN = [case for case in REGISTRY.all() if not case.draw]  # test_sequences.py has the others
+SLOW_READERS = REGISTRY.select(globs=["a_slow*"])
+# test_sequences.py has those that are drawn.
+WRITTEN = [case for case in REGISTRY.all() if not case.draw and case not in SLOW_READERS]
 TESTS = Path(__file__).parents[2]
 
 ERRORS: dict[str, RpcError] = {
@@ -81,6 +83,12 @@ def test_the_cases_meet_every_other_error(outcome: Outcome) -> None:
     answers = "\n".join(exchange.answer for result in outcome.results for exchange in result.record)
     expected = ERRORS.keys() - BY_TESTS.keys() - UNREACHED.keys()
     assert {name for name in expected if ERRORS[name].message not in answers} == set()
+
+
+@pytest.mark.nightly
+def test_slow_readers_lose_nothing() -> None:
+    results = asyncio.run(run_suite("reference", SLOW_READERS)).results
+    assert {(result.status, result.detail) for result in results} == {(Status.PASS, "")}
 
 
 def test_no_error_is_in_two_tables_or_gone() -> None:

@@ -1,14 +1,19 @@
 """A store's profile: its file, what its traits allow and what they do not, and entries that are outdated."""
 
 import pytest
+from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.traits import MEANINGS, Trait
 from gauntlet.harness import cli
+from gauntlet.harness.conformance.case import REGISTRY
+from gauntlet.harness.conformance.runner import Result, Status, as_profiled
+from gauntlet.harness.conformance.talk import Exchange
 from gauntlet.harness.run import conclude
 from gauntlet.harness.settings.config import ConfigError
 from gauntlet.harness.settings.profile import Profile, read_profile
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.services.kv import KvService
+from gauntlet.reference.services.range_stream import RangeStream
 from gauntlet.reference.services.watch import WatchStream
 
 
@@ -85,6 +90,38 @@ def test_the_kubernetes_profile_chooses_its_workload_and_passes_the_node(run):
     result = run(Profile("kubernetes"), unattended=False, duration=4)
     result.check()
     assert result.directory.read_plan()["workload"] == "kubernetes"
+
+
+def test_a_kubernetes_run_checks_streamed_lists(run, monkeypatch):
+    send = RangeStream._send_last
+    monkeypatch.setattr(
+        RangeStream, "_send_last", lambda stream, *_: send(stream, pb.RangeResponse(), 0, False)
+    )
+    assert codes(run(Profile("kubernetes"))) == {"range-wrong-count"}
+
+
+@pytest.mark.parametrize(
+    ("status", "found"), [(Code.UNIMPLEMENTED, set()), (Code.UNKNOWN, {"error-without-cause"})]
+)
+def test_a_streamed_list_may_be_refused_only_as_unimplemented(run, monkeypatch, status, found):
+    monkeypatch.setattr(
+        RangeStream, "_serve", lambda stream: stream._end(RpcError(status, "not implemented"))
+    )
+    assert codes(run(Profile("kubernetes"))) == found
+
+
+@pytest.mark.parametrize(
+    ("api", "call", "status"),
+    [
+        ("kubernetes", "KV/Txn", Status.FAIL),
+        ("kubernetes", "KV/Compact", Status.NOT_OFFERED),
+        ("etcd", "KV/Txn", Status.NOT_OFFERED),
+    ],
+)
+def test_a_store_must_offer_what_its_api_needs(api, call, status):
+    record = (Exchange("", f"/etcdserverpb.{call}", "", "unsupported"),)
+    result = Result(REGISTRY.select(["kubernetes"])[0], Status.NOT_OFFERED, record=record)
+    assert as_profiled(result, Profile(api)).status is status
 
 
 def test_a_call_that_the_store_lacks_is_not_sent(run):

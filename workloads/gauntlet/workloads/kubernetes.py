@@ -4,16 +4,35 @@ from __future__ import annotations
 
 import asyncio
 
+from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.workloads.client import Client, compare, delete, get, put
+from gauntlet.workloads.client import Avoided, Client, compare, delete, get, put
 from gauntlet.workloads.watch_group import watching
-from gauntlet.workloads.workload import Workload, beside, step
+from gauntlet.workloads.workload import Place, Workload, beside, step
 from porcupine.subclasses import as_meant
 
 PAGE = 3  # objects of a list at a time
 FULL_OBJECTS = 30  # written by a run before most are short, which keeps its history small
 LARGE_OBJECT = 20  # the number of the one that may be large
 LARGE = 600_000  # bytes
+
+
+async def _stream(etcd: Client, place: Place, read: pb.RequestOp) -> None:
+    """Repeats a list as RangeStream, by which Kubernetes 1.37 lists, until the member turns out to lack it.
+
+    Only a run with a profile does so. In `mixed`, the workload `kv` sends that call.
+    """
+    lacking = place.shared.setdefault("members without RangeStream", set())
+    if not place.traits or etcd.member in lacking:
+        return
+    try:
+        await etcd.collect("KV/RangeStream", read.request_range)
+    except Avoided:
+        return
+    except RpcError as error:
+        if error.code is not Code.UNIMPLEMENTED:
+            raise
+        lacking.add(etcd.member)
 
 
 class Kubernetes(Workload):
@@ -95,7 +114,10 @@ class Kubernetes(Workload):
     @step(0.5)
     async def list_at_once(self) -> None:
         start = self.pick(f"{self.prefix}/", self.a_key())
-        await self.etcd.range(start, f"{self.prefix}0", keys_only=self.one_in(2))
+        keys_only = self.one_in(2)
+        await self.etcd.range(start, f"{self.prefix}0", keys_only=keys_only)
+        if not keys_only:
+            await _stream(self.etcd, self.place, get(start, f"{self.prefix}0"))
 
     @step(0.3)
     async def status(self) -> None:
@@ -110,6 +132,7 @@ class Kubernetes(Workload):
         start, revision = f"{self.prefix}/".encode(), 0
         while True:
             page = await etcd.range(start, f"{self.prefix}0", limit=PAGE, revision=revision)
+            await _stream(etcd, self.place, get(start, f"{self.prefix}0", limit=PAGE, revision=revision))
             revision = revision or page.header.revision
             if not (page.more and page.kvs):
                 return revision

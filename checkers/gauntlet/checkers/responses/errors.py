@@ -224,6 +224,9 @@ def _explain(conditions: Conditions, failure: Failure) -> _Explained:
 def _transient(conditions: Conditions, failure: Failure, text: str) -> _Explained:
     """Rule 2."""
     if messages.is_a_lack(failure):
+        of_kubernetes = conditions.run.load is not None and conditions.run.load.name == "kubernetes"
+        if of_kubernetes and failure.rpc == "KV/RangeStream" and failure.code != "UNIMPLEMENTED":
+            return _Explained("an API server falls back to Range only on the status UNIMPLEMENTED")
         return _Explained(excuse="a call that the store does not offer")
     if not messages.is_of_a_member(failure):
         return _Explained(is_response=False)

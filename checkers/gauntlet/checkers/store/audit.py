@@ -148,7 +148,7 @@ class Audit:
         if getattr(response, "succeeded", None) is not False or not covered(store, call):
             return False
         first = max(store.first, shown.reached(operation.call_time_ns))
-        during = range(min(store.last, shown.after(operation.return_time_ns or 0)), first - 1, -1)
+        during = list(store.distinct(first, min(store.last, shown.after(operation.return_time_ns or 0))))
         reads = c.Txn(success=call.failure)
         effects = (self._apply(reads, revision) for revision in during)
         return any(not succeeds(store.at(revision), call) for revision in during) and any(

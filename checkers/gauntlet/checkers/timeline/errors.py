@@ -109,7 +109,7 @@ class Errors:
         if not (self._knows(call, min(low, last), guesses) and self._knows(call, last, guesses)):
             yield State(Snapshots(), low, compacted), self._all_paths(call, None)
             return
-        for revision in range(low, last + 1):
+        for revision in store.distinct(low, last):
             attached = (lease for lease in leases_of(call) if store.attached(lease, revision))
             leases = dict.fromkeys(attached, 0) if known.is_exact(revision) else {}
             yield State(store, revision, compacted, leases), call

@@ -10,7 +10,8 @@ or a lease ended there. Who it was is guessed, in this order:
    no deadline that any order could meet (Jackson 1955, for jobs of one unit).
 3. Then come writes of which nobody can have seen anything, then the rest.
 
-Where other clients write too, any gap that no watcher has passed may be theirs.
+Where other clients write too, any gap that no watcher has passed may be theirs. Where the store skips
+revisions, any gap may be empty.
 
 Where an answer does not fit what comes out, other choices are tried, within bounds. None of this decides
 anything: the check judges the result as if watchers had told it, and what is still wrong then is a finding
@@ -50,7 +51,7 @@ _until = attrgetter("until")
 
 
 _OF_PATHS: Final = (c.COMPACTED, c.FUTURE_REVISION, c.KEY_NOT_FOUND, c.LEASE_NOT_FOUND)
-_OTHERS: Final = Write(c.Txn(), 0, NEVER, frozenset())  # any write of another client
+_OTHERS: Final = Write(c.Txn(), 0, NEVER, frozenset())  # any write of another client, or a skip
 _CHANGED_TWICE: Final = Difference(Code.TXN_CHANGED_KEY_TWICE, Code.TXN_CHANGED_KEY_TWICE, "", "")
 
 
@@ -86,15 +87,19 @@ class Inference:
         glimpses: Mapping[int, Mapping[bytes, c.KV]],
         model: Model,
         excused: Callable[[Difference, Operation], bool],
+        gaps: list[int],
+        may_skip: bool,
     ) -> None:
         """`glimpses`: pairs that watchers of some keys were told of, by revision. `excused`: whether a known
-        bug explains a difference, so that no guess has to."""
+        bug explains a difference, so that no guess has to. `gaps` are sorted. With `may_skip`, a revision
+        that is neither told, answered nor a gap changed nothing."""
         self._model, self._excused, self._shown = model, excused, shown
         self.assumed = False  # is the store's beginning itself a guess?
         self.store, self.last = store, last
         self._glimpses = glimpses
         self.told, self.answered = told, answered
-        self.gaps = [at for at in range(store.last + 1, last + 1) if at not in told and at not in answered]
+        self.gaps, self._may_skip = gaps, may_skip
+        self._untold = {*gaps, *answered}.difference(told)
         self.nobodys: list[int] = []  # gaps for which nobody was found
         self._refuted = False  # was every choice tried in vain?
         self._recipes = False
@@ -108,6 +113,10 @@ class Inference:
         self._sure = not self.gaps and store.whole and not any(map(_logged, operations))
         if not self._sure:
             self._study(operations, shown)
+        self._stops: Sequence[int] = ()  # the revisions to take, if not all
+        if may_skip:
+            before_writes = (revision - 1 for revision in self._untold)
+            self._stops = sorted({*told, *self._untold, *before_writes, *self._asked, last})
 
     def allow_others(self, gaps: Collection[int], own_prefix: bytes) -> None:
         """Before `run`: in these gaps other clients may have written keys outside the prefix."""
@@ -118,9 +127,10 @@ class Inference:
     def guessed(self) -> Iterator[int]:
         """The gaps, and behind the first what only an answer tells of, where it wrote a key that may have
         been written in a gap: how often before depends on who took that."""
-        for at in range(min(self.gaps, default=NEVER), self.last + 1):
+        first = min(self.gaps, default=NEVER)
+        for at in sorted(revision for revision in self._untold if first <= revision <= self.last):
             changed = {change.key for change in self.store.changes.get(at, ())}
-            if at not in self.told and (at not in self.answered or changed & self.keys):
+            if at not in self.answered or changed & self.keys:
                 yield at
 
     @property
@@ -309,8 +319,10 @@ class Inference:
         """Goes on to that revision, or to an answer that does not fit, or a gap for which there is nobody."""
         store = self.store
         while store.last < until:
-            revision = store.last + 1
-            changes = self.told.get(revision)
+            revision = (
+                self._stops[bisect_right(self._stops, store.last)] if self._may_skip else store.last + 1
+            )
+            changes = None if revision in self._untold else self.told.get(revision, ())
             if changes is None:
                 operation = self.answered.get(revision)
                 changes = self._choose(revision) if operation is None else self._carried_out(operation)
@@ -340,7 +352,8 @@ class Inference:
     def _fits(self, operation: Operation) -> bool:
         call, response = c.call_of(operation), c.answer_of(operation)
         if isinstance(response, c.Refused):
-            states = (State(self.store, revision, ANY) for revision in self._window(operation))
+            window = self._window(operation)
+            states = (State(self.store, at, ANY) for at in self.store.distinct(window[0], window[-1]))
             return response not in _OF_PATHS or any(
                 response in self._model.errors(state, call) for state in states
             )
@@ -402,7 +415,7 @@ class Inference:
         first = [] if owner is None else [owner]
         first += [self._ends[lease]] if lease in self._ends else []
         needed = () if seen else self._needed(gap)
-        unrecorded = [_OTHERS] if gap in self._open_to_others else []
+        unrecorded = [_OTHERS] if self._may_skip or gap in self._open_to_others else []
         others = chain(needed, unrecorded, self._unseen(gap), self.writes, self._ends.values())
         tried = set()
         for write in chain(first, (each for each in others if each not in self._reserved), self.writes):
@@ -518,7 +531,7 @@ class Inference:
 
     def certainly_nobodys(self, gap: int) -> bool:
         """Are there more gaps up to this one than writes that can have taken them?"""
-        if self._refuted or self._may_expire or self._recipes or self._open_to_others:
+        if self._refuted or self._may_expire or self._recipes or self._open_to_others or self._may_skip:
             return self._refuted
         return bisect_right(self.gaps, gap) > sum(write.first <= gap for write in self.writes)
 
@@ -527,7 +540,9 @@ class Inference:
         for write in () if self._sure else self.writes:
             if write.logged is None or write in self._used:
                 continue
-            places = range(max(write.first - 1, self.store.first), min(write.last, self.store.last) + 1)
+            places = self.store.distinct(
+                max(write.first - 1, self.store.first), min(write.last, self.store.last)
+            )
             if all(self._model.apply(self.store.at(place), write.call).changes for place in places):
                 yield write.logged, not any(write.may_take(gap) for gap in self.gaps)
 

@@ -2,6 +2,10 @@
 
 In this order: who watched the whole store, an answered write, and what all answers together say (`inferred`).
 But a write's own response outweighs watchers that disagree with each other, or that lack some of its deletes.
+
+Under the trait `skipped-revisions`, a revision is empty if a watcher of the whole store went past it, and no
+event and no answered write has it. If a key did change there, later responses contradict that. Such revisions
+are never enumerated, because a store may use timestamps.
 """
 
 from __future__ import annotations
@@ -15,7 +19,7 @@ from typing import Any, Final
 
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import is_recipe, puts
-from gauntlet.checkers.etcd.watches import Event, Watcher, order, span
+from gauntlet.checkers.etcd.watches import Event, Watcher, order
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.model.compare import Difference
 from gauntlet.checkers.model.state import Change
@@ -23,9 +27,11 @@ from gauntlet.checkers.run import Run, once
 from gauntlet.checkers.timeline.compactions import ANY, Compactions
 from gauntlet.checkers.timeline.inferred import Inference, store_pairs
 from gauntlet.checkers.timeline.observations import named, observations
+from gauntlet.checkers.timeline.passed import Passed
 from gauntlet.checkers.timeline.possible import merged
 from gauntlet.checkers.timeline.shown import Seen, Shown
 from gauntlet.checkers.timeline.store import EVERYTHING, Store
+from gauntlet.checkers.traits import Trait
 from porcupine.gc_paused import gc_paused
 from porcupine.history import Operation
 
@@ -97,21 +103,38 @@ class Known:
         self.shared = own_prefix is not None or scope != EVERYTHING
         leased = sum(kv.lease != 0 for kv in store_pairs(self.store))
         unacknowledged = _unacknowledged(operations) + leased
-        self.jump = self._jump(operations, {*told, *answered, last}, SLACK + unacknowledged)
-        self.complete = self.store.whole and not self.shared
+        whole = [watcher for watcher in watchers if _scope(watcher) == scope]
+        self.may_skip = Trait.SKIPPED_REVISIONS in run.traits
+        passed = Passed(whole)
+        marks = {*told, *answered, last}  # the revisions that are known to have been reached
+        is_sparse = self.may_skip and self.watched
+        if is_sparse:
+            events = (event for watcher in watchers for sent in watcher.deliveries for event in sent.events)
+            marks.update(event.mod_revision for event in events)
+            told = {end: () for _, end in passed.spans if end not in marks} | told
+            last = max((last, *told))
+            marks.update(told, (start - 1 for start, _ in passed.spans))
+        reached = sorted(revision for revision in marks if self.store.last < revision <= last)
+        unexplained = [
+            (low, high)
+            for low, high in pairwise([self.store.last, *reached])
+            if high > low + 1 and not (is_sparse and passed.covers(low + 1, high - 1))
+        ]
+        self.jump = self._jump(operations, unexplained, SLACK + unacknowledged)
+        self.complete = self.store.whole and not (self.shared or self.may_skip)
         self.ceiling = last + unacknowledged if self.complete else NEVER
         if self.jump is not None:
             last = self.jump[0]
-        whole = [watcher for watcher in watchers if _scope(watcher) == scope]
+        gaps = {at for at in reached if at <= last and at not in told and at not in answered}
+        gaps.update(at for low, high in unexplained if high <= last for at in range(low + 1, high))
         if scope != EVERYTHING:  # who is told nothing of a revision knows that it changed other keys
-            passed = _passed(whole, self.store.last, last)
-            told = {at: () for at in passed if at not in answered} | told
+            told = {at: () for at in gaps if passed.covers(at, at)} | told
+            gaps.difference_update(told)
         glimpses = _glimpses(watchers, told)
         excused = partial(_excused, Tally((), run.known, refine=run.refine))
-        unseen = set(range(self.store.last + 1, last + 1)).difference(told, answered) if self.watched else ()
         elections: dict[int, Operation] = {}
-        if unseen and scope == EVERYTHING:
-            elections = _campaigns(operations, unseen, self.shown) | _proclamations(operations, unseen)
+        if gaps and self.watched and scope == EVERYTHING:
+            elections = _campaigns(operations, gaps, self.shown) | _proclamations(operations, gaps)
         self.inference = Inference(
             [*operations, *elections.values()] if elections else operations,
             self.store,
@@ -122,10 +145,12 @@ class Known:
             glimpses,
             self.model,
             excused,
+            sorted(gaps.difference(elections)),
+            self.may_skip,
         )
         if own_prefix is not None and self.inference.gaps:
-            passed = _passed(whole, self.store.last, last)
-            self.inference.allow_others(set(self.inference.gaps).difference(passed), own_prefix)
+            unwatched = {gap for gap in self.inference.gaps if not passed.covers(gap, gap)}
+            self.inference.allow_others(unwatched, own_prefix)
         self.inference.run()
         unsure = [*self.inference.gaps[:1], *self.disputed[:1]]
         self._until = min(unsure, default=NEVER)
@@ -138,12 +163,11 @@ class Known:
         return True if seen is not None and seen[0] <= moment else None
 
     def _jump(
-        self, operations: Sequence[Operation], revisions: set[int], most: int
+        self, operations: Sequence[Operation], unexplained: Iterable[tuple[int, int]], most: int
     ) -> tuple[int, int] | None:
         """The first two revisions with more between them than anybody can have written. Knowledge ends
         there: inference takes time and memory for every revision."""
-        first = self.store.last
-        for low, high in pairwise([first, *sorted(each for each in revisions if each > first)]):
+        for low, high in unexplained:
             if high - low > most and (
                 not self.shared or high - low > BY_OTHERS or self._went_back(operations, high)
             ):
@@ -258,13 +282,6 @@ def _unacknowledged(operations: Iterable[Operation]) -> int:
 def _excused(tally: Tally, found: Difference, operation: Operation) -> bool:
     finding = Finding("reads", found.label, "", code=found.code.id, evidence=found.evidence)
     return tally.excuses(finding, operation)
-
-
-def _passed(watchers: Iterable[Watcher], reached: int, last: int) -> Iterator[int]:
-    """The revisions after `reached`, up to `last`, that at least one of them has passed, each once."""
-    for start, end in sorted(found for each in watchers if (found := span(each)) is not None):
-        yield from range(max(start, reached + 1), min(end, last) + 1)
-        reached = max(reached, end)
 
 
 def _glimpses(watchers: Iterable[Watcher], told: Container[int]) -> dict[int, dict[bytes, c.KV]]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
 from typing import Final
 
@@ -44,6 +44,7 @@ class Store:
         self.scope = scope
         self.whole = whole  # else there may have been more at first than `kvs`
         self.changes: dict[int, Sequence[Change]] = {}
+        self._changed: list[int] = []  # the keys of `changes`, in order
         self._versions: dict[bytes, tuple[list[int], list[KV | None]]] = {}
         self._keys: list[bytes] = []
         self._read: dict[tuple[bytes, bytes], tuple[int, list[KV]]] = {}  # wide ranges, as last read
@@ -73,17 +74,27 @@ class Store:
         self.last = revision
         if changes:
             self.changes[revision] = changes
+            self._changed.append(revision)
         for key, kv in changes:
             self._add(key, revision, kv)
 
     def back(self, revision: int) -> None:
         """Forgets all that came after that revision."""
         self._read.clear()
-        for later in range(self.last, revision, -1):
-            for key, _ in self.changes.pop(later, ()):
+        while self._changed and self._changed[-1] > revision:
+            for key, _ in self.changes.pop(self._changed.pop()):
                 for known in self._versions[key]:
                     known.pop()
         self.last = revision
+
+    def distinct(self, low: int, high: int) -> Iterator[int]:
+        """Yields `low`, `high`, and the revisions between them that changed a key, in order."""
+        if low < high:
+            yield low
+        for place in range(bisect_right(self._changed, low), bisect_left(self._changed, high)):
+            yield self._changed[place]
+        if low <= high:
+            yield high
 
     def _add(self, key: bytes, revision: int, kv: KV | None) -> None:
         known = self._versions.get(key)

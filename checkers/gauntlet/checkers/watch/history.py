@@ -50,13 +50,16 @@ def told_by(run: Run) -> Told:
     verdict = Verdict.VALID if known.watched else check_etcd(run).verdict
     if verdict is Verdict.VALID:
         # Of what nobody saw, no watcher is accused. Where nobody watched, all answers agree with the guess.
-        told.guessed = list(known.inference.guessed) if known.watched or known.inference.assumed else ()
+        is_open = known.watched or known.inference.assumed or known.may_skip
+        told.guessed = list(known.inference.guessed) if is_open else ()
         guessed = set(told.guessed)
         told.effects = [
             (revision, [_effect(change) for change in changes])
             for revision, changes in sorted(known.store.changes.items())
             if revision not in guessed
         ]
+        if known.may_skip and known.inference.told.get(told.last) == () and told.last > known.store.first:
+            told.effects.append((told.last, []))  # a progress notification may name a skipped revision
     else:
         told.why = f"what revisions did is not known from the responses (the check etcd is {verdict.value})"
     return told

@@ -21,7 +21,7 @@ async def drafted(
     """With the outcome of the cases under it. Each case that fails is accepted, and what it said is the
     reason. base: gives the API, and reasons that are written already."""
     api = APIS[base.api]
-    traits = [str(each) for each in Trait if each not in api.traits]
+    traits = [str(each) for each in Trait]
     found = (await suite(probes((*traits, *(() if api.workload else PROBED_CALLS))))).results
     differs = [each.case.title for each in found if each.status in (Status.FAIL, Status.NOT_OFFERED)]
     failed = {each.case.title for each in found if each.status is Status.FAIL}

@@ -52,6 +52,7 @@ _QUIET: Final = (
     *("maintenance.status_header_has_the_revision", "maintenance.hash_kv_is_stable"),
     *("maintenance.hash_kv_tells_its_revision", "gateway.maintenance_hash", "http.metrics_count_*"),
     *("errors.put_*", "errors.revoke_*", "errors.grant_*", "errors.value_provided_*"),
+    "profile.skipped-revisions",
     # A compaction ends these without an error that says so.
     *("election.observe_*", "gateway.watch_takes_the_flat_form_of_history"),
 )

@@ -15,8 +15,9 @@ from gauntlet.checkers.etcd.words import call_words, text
 from gauntlet.checkers.model.compare import agrees, differences
 from gauntlet.checkers.model.specification import Model
 from gauntlet.checkers.model.state import Change, State
-from gauntlet.checkers.traits import Trait, without_fields
+from gauntlet.checkers.traits import BESIDE_THE_KEY, Trait, without_fields
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_that, words
+from gauntlet.harness.conformance.lists import expect_same_stream
 from gauntlet.harness.conformance.talk import Talk, Watcher
 from google.protobuf.message import Message
 
@@ -83,9 +84,18 @@ class Modelled:
         least = max(self.revision + wrote, getattr(call, "revision", 0))
         expected, changes = Model().apply(State(self._keys, max(least, revision) - wrote), call)
         got = decode_response(call, self._plain(response))
-        for found in differences(call, expected, self._known(got, not getattr(call, "keys_only", False))):
+        keys_only = getattr(call, "keys_only", False)
+        if keys_only and Trait.BARE_KEY_LISTS in self.talk.traits:
+            got = without_fields(got, BESIDE_THE_KEY)
+        for found in differences(call, expected, self._known(got, not keys_only)):
             raise Mismatch(f"{found.label} in {about}", found.expected, found.got)
         expect_that(f"revision in {about}", revision >= least, f"{least} or later", revision)
+        if (
+            isinstance(request, pb.RangeRequest)
+            and request.range_end
+            and not (keys_only or request.count_only)
+        ):
+            await expect_same_stream(self.talk, request, response)
         self._keys.log += ((revision, change) for change in changes)
         self.revision = revision if wrote else self.revision
         return response

@@ -12,7 +12,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.checkers.traits import MEANINGS, Trait
 from gauntlet.harness.conformance.case import Case, Needs
-from gauntlet.harness.conformance.cases.kubernetes import objects, unchanged, update
+from gauntlet.harness.conformance.cases.kubernetes import objects, remove, unchanged, update
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_that
 from gauntlet.harness.conformance.talk import Talk
 from gauntlet.harness.settings.spec import Version
@@ -22,7 +22,8 @@ from gauntlet.workloads.workload import together
 
 AREA: Final = "profile"
 RACES: Final = 60  # writes of each client
-BY_CHANCE: Final = (Trait.INEXACT_CONFLICTS,)  # a probe that passes does not rule these out
+BY_CHANCE: Final = (Trait.INEXACT_CONFLICTS, Trait.SKIPPED_REVISIONS, Trait.BARE_KEY_LISTS)
+"""A probe that passes does not rule these out."""
 PROBED_CALLS: Final = (
     *("KV/Put", "KV/DeleteRange", "KV/RangeStream", "Lease/LeaseGrant", "Lease/LeaseRevoke"),
     *("Lease/LeaseKeepAlive", "Lease/LeaseTimeToLive", "Lease/LeaseLeases", "Lock/Lock", "Election/Campaign"),
@@ -71,6 +72,31 @@ async def _conflicts(t: Talk) -> None:
     await together(write(f"/{number}") for number in range(8))
 
 
+async def _revisions(t: Talk) -> None:
+    """Lets writes fail, alone and in races. Those that succeed must have consecutive revisions."""
+    taken = await objects(t, "a", "b")
+    await update(t, "a", b"stale", taken[1])
+    await remove(t, "a", taken[1])
+
+    async def write(key: str, via: str) -> None:
+        response = await t.txn([unchanged(t, key, 0)], [t.op_put(key)], via=via)
+        if response.succeeded:
+            taken.append(response.header.revision)
+
+    for key in map(str, range(RACES // 2)):
+        await together(write(key, f"/{number}") for number in range(4))
+    taken += await objects(t, "last")
+    expect("revisions that the writes took", max(taken) - min(taken) + 1, len(taken))
+
+
+async def _key_lists(t: Talk) -> None:
+    """Leaves out the lease, which etcd 3.7 omits there too."""
+    await objects(t, "a")
+    (pair,) = (await t.call(t.all())).kvs
+    pair.ClearField("value")
+    expect("pairs of a list of keys", list((await t.call(t.all(keys_only=True))).kvs), [pair])
+
+
 async def _served(rpc: str, t: Talk) -> None:
     method = services[path := PATHS[rpc]]
     try:
@@ -89,6 +115,8 @@ _AS_IN_ETCD: Final[dict[str, Callable[[Talk], Awaitable[None]]]] = {
     Trait.LEASES_ARE_TTLS: _lease_ids,
     Trait.LATE_COMPACTION: _compaction,
     Trait.INEXACT_CONFLICTS: _conflicts,
+    Trait.SKIPPED_REVISIONS: _revisions,
+    Trait.BARE_KEY_LISTS: _key_lists,
 }
 
 
@@ -103,7 +131,7 @@ def probes(entries: Iterable[str]) -> list[Case]:
             since=Version.parse("3.0"),
             until=None,
             needs=Needs(),
-            timeout=15.0,
+            timeout=60.0,
             compared=False,
         )
         for entry in entries

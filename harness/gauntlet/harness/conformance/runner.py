@@ -25,7 +25,7 @@ from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.trial import NEEDS_ALL_SERVICES
 from gauntlet.harness.conformance.talk import Exchange, Place, Talk
 from gauntlet.harness.known_bugs.matching import failing
-from gauntlet.harness.settings.profile import Profile
+from gauntlet.harness.settings.profile import APIS, Profile
 from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.settings.terms import DISPOSABLE, Terms, new_run_prefix
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
@@ -304,6 +304,12 @@ async def run_sequence(
 def as_profiled(result: Result, profile: Profile) -> Result:
     """An entry of the profile accepts a failure, and is one itself if the case passes."""
     case = result.case
+    if result.status is Status.NOT_OFFERED and case.area == profile.api and result.record:
+        call = result.record[-1].path.rpartition(".")[2]
+        if call in APIS[profile.api].needs:
+            result = replace(
+                result, status=Status.FAIL, detail=f"a necessary {call} is refused: {result.detail}"
+            )
     listed = case.area == probes.AREA and case.title in (*profile.traits, *profile.lacks)
     if not (reason := case.text if listed else profile.accepted.get(case.name)):
         return result

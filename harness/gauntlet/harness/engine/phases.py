@@ -21,6 +21,7 @@ from typing import Any
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.checkers.traits import Trait
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.claim import Claim, claimed
@@ -753,7 +754,8 @@ class Play:
             await self.stop.unless(final_reads([self._store], readers))
         if not self._found_down:
             await self.stop.unless(self._audit.end_leases())
-        if self.plan.others_write and self._scope()[1] != ALL:
+        may_skip = Trait.SKIPPED_REVISIONS in self.prepared.profile.all_traits
+        if may_skip or (self.plan.others_write and self._scope()[1] != ALL):
             await self.stop.unless(self._store.mark_end(f"{self.prepared.prefix}/end"))
         await self.stop.unless(self._store.drain(seconds, there))
         await self._store.close()  # what comes now is not the workload's

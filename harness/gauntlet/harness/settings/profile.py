@@ -42,7 +42,14 @@ APIS: Final = {
     "etcd": Api(),
     "kubernetes": Api(
         "kubernetes",
-        (Trait.NO_KEY_VERSIONS, Trait.PREVIOUS_VALUES_ALWAYS, Trait.LEASES_ARE_TTLS, Trait.INEXACT_CONFLICTS),
+        (
+            Trait.NO_KEY_VERSIONS,
+            Trait.PREVIOUS_VALUES_ALWAYS,
+            Trait.LEASES_ARE_TTLS,
+            Trait.INEXACT_CONFLICTS,
+            Trait.SKIPPED_REVISIONS,
+            Trait.BARE_KEY_LISTS,
+        ),
         ("KV/Range", "KV/Txn", "Watch/Watch", "Lease/LeaseGrant"),
     ),
 }

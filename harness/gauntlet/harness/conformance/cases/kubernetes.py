@@ -1,4 +1,4 @@
-"""What a Kubernetes API server needs of its store, asked in the way in which it asks.
+"""What an API server of Kubernetes 1.37 needs of its store, asked in the way in which it asks.
 
 An object is a key. It is created, updated and deleted by txns that compare its mod revision; lists come in
 pages of one revision; caches list once and watch from there on. Stores that promise only this (kine is one)
@@ -7,6 +7,7 @@ refuse most other requests, so these cases use no others.
 
 from __future__ import annotations
 
+import asyncio
 import re
 from typing import Any
 
@@ -16,9 +17,11 @@ from gauntlet.api.messages import mvccpb
 from gauntlet.checkers.traits import Trait
 from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.expect import expect, expect_error, expect_keys, expect_that, expect_values
+from gauntlet.harness.conformance.lists import expect_same_stream, listed
 from gauntlet.harness.conformance.talk import Talk, Watcher
 
 COMPACT_KEY = b"compact_rev_key"  # where API servers agree on who compacts
+PROGRESS_REQUESTS, PROGRESS_INTERVAL = 30, 0.1  # an API server asks every 0.1 s, and gives up after 3 s
 SEMANTIC_VERSION = re.compile(
     r"v?(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[-.0-9A-Za-z]+)?(\+[-.0-9A-Za-z]+)?"
 )
@@ -71,7 +74,7 @@ async def create_and_get(t: Talk) -> None:
 @case("kubernetes")
 async def a_list_has_its_own_objects_in_order(t: Talk) -> None:
     await objects(t, "pods/b", "pods/a", "pod", "pods0", "pods/c/d")
-    found = await t.get("pods/", "pods0")
+    found = await listed(t, t.range("pods/", "pods0"))
     expect_keys(found, t.k("pods/a"), t.k("pods/b"), t.k("pods/c/d"))
     expect("more", found.more, False)
     expect("count", found.count, 3)
@@ -80,7 +83,7 @@ async def a_list_has_its_own_objects_in_order(t: Talk) -> None:
 @case("kubernetes")
 async def an_empty_list_tells_the_revision_to_watch_from(t: Talk) -> None:
     (last,) = await objects(t, "a")
-    found = await t.get("pods/", "pods0")
+    found = await listed(t, t.range("pods/", "pods0"))
     expect_keys(found)
     expect_that("revision", found.header.revision >= last, f"{last} or later", found.header.revision)
 
@@ -90,13 +93,17 @@ async def a_list_comes_in_pages(t: Talk) -> None:
     """The next page begins right after the last key; count says how many there are from a page's start on."""
     names = [f"pods/{number}" for number in range(5)]
     await objects(t, *names)
-    first = await t.get("pods/", "pods0", limit=2)
+    first = await listed(t, t.range("pods/", "pods0", limit=2))
     expect_keys(first, t.k("pods/0"), t.k("pods/1"))
     expect("more and count", (first.more, first.count), (True, 5))
-    second = await t.get(first.kvs[-1].key + b"\0", t.k("pods0"), limit=2, revision=first.header.revision)
+    second = await listed(
+        t, t.range(first.kvs[-1].key + b"\0", t.k("pods0"), limit=2, revision=first.header.revision)
+    )
     expect_keys(second, t.k("pods/2"), t.k("pods/3"))
     expect("more and count", (second.more, second.count), (True, 3))
-    last = await t.get(second.kvs[-1].key + b"\0", t.k("pods0"), limit=2, revision=first.header.revision)
+    last = await listed(
+        t, t.range(second.kvs[-1].key + b"\0", t.k("pods0"), limit=2, revision=first.header.revision)
+    )
     expect_keys(last, t.k("pods/4"))
     expect("more", last.more, False)
 
@@ -104,18 +111,33 @@ async def a_list_comes_in_pages(t: Talk) -> None:
 @case("kubernetes")
 async def later_pages_are_as_old_as_the_first(t: Talk) -> None:
     created = await objects(t, "pods/a", "pods/b", "pods/c")
-    first = await t.get("pods/", "pods0", limit=1)
+    first = await listed(t, t.range("pods/", "pods0", limit=1))
     await update(t, "pods/b", b"new", created[1])
     await remove(t, "pods/c", created[2])
     await objects(t, "pods/d")
-    rest = await t.get(first.kvs[-1].key + b"\0", t.k("pods0"), limit=9, revision=first.header.revision)
+    rest = await listed(
+        t, t.range(first.kvs[-1].key + b"\0", t.k("pods0"), limit=9, revision=first.header.revision)
+    )
     expect_values(rest, b"pods/b", b"pods/c")
 
 
 @case("kubernetes")
 async def a_list_of_the_future_is_refused(t: Talk) -> None:
     (last,) = await objects(t, "pods/a")
-    await t.refused(t.range("pods/", "pods0", revision=last + 1000), errors.FUTURE_REV)
+    request = t.range("pods/", "pods0", revision=last + 1000)
+    await t.refused(request, errors.FUTURE_REV)
+    await expect_same_stream(t, request, errors.FUTURE_REV)
+
+
+@case("kubernetes", timeout=60.0, compared=False)
+async def a_page_may_have_any_size(t: Talk) -> None:
+    """A streamed page may end anywhere in a response, or just at its end."""
+    names = [f"{number:02}" for number in range(35)]
+    await objects(t, *names)
+    for limit in range(1, len(names) + 2):
+        page = await listed(t, t.all(limit=limit))
+        expect_keys(page, *map(t.k, names[:limit]))
+        expect("more and count", (page.more, page.count), (limit < len(names), len(names)))
 
 
 # ---- watches ----
@@ -135,9 +157,9 @@ def told(event: Any) -> tuple[str, bytes, bytes]:
 @case("kubernetes")
 async def a_watch_goes_on_where_the_list_ends(t: Talk) -> None:
     created = await objects(t, "a", "b")
-    listed = await t.get(t.prefix, t.after)
+    found = await listed(t, t.range(t.prefix, t.after))
     await update(t, "a", b"2", created[0])
-    watcher = await watch_all(t, listed.header.revision + 1)
+    watcher = await watch_all(t, found.header.revision + 1)
     await remove(t, "b", created[1])
     events = await watcher.events(2)
     expect("events", [told(event) for event in events], [("put", b"a", b"a"), ("delete", b"b", b"b")])
@@ -198,6 +220,23 @@ async def progress_is_told_when_asked_for(t: Talk) -> None:
     expect("events before it", watcher.arrived, 1)
 
 
+@case("kubernetes", since="3.5.13", timeout=30.0, compared=False)
+async def progress_reaches_revisions_without_an_event(t: Talk) -> None:
+    """A consistent list waits until its cache has the revision of a get, which may be that of another
+    kind's write, or one that a failed write has used up."""
+    (created,) = await objects(t, "pods/a")
+    watcher = await t.watch("pods/", "pods0", start_revision=created, prev_kv=True, progress_notify=True)
+    await watcher.event()
+    for _ in ("succeeds", "fails"):
+        await create(t, "jobs/a")
+        due = (await t.get("pods")).header.revision
+        for _ in range(PROGRESS_REQUESTS):
+            if (reached := (await watcher.progress()).header.revision) >= due:
+                break
+            await asyncio.sleep(PROGRESS_INTERVAL)
+        expect_that("revision of progress", reached >= due, f"{due} or later", reached)
+
+
 # ---- compaction, leases, the server ----
 
 
@@ -239,12 +278,14 @@ async def a_list_from_before_a_compaction_is_refused(t: Talk) -> None:
     """Then a client lists anew, so it must not be told anything else."""
     created = await objects(t, "pods/a", "pods/b", "pods/c")
     await compact(t, created[2])
-    listed = await t.outcome(t.range("pods/", "pods0", revision=created[0]))
-    if Trait.LATE_COMPACTION in t.traits and not isinstance(listed, errors.RpcError):
-        expect_values(listed, b"pods/a")
+    request = t.range("pods/", "pods0", revision=created[0])
+    found = await t.outcome(request)
+    if Trait.LATE_COMPACTION in t.traits and not isinstance(found, errors.RpcError):
+        expect_values(found, b"pods/a")
     else:
-        expect_error("a list of a compacted revision", listed, errors.COMPACTED)
-    expect("objects that are left", (await t.get("pods/", "pods0")).count, 3)
+        expect_error("a list of a compacted revision", found, errors.COMPACTED)
+    await expect_same_stream(t, request, found)
+    expect("objects that are left", (await listed(t, t.range("pods/", "pods0"))).count, 3)
 
 
 @case("kubernetes")
@@ -266,10 +307,11 @@ async def a_watch_from_before_a_compaction_ends_and_says_why(t: Talk) -> None:
 @case("kubernetes", compared=False)
 async def events_go_with_their_lease(t: Talk) -> None:
     lease = (await t.call(pb.LeaseGrantRequest(TTL=4))).ID
-    await create(t, "event", b"1", lease=lease)
+    for name in ("event", "another-event"):  # an API server reuses a lease
+        await create(t, name, b"1", lease=lease)
     await create(t, "pod", b"2")
     await t.until_keys(1)
-    expect_values(await t.call(t.all()), b"2")
+    expect_values(await listed(t, t.all()), b"2")
 
 
 @case("kubernetes", timeout=30.0, compared=False, fresh=True)
@@ -278,7 +320,7 @@ async def events_go_with_their_lease_after_a_restart(t: Talk) -> None:
     await create(t, "pod", b"2")
     await t.restart()
     await t.until_keys(1)
-    expect_values(await t.call(t.all()), b"2")
+    expect_values(await listed(t, t.all()), b"2")
 
 
 @case("kubernetes", compared=False)

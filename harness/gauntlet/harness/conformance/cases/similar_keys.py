@@ -13,6 +13,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.cases.kubernetes import create, current, objects, remove, update
 from gauntlet.harness.conformance.expect import expect, expect_keys, expect_values
+from gauntlet.harness.conformance.lists import listed
 from gauntlet.harness.conformance.talk import Talk
 
 Names = Sequence[str]
@@ -69,12 +70,12 @@ async def lists_of(t: Talk, names: Names) -> None:
     paths = [*names, *(f"{name}/x" for name in names)]
     revision = (await objects(t, *paths))[-1]
     for name in names:
-        expect_keys(await t.get(f"{name}/", f"{name}0"), t.k(f"{name}/x"))
+        expect_keys(await listed(t, t.range(f"{name}/", f"{name}0")), t.k(f"{name}/x"))
         expect(f"count below {name!r}", (await t.get(f"{name}/", f"{name}0", count_only=True)).count, 1)
     left, start = sorted(map(t.k, paths)), t.prefix
-    expect_keys(await t.call(t.all()), *left)
+    expect_keys(await listed(t, t.all()), *left)
     while left:
-        page = await t.get(start, t.after, limit=1, revision=revision)
+        page = await listed(t, t.range(start, t.after, limit=1, revision=revision))
         expect_keys(page, left[0])
         expect("more and count", (page.more, page.count), (len(left) > 1, len(left)))
         start = left.pop(0) + b"\0"
