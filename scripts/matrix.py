@@ -2,9 +2,11 @@
 
     python scripts/matrix.py              # all of it; an hour at most; goes on where it was interrupted
     python scripts/matrix.py kine t4      # these only, printed and not written
+    python scripts/matrix.py profiled     # only the section on kine under its profile, written
 
-Programs that are not there are built into the cache, the way their projects say: by Go, or by npm. The page
-says what was seen, and gives no reasons but the traits that probes have shown.
+Programs that are not there are built into the cache, the way their projects say: by Go, or by npm. Debian's
+package `postgresql` must be installed. The page says what was seen, and gives no reasons but the traits that
+probes have shown.
 """
 
 from __future__ import annotations
@@ -13,26 +15,27 @@ import asyncio
 import json
 import os
 import re
+import shutil
+import socket
 import subprocess
 import sys
 import tempfile
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from gauntlet.checkers.traits import Trait
 from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import PROFILES, REGISTRY, Case
 from gauntlet.harness.conformance.draft import drafted
-from gauntlet.harness.conformance.probes import probes
 from gauntlet.harness.conformance.report import cause_of
 from gauntlet.harness.conformance.runner import Result, Status, run_suite
 from gauntlet.harness.plan import NotPossible
 from gauntlet.harness.settings.profile import Profile
-from gauntlet.harness.testing import Settings, SharedCluster
+from gauntlet.harness.testing import Settings, SharedCluster, run_once
 from gauntlet.harness.tools.cache import building, cached
 from gauntlet.workloads.registry import BUILT_IN
 from porcupine.search import Verdict
@@ -40,6 +43,8 @@ from porcupine.search import Verdict
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "evidence" / "matrix.md"
 SECONDS = 3.0  # of load, for each workload
 SEED = 1
+PROFILED_SECONDS = 30.0
+PROFILED = "\n## kine under its profile\n"  # the page's last section
 TRIES = 1  # more, for what failed: a slow machine fails what waits, a store what it always fails
 FAILED = (Status.FAIL, Status.KNOWN)
 WORDS = {Verdict.VALID: "yes", Verdict.INVALID: "**no**", Verdict.UNKNOWN: "-"}
@@ -140,8 +145,7 @@ def measure(store: Store, folder: Path) -> dict[str, Any]:
     if "profile" not in found:
         suite = partial(run_suite, alone, seed=SEED, jobs=2)
         profile, outcome = asyncio.run(drafted(suite, REGISTRY.select(["kubernetes"]), Profile("kubernetes")))
-        probed = _ask(alone, probes(Trait))
-        keep("traits", [each.case.title for each in probed if each.status is Status.FAIL])
+        keep("traits", profile.traits)
         keep("profile", len(outcome.results) - len(profile.accepted))
     return found
 
@@ -254,15 +258,81 @@ def page(rows: Mapping[Store, dict[str, Any]]) -> str:
     return "\n".join(lines) + "\n"
 
 
+@contextmanager
+def postgresql() -> Iterator[str]:
+    """Runs a PostgreSQL server in a temporary folder, and yields its URL."""
+    programs = max(Path("/usr/lib/postgresql").glob("*/bin"), default=None)
+    if programs is None:
+        sys.exit("PostgreSQL is missing: install Debian's package postgresql")
+    user = "postgres" if os.getuid() == 0 else None  # it refuses to run as root
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    with tempfile.TemporaryDirectory() as folder:
+        if user:
+            shutil.chown(folder, user)
+        run = partial(subprocess.run, check=True, stdout=subprocess.DEVNULL, user=user, cwd=folder)
+        run([programs / "initdb", "-D", folder, "-U", "postgres", "-A", "trust", "--no-sync"])
+        control = [str(programs / "pg_ctl"), "-D", folder, "-w"]
+        run([*control, "-l", f"{folder}/log", "-o", f"-h 127.0.0.1 -p {port} -k {folder} -N 300", "start"])
+        try:
+            yield f"postgres://postgres@127.0.0.1:{port}"
+        finally:
+            run([*control, "-m", "immediate", "stop"])
+
+
+def under_its_profile(target: str, folder: Path) -> list[str]:
+    """Drafts the store's Kubernetes profile, runs the store under it, and returns the cells of its row."""
+    suite = partial(run_suite, target, seed=SEED, jobs=2)
+    profile, outcome = asyncio.run(drafted(suite, REGISTRY.select(["kubernetes"]), Profile("kubernetes")))
+    path = folder / "profile.toml"
+    path.write_text(profile.as_toml(), encoding="utf-8")
+    load = {"duration": PROFILED_SECONDS, "rate": 150.0, "clients": 8, "timeout": 8.0, "seed": SEED}
+    settings = Settings.of({"target": target, "profile": str(path), "faults": "kill", **load})
+    result = run_once(settings, folder / "runs")
+    codes = sorted({finding["code"] for check in result.record.checks for finding in check.findings})
+    failed = [name.removeprefix("kubernetes.") for name in profile.accepted]
+    passed = f"{outcome.count(Status.PASS)} of {len(outcome.results)}"
+    return [_as_code(profile.traits), passed, _as_code(failed), result.verdict.value, _as_code(codes)]
+
+
+def _as_code(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
+
+
+def profiled_section(folder: Path) -> str:
+    """Measures kine on both of its databases, and returns that section of the page."""
+    kine = next(store for store in STORES if store.name == "kine")
+    on_sqlite = kine.target.format(program=program(kine))
+    with postgresql() as url:
+        on_postgresql = re.sub(r"sqlite://\S+", f"{url}/kine{{port}}?sslmode=disable", on_sqlite)
+        targets = {"SQLite": on_sqlite, "PostgreSQL": on_postgresql}
+        rows = [[database, *under_its_profile(target, folder)] for database, target in targets.items()]
+    lines = [
+        PROFILED,
+        f"{kine.title} gets the profile that `--profile kubernetes --draft` writes, and then a run of"
+        f" {PROFILED_SECONDS:g} seconds with concurrent writers and kills. No code is suppressed."
+        " [Findings](findings.md#in-other-stores) has the causes.",
+        "",
+        "| database | traits | cases that pass | cases that fail | run | codes |",
+        "|---|---|---|---|---|---|",
+        *(f"| {' | '.join(row)} |" for row in rows),
+    ]
+    return "\n".join(lines) + "\n"
+
+
 def main(wanted: Sequence[str]) -> int:
     chosen = [each for each in STORES if not wanted or any(word in each.title.lower() for word in wanted)]
     folder = Path(tempfile.gettempdir(), "gauntlet-matrix")
     folder.mkdir(exist_ok=True)
+    if list(wanted) == ["profiled"]:
+        others = PAGE.read_text(encoding="utf-8").partition(PROFILED)[0]
+        PAGE.write_text(others + profiled_section(folder), encoding="utf-8")
+        return 0
     rows = {store: measure(store, folder) for store in chosen}
     if wanted:
         print(page(rows))
         return 0
-    PAGE.write_text(page(rows), encoding="utf-8")
+    PAGE.write_text(page(rows) + profiled_section(folder), encoding="utf-8")
     for store in chosen:  # or the next time would tell the same, whatever has changed
         (folder / f"{store.title}.json").unlink()
     return 0

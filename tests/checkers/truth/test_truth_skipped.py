@@ -20,12 +20,17 @@ SOME_SEEDS = SEEDS[: max(2 * len(ALTERATIONS), len(SEEDS) // 4)]
 
 def spread(lines, step):
     """Returns the lines as a store would give them that skips `step` numbers before every other revision."""
+    compacted = {line["request"].get("revision") for line in lines if line["rpc"] == "KV/Compact"}
 
     def moved(revision):
-        return revision + revision // 2 * step if revision > 0 else revision
+        """Nothing is skipped before a compacted revision, where a watch could not start."""
+        return revision + step * sum(even not in compacted for even in range(2, min(revision, 500) + 1, 2))
 
     def fields(message):
-        return {name: moved(value) if name.endswith("revision") else value for name, value in message.items()}
+        changed = {name: moved(value) for name, value in message.items() if name.endswith("revision")}
+        if start := message.get("start_revision"):
+            changed["start_revision"] = moved(start - 1) + 1  # a client adds one to what it has seen
+        return message | changed
 
     return json.loads(json.dumps(lines), object_hook=fields)
 
@@ -39,20 +44,9 @@ def run_from(lines):
     return decoded(enumerate(lines, 1))
 
 
-def without_a_late_start(lines, step):
-    """Spreads the lines, and lets the watches that began right after the first read still do so."""
-    first = next(line["response"]["header"]["revision"] for line in lines if line.get("outcome") == "ok")
-    read, following = spread([{"revision": first}, {"revision": first + 1}], step)
-    lines = spread(lines, step)
-    for create in (line.get("request", {}).get("create_request", {}) for line in lines):
-        if create.get("start_revision") == following["revision"]:
-            create["start_revision"] = read["revision"] + 1
-    return lines
-
-
 def test_a_correct_store_is_valid_however_far_it_skips():
     for seed in SOME_SEEDS:
-        lines = without_a_late_start(simulated(seed).lines, (1, 3, 1 << 40)[seed % 3])
+        lines = spread(simulated(seed).lines, (1, 3, 1 << 40)[seed % 3])
         assert verdict(run_from(lines)) == "valid", seed
 
 
@@ -70,7 +64,7 @@ def test_a_violation_stays_one():
         ALTERATIONS[seed % len(ALTERATIONS)](random.Random(seed), lines)
         if verdict(run_from(lines), traits=()) == "invalid":
             violations += 1
-            assert verdict(run_from(without_a_late_start(lines, (1, 1 << 40)[seed % 2]))) == "invalid", seed
+            assert verdict(run_from(spread(lines, (1, 1 << 40)[seed % 2]))) == "invalid", seed
     assert violations > len(SOME_SEEDS) / 2
 
 
