@@ -40,6 +40,7 @@ MEANINGS: Final = {
     Trait.BARE_KEY_LISTS: "in a `keys_only` list, the other fields of a pair may be anything",
 }
 BESIDE_THE_KEY: Final = c.KV._fields[1:]
+_LONGEST_TTL: Final = 7200  # seconds; the events of Kubernetes last about an hour
 _OWN_LEASES: Final = 1 << 61  # where the IDs of one lease for each write begin
 
 
@@ -108,6 +109,9 @@ def _a_lease_for_each_write(run: Run) -> None:
     from the real grant to the end of the write. A pair with another lease than its write's stays wrong."""
     ids = Counter(each.response.id for each in run.history if isinstance(each.response, c.GrantAnswer))
     shared = {lease for lease, times in ids.items() if times > 1}
+    if run.continued:  # an ID that is a TTL may be shared with the grants of earlier epochs
+        shared.update(range(1, _LONGEST_TTL + 1))
+    written = {(put.key, put.value) for operation in run.history for put in puts(operation.call)}
     own: dict[tuple[bytes, bytes | None, int | None], int] = {}
     granted: dict[tuple[Hashable, int], Operation] = {}  # the last, by client and ID
     history: list[Operation] = []
@@ -123,6 +127,8 @@ def _a_lease_for_each_write(run: Run) -> None:
 
     def fields(key: bytes, value: bytes | None, lease: int | None) -> dict[str, int | None]:
         """Without its value, as in a list of keys, a pair does not show which write it is from."""
+        if run.continued and value and lease in shared and (key, value) not in written:
+            own.setdefault((key, value, lease), _OWN_LEASES + len(own))
         return {"lease": own.get((key, value, lease), None if lease in shared and not value else lease)}
 
     _change_pairs(run, fields)

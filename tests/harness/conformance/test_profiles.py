@@ -3,7 +3,8 @@
 import pytest
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.checkers.traits import MEANINGS, Trait
+from gauntlet.checkers.store.check import check_etcd
+from gauntlet.checkers.traits import MEANINGS, Trait, apply_traits
 from gauntlet.harness import cli
 from gauntlet.harness.conformance.case import REGISTRY
 from gauntlet.harness.conformance.runner import Result, Status, as_profiled
@@ -15,6 +16,7 @@ from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.services.kv import KvService
 from gauntlet.reference.services.range_stream import RangeStream
 from gauntlet.reference.services.watch import WatchStream
+from support.history_lines import answer, call, kv, run_of, watcher
 
 
 def written(folder, profile):
@@ -111,17 +113,31 @@ def test_a_streamed_list_may_be_refused_only_as_unimplemented(run, monkeypatch, 
 
 
 @pytest.mark.parametrize(
-    ("api", "call", "status"),
+    ("api", "rpc", "status"),
     [
         ("kubernetes", "KV/Txn", Status.FAIL),
         ("kubernetes", "KV/Compact", Status.NOT_OFFERED),
         ("etcd", "KV/Txn", Status.NOT_OFFERED),
     ],
 )
-def test_a_store_must_offer_what_its_api_needs(api, call, status):
-    record = (Exchange("", f"/etcdserverpb.{call}", "", "unsupported"),)
+def test_a_store_must_offer_what_its_api_needs(api, rpc, status):
+    record = (Exchange("", f"/etcdserverpb.{rpc}", "", "unsupported"),)
     result = Result(REGISTRY.select(["kubernetes"])[0], Status.NOT_OFFERED, record=record)
     assert as_profiled(result, Profile(api)).status is status
+
+
+@pytest.mark.parametrize(("traits", "verdict"), [([Trait.LEASES_ARE_TTLS], "valid"), ([], "invalid")])
+def test_keys_of_an_earlier_epoch_expire_one_by_one_if_leases_are_ttls(traits, verdict):
+    everything = {"key": "\0", "range_end": "\0"}
+    inherited = [kv("a", "1", 3, 3, 1, lease=5), kv("b", "2", 4, 4, 1, lease=5)]
+    expiry = answer(5, events=[{"type": "DELETE", "kv": {"key": "a", "mod_revision": 5}}])
+    epoch = run_of(
+        call("KV/Range", 0.0, everything, answer(4, kvs=inherited, count=2)),
+        watcher({**everything, "start_revision": 5}, (0.2, answer(4, created=True)), (1.0, expiry)),
+    )
+    epoch.continued = True
+    apply_traits(epoch, traits)
+    assert check_etcd(epoch).verdict == verdict
 
 
 def test_a_call_that_the_store_lacks_is_not_sent(run):

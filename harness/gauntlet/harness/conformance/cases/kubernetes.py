@@ -19,9 +19,11 @@ from gauntlet.harness.conformance.case import case
 from gauntlet.harness.conformance.expect import expect, expect_error, expect_keys, expect_that, expect_values
 from gauntlet.harness.conformance.lists import expect_same_stream, listed
 from gauntlet.harness.conformance.talk import Talk, Watcher
+from gauntlet.workloads.workload import together
 
 COMPACT_KEY = b"compact_rev_key"  # where API servers agree on who compacts
 PROGRESS_REQUESTS, PROGRESS_INTERVAL = 30, 0.1  # an API server asks every 0.1 s, and gives up after 3 s
+EXPIRY_SECONDS = 20
 SEMANTIC_VERSION = re.compile(
     r"v?(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[-.0-9A-Za-z]+)?(\+[-.0-9A-Za-z]+)?"
 )
@@ -312,6 +314,24 @@ async def events_go_with_their_lease(t: Talk) -> None:
     await create(t, "pod", b"2")
     await t.until_keys(1)
     expect_values(await listed(t, t.all()), b"2")
+
+
+@case("kubernetes", group="alone", timeout=60.0, compared=False)
+async def events_go_with_their_lease_during_other_writes(t: Talk) -> None:
+    """A store must repeat an expiry that has collided with a write."""
+
+    async def create_events(client: int) -> None:
+        for number in range(5):
+            lease = (await t.call(pb.LeaseGrantRequest(TTL=4))).ID
+            await create(t, f"events/{client}-{number}", b"1", lease=lease)
+
+    await together(map(create_events, range(8)))
+    now = asyncio.get_running_loop().time
+    deadline, (revision,) = now() + EXPIRY_SECONDS, await objects(t, "pod")
+    while (left := (await t.get("events/", "events0", count_only=True)).count) and now() < deadline:
+        revision = (await update(t, "pod", b"2", revision)).header.revision
+        await asyncio.sleep(0.01)
+    expect(f"objects with a TTL of 4 s that are left after {EXPIRY_SECONDS} s", left, 0)
 
 
 @case("kubernetes", timeout=30.0, compared=False, fresh=True)
