@@ -50,7 +50,10 @@ def _banner(run: RunFiles, links: dict[int, str]) -> str:
     totals = [
         (f"{results.stats.get('operations', 0):,}", "operations"),
         (f"{results.faults.get('took_effect', 0):,}", "faults took effect"),
-        (f"{elections:,}", "leader change" if elections == 1 else "leader changes"),
+        (
+            "unknown" if elections is None else f"{elections:,}",
+            "leader change" if elections == 1 else "leader changes",
+        ),
         (f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:,.0f} min", "of load"),
     ]
     return (

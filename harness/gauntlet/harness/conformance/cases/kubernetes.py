@@ -322,8 +322,9 @@ async def events_go_with_their_lease_during_other_writes(t: Talk) -> None:
 
     async def create_events(client: int) -> None:
         for number in range(5):
-            lease = (await t.call(pb.LeaseGrantRequest(TTL=4))).ID
-            await create(t, f"events/{client}-{number}", b"1", lease=lease)
+            name, grant = f"{client}-{number}", pb.LeaseGrantRequest(TTL=4)
+            _, lease = await asyncio.gather(create(t, f"pods/{name}"), t.call(grant))
+            await create(t, f"events/{name}", b"1", lease=lease.ID)
 
     await together(map(create_events, range(8)))
     now = asyncio.get_running_loop().time
