@@ -68,7 +68,7 @@ def test_each_bug_fails_the_case_of_its_family(stage, tmp_path):
     assert control.status is Status.PASS
     assert [(each.status, each.detail.split(":")[0]) for each in found] == [
         (Status.FAIL, "keys in the response")
-    ] * 9
+    ] * 8 + [(Status.FAIL, "key, revision and value in RangeStream, compared with Range")]
 
 
 @pytest.mark.nightly

@@ -57,7 +57,7 @@ async def expect_same_stream(
         return
     if isinstance(outcome, RpcError):
         raise Mismatch(about, words(outcome), "a list")
-    _expect_same_objects(about, chunks, outcome)
+    _expect_same_objects(f"{about}, compared with Range", chunks, outcome)
     if not request.revision:
         revision = next((chunk.header.revision for chunk in chunks if chunk.HasField("header")), 0)
         least = outcome.header.revision
