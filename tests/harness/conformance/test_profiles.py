@@ -140,6 +140,12 @@ def test_keys_of_an_earlier_epoch_expire_one_by_one_if_leases_are_ttls(traits, v
     assert check_etcd(epoch).verdict == verdict
 
 
+def test_an_accepted_race_may_pass():
+    (race,) = REGISTRY.select(globs=["one_of_concurrent_claims_*"])
+    profile = Profile(accepted={race.name: "it fails now and then"})
+    assert as_profiled(Result(race, Status.PASS), profile).status is Status.PASS
+
+
 def test_a_call_that_the_store_lacks_is_not_sent(run):
     assert "delete" in run(workload="register").results["stats"]["counts"]
     assert (

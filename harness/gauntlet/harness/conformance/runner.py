@@ -313,7 +313,8 @@ def as_profiled(result: Result, profile: Profile) -> Result:
     listed = case.area == probes.AREA and case.title in (*profile.traits, *profile.lacks)
     if not (reason := case.text if listed else profile.accepted.get(case.name)):
         return result
-    if result.status is Status.PASS and case.title not in probes.BY_CHANCE:
+    may_pass_by_chance = case.title in probes.BY_CHANCE or case.matches("*concurrent*")
+    if result.status is Status.PASS and not may_pass_by_chance:
         return replace(result, status=Status.FAIL, detail="it passes: take its entry out of the profile")
     differs = result.status.bad or (listed and result.status is Status.NOT_OFFERED)
     return replace(result, status=Status.ACCEPTED, detail=reason) if differs else result

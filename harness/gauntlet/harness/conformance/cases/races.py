@@ -1,4 +1,7 @@
-"""Of clients that create the same thing at once, exactly one succeeds, and the store keeps what it sent."""
+"""Of clients that create the same thing at once, exactly one succeeds, and the store keeps what it sent.
+
+A faulty store can pass by chance. The word "concurrent" in a case's name keeps its entry in a profile valid.
+"""
 
 from __future__ import annotations
 
