@@ -227,12 +227,15 @@ class Code(StrEnum):
     DUPLICATE_SUM = "two adds told the same sum"
 
     # application
+    CHANGE_LEARNED_LATE = "change learned late"
+    CUT_OFF_MEMBER_WATCHED = "watch stayed on a member that was cut off"
     LEASED_KEY_NOT_RESTORED = "leased key not restored"
     LOCK_NOT_USED = "lock no longer used"
     NOT_READY_AGAIN = "not ready again"
     REQUESTS_STOPPED = "requests stopped"
     RETRY_APPLIED_TWICE = "retry applied twice"
     RETRY_CANNOT_SUCCEED = "retry that cannot succeed"
+    SILENT_CONNECTION_KEPT = "silent connection kept"
     UPDATE_LOST = "update lost"
     VERIFY_FAILED = "verification failed"
     WATCH_NOT_RESUMED = "watch not resumed"

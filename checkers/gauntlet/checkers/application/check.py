@@ -6,10 +6,11 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from gauntlet.checkers.application import fencing, watch_gaps
+from gauntlet.checkers.application import fencing, staleness
 from gauntlet.checkers.application.claims import Locks
 from gauntlet.checkers.application.guards import Guard
 from gauntlet.checkers.application.lost_updates import lost_updates
+from gauntlet.checkers.application.outages import outage_words
 from gauntlet.checkers.application.retries import repeated_writes
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.check import checker
@@ -31,7 +32,7 @@ HOLDERS: Final = "holders"  # in the details of an epoch: `Run.holders` of the n
 @checker(
     NAME,
     "A recorded application resumes its watches without a gap, fences its writes, and recovers from faults.",
-    resumed="a process whose watch broke continues where it stopped, or reads the keys again",
+    resumed="a process learns of every change in a range that it has listed and watches, by an event or a read",
     fenced="a write under a guarded prefix takes effect only while its process holds the lock or leads",
     recovered="after a fault it watches, keeps its leased keys, uses its lock and is ready, as it did before",
 )
@@ -42,14 +43,11 @@ def check_application(run: Run, tally: Tally) -> CheckResult:
         return tally.result(NAME, "", idle, nothing="no application was recorded: there is nothing to check")
     traffic = Traffic(run)
     guards = [Guard(_bytes(name), _bytes(prefix)) for name, prefix in dict.fromkeys(run.locks)]
-    findings = list(_lapses(run, tally))
+    findings = [*_lapses(run, tally), *staleness.stale_views(traffic, tally)]
     for note in (*lost_updates(traffic), *repeated_writes(traffic)):
         tally.remark(note)
     named = Locks(traffic, guards)
-    findings += [
-        *fencing.unfenced_writes(traffic, named, guards, tally),
-        *watch_gaps.watch_gaps(traffic, tally),
-    ]
+    findings += fencing.unfenced_writes(traffic, named, guards, tally)
     doubt = _store_violation(run) if findings else ""
     for finding in findings:
         if doubt:
@@ -93,16 +91,17 @@ def _store_violation(run: Run) -> str:
 def _result(run: Run, tally: Tally, declared: bool) -> CheckResult:
     """Unlike a workload, an application need not exercise any rule to be valid."""
     counts = [
-        f"resumed watches: {tally.checked.get(watch_gaps.GUARANTEE, 0)}",
+        f"watches: {tally.checked.get(staleness.GUARANTEE, 0)}",
         f"guarded writes: {tally.checked.get(fencing.GUARANTEE, 0)}" if declared else "no lock declared",
     ]
     deliveries = (each for watch in run.watches if watch.client in run.processes for each in watch.deliveries)
-    if tally.checked.get(watch_gaps.GUARANTEE) and not any(each.events for each in deliveries):
+    if tally.checked.get(staleness.GUARANTEE) and not any(each.events for each in deliveries):
         counts[0] += " (none got an event, so a gap would not show: give --writer)"
     recovered = [record for record in run.recovered if record["habits"] and record["seconds"] is not None]
     if recovered:
         slowest = max(record["seconds"] for record in recovered)
         counts.append(f"recoveries: {len(recovered)}, the slowest in {slowest:.1f} s")
+    counts += outage_words(run.faults)
     if tally.remarks:
         counts.append(f"notes: {tally.counts['remarks']}")
     subject = ", ".join(counts)

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from gauntlet.checkers.application.check import HOLDERS
+from gauntlet.checkers.application.outages import outage_words
 from gauntlet.checkers.registry import UnknownCheck
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
 from gauntlet.harness.analysis.totals import added_up
@@ -35,6 +36,7 @@ from gauntlet.harness.records.schema import (
     members_of,
     results_of,
 )
+from msgspec import to_builtins
 from msgspec.structs import replace as replace_fields
 from porcupine.checking import worst
 from porcupine.search import Verdict
@@ -89,6 +91,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
     if verdict is not Verdict.INVALID and (not undecided or deciding.state == INTERRUPTED):
         undecided = _unfinished(directory, [each for each in epochs if "load_seconds" in each.plan], state)
         verdict, number = (Verdict.UNKNOWN if undecided else verdict), 0
+    faults = [fault for epoch in epochs for fault in epoch.faults]
     return Results(
         verdict,
         deciding.exit_code if verdict is Verdict.INVALID else EXIT_CODES[verdict],
@@ -102,7 +105,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         run_dir=str(directory.path),
         versions=every[0].versions,
         judged_in_seconds=round(sum(each.judged_in_seconds for each in every), 3),
-        parts=_parts([each.parts for _, each in counting if each.parts]),
+        parts=_parts([each.parts for _, each in counting if each.parts], faults),
         epochs=[_summary(number, each, number in dict(counting)) for number, each in enumerate(epochs, 1)],
         deciding=number,
         saw_epochs=list(map(str, stored.get("saw_epochs", ()))),
@@ -111,7 +114,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         weakened=_weakened(every),
         hints=deciding.hints,
         diagnosis=deciding.diagnosis,
-        reservations=reservations(members, [fault for epoch in epochs for fault in epoch.faults]),
+        reservations=reservations(members, faults),
     )
 
 
@@ -182,7 +185,7 @@ def _summary(number: int, epoch: Checked, counts: bool) -> EpochSummary:
     )
 
 
-def _parts(epochs: Sequence[Parts]) -> Parts | None:
+def _parts(epochs: Sequence[Parts], faults: Sequence[FaultRecord]) -> Parts | None:
     """Of each, the first with the gravest verdict. The command ends in the last epoch."""
 
     def gravest(parts: Sequence[Part]) -> Part:
@@ -193,7 +196,8 @@ def _parts(epochs: Sequence[Parts]) -> Parts | None:
         return None
     store, use = gravest([each.store for each in epochs]), gravest([each.application for each in epochs])
     if use.verdict is Verdict.VALID:
-        use = Part(use.verdict, f"no mistake found in {counted(len(epochs), 'epoch')}")
+        found = f"no mistake found in {counted(len(epochs), 'epoch')}"
+        use = Part(use.verdict, ", ".join([found, *outage_words(to_builtins(faults))]))
     return Parts(store, use, next((each.command for each in reversed(epochs) if each.command), None))
 
 

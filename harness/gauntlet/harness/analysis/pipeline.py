@@ -36,6 +36,7 @@ from gauntlet.harness.analysis.member_logs import (
 from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
 from gauntlet.harness.analysis.undecided import why_undecided
 from gauntlet.harness.analysis.unexamined import reservations
+from gauntlet.harness.application.restarts import exit_hints
 from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
@@ -281,6 +282,7 @@ def judge(
             results.explanation = of_store
         if results.failed_command:
             results.verdict, results.exit_code, results.undecided = Verdict.INVALID, COMMAND_FAILED, None
+            results.hints = list(exit_hints(plan, cluster.members.exits, cluster.faults))
     if suspect is not None and results.verdict is not Verdict.VALID and not missing:
         add_diagnosis(directory, results, suspect)
     directory.write_results(written := RUN_FORMAT.stamped(to_builtins(results)))

@@ -71,6 +71,7 @@ class Habit:
     reads: int = 0  # of all its keys, since `broke_ns`
     renewed: bool = False
     lease: Lease | None = None
+    member: str = ""  # that created its last watch
 
     def begin(self, now: int, disturbed_ns: int) -> None:
         """What follows a disturbance may be the reaction to it."""
@@ -150,6 +151,7 @@ class Habits:
         self._revision = self._handed_over_ns = 0
         self.failed_ns: Counter[str] = Counter()
         self.choices: Counter[tuple[str, Kind, bytes]] = Counter()  # habits of a family that were given up
+        self.awaited: set[tuple[bytes, bytes]] = set()  # ranges, each until its next change
 
     # What happens.
 
@@ -207,6 +209,7 @@ class Habits:
             )
             self._start(habit, (stream, number), now, now + CONFIRMED)
             watches[number] = habit, create
+            habit.member = line.get("member", "")
             self._ranges.update([habit] * bool(habit.end))
         if response.get("events") and number in watches:
             habit = watches[number][0]
@@ -247,6 +250,7 @@ class Habits:
             if kv.mod_revision > newest:
                 for watch in self._ranges:
                     watch.changes += within(kv.key, watch.key, watch.end)
+                self.awaited -= {keys for keys in self.awaited if within(kv.key, *keys)}
             self._revision = kv.mod_revision
             lease, habit = self._leases.get(kv.lease), self._keys.get(kv.key)
             if habit and habit.lease and not (lease and lease.copy == habit.copy):

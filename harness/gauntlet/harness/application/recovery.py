@@ -4,7 +4,8 @@ Rules:
 1. They get `--recovery` seconds from when the cluster serves again. To that come the length of the faults,
    for clients back off as long as an outage lasts; and the TTL, where a lease may have to expire first.
 2. What may be their choice is waited for only briefly, and noted if it is still so at the end.
-3. After a violation, and in a run without a time limit, faults go on without waiting.
+3. After a violation, and in a run without a time limit, faults go on without waiting. Such a run judges the
+   recovery once, when its plan is over.
 4. A command that ends by itself is judged by its exit code, and owes nothing. It gets a note if it ends just
    as a fault takes a watch or a key from it.
 """
@@ -21,6 +22,7 @@ from gauntlet.harness.application.debts import Debts, Gravity, Owed
 from gauntlet.harness.application.habits import SECOND
 from gauntlet.harness.application.process import Copy
 from gauntlet.harness.application.readiness import Readiness
+from gauntlet.harness.application.restarts import restart_advice
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Lapse, Recovered
 from gauntlet.harness.targets.base import Target
@@ -29,6 +31,7 @@ from msgspec.structs import replace
 BRIEFLY: Final = 3.0  # seconds
 AT_THE_END: Final = 10.0  # the same after the last fault
 REST: Final = 0.5  # seconds before the next fault, for a former leader to notice
+LONG: Final = 20.0  # seconds of an outage, beyond which a client may back off for more than those
 _LOOK_AGAIN: Final = 0.05
 
 
@@ -48,6 +51,9 @@ class Recovery:
         self._records: list[Recovered] = []
         self._ends: dict[str, Lapse] = {}  # by copy
         self._served_ns, self._outage = 0, 0.0
+        self._postponed = plan.unlimited
+        self._unjudged: list[Mapping[str, Any]] = []  # the faults since the last judgment
+        self._habits = 0  # how many were owed after the last of them
 
     @property
     def records(self) -> list[Recovered]:
@@ -64,7 +70,7 @@ class Recovery:
     def _judging(self) -> bool:
         lapses = (lapse for record in self._records for lapse in record.lapses)
         violated = any(not (lapse.by_choice or lapse.code in self._plan.known) for lapse in lapses)
-        return not (violated or self._plan.unlimited or self._ended)
+        return not (violated or self._postponed or self._ended)
 
     @property
     def _ended(self) -> bool:
@@ -79,18 +85,36 @@ class Recovery:
         faults = [fault for fault in records[first:] if fault["evidence"]["applied"]]
         if not faults:
             return
-        self._served_ns, habits = self._now(), self._debts.after_fault()
-        self._outage = (self._served_ns - min(fault["start_ns"] for fault in faults)) / SECOND
+        self._served_ns, self._habits = self._now(), self._debts.after_fault()
+        outage = (self._served_ns - min(fault["start_ns"] for fault in faults)) / SECOND
+        self._outage = max(outage, self._outage) if self._unjudged else outage
+        self._unjudged += faults
+        if not (self._postponed and (self._plan.phases or self._plan.only)):
+            await self._judge()
+        await asyncio.sleep(REST)
+
+    async def after_plan(self) -> str:
+        """Judges a run without a time limit whose faults are over, and returns the result as a clause."""
+        if not self._unjudged:
+            return "none was applied"
+        self._postponed = False
+        await self._judge()
+        await self.finish()
+        lapses = [lapse.brief for record in self._records for lapse in record.lapses]
+        return "; ".join(lapses) or "the command has recovered"
+
+    async def _judge(self) -> None:
+        faults, self._unjudged = self._unjudged, []
         lapses: list[Lapse] = []
         if self._judging:
-            seconds, owed = await self._wait(BRIEFLY)
-            lapses = self._lapses(owed, Gravity.VIOLATION, f"after {', '.join(f['name'] for f in faults)}")
-            habits += len(self._copies) * self._ready.asks
+            seconds, owed = await self._wait(max(BRIEFLY, self._outage - LONG))
+            names = dict.fromkeys(fault["name"] for fault in faults)
+            lapses = self._lapses(owed, Gravity.VIOLATION, f"after {', '.join(names)}")
+            habits = self._habits + len(self._copies) * self._ready.asks
             ids = [fault["id"] for fault in faults]
             self._records.append(Recovered(ids, habits, None if lapses else seconds, lapses))
         self._note_ends()
         self._debts.forgive(Gravity.SILENT if self._judging and not lapses else Gravity.VIOLATION)
-        await asyncio.sleep(REST)
 
     def _note_ends(self) -> None:
         for copy in self._copies if not self._plan.unlimited else ():
@@ -98,6 +122,7 @@ class Recovery:
             if habit and not (end := copy.exits[-1]).failed and 0 < end.at_ns - habit.broke_ns < 2 * SECOND:
                 brief = f"{copy.name} ended with exit code 0 just after it lost {habit}"
                 story = f"{brief}. {habit.broke}. A test may do that; a service has stopped for good."
+                story += f" {restart_advice(self._plan.redacted().application)}"
                 self._ends[copy.name] = Lapse(Code.REQUESTS_STOPPED.id, brief, story, end.at_ns, True)
 
     async def finish(self) -> None:

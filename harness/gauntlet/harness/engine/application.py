@@ -208,6 +208,17 @@ class Application:
         )
         return longest
 
+    async def after_faults(self) -> None:
+        """Judges the recovery of a command that outlives its faults without a time limit, and says so."""
+        if not (self.recovery and self._plan.unlimited) or self._plan.until or self.over.is_set():
+            return
+        result = await self.recovery.after_plan()
+        if not self.over.is_set():
+            self._say(f"the faults are over: {result}")
+            self._say(
+                "waiting for the command to end; a service never does, so press Ctrl-C or give --duration"
+            )
+
     async def finish_checks(self) -> None:
         """While the copies still run: their recovery, and then --verify."""
         if self.recovery:

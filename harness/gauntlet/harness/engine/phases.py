@@ -516,6 +516,8 @@ class Play:
             planned = len(self.prepared.faults.faults)
             await schedule.run(self.clock, extensions(self.plan, self.target, planned), self.plan.unlimited)
             self.members.ended_before_faults = planned > 0 and not schedule.records
+            if self._application:
+                await self._application.after_faults()
         except TargetError as error:
             self._note_broken_schedule(error)
             if self.members.faults_broke_off and self._over and not self._application:

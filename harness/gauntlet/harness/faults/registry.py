@@ -22,6 +22,7 @@ from gauntlet.harness.faults import (
 )
 from gauntlet.harness.faults.fault import APPLICATION, Fault
 from gauntlet.harness.faults.leaderless import Leaderless
+from gauntlet.harness.faults.outages import OUTAGES
 from gauntlet.harness.faults.triggered import TRIGGERED, Triggered
 from gauntlet.harness.tools.cache import ToolError
 
@@ -43,6 +44,7 @@ BUILT_IN: tuple[type[Fault], ...] = (
     *(disaster.Restore, disaster.ForceNewCluster),
     *(application.AppPause, application.AppKill, application.AppCut),
     *TRIGGERED,
+    *OUTAGES,
 )
 
 # What --faults takes beside names, and the kinds of faults in it.
@@ -108,7 +110,7 @@ def parse_faults(text: str) -> list[type[Fault]]:
 
 def _meant(word: str, known: dict[str, type[Fault]]) -> list[type[Fault]]:
     if word == TRAFFIC:
-        return list(TRIGGERED)
+        return [*TRIGGERED, *OUTAGES]
     if word in GROUPS:
         return [each for each in BUILT_IN if each.kind in GROUPS[word] and each.in_groups]
     if word == "app":

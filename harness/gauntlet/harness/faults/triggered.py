@@ -4,7 +4,7 @@ Rules:
 1. Each takes the copy and the keys that its kind has hit least often.
 2. If its moment does not arise it is refused: at once where no such traffic has been seen.
 3. The moment decides how long it lasts, so all of it happens in `start`. It has a phase of its own.
-4. The relay only delays or cuts. It never makes up or changes a message.
+4. The relay only delays, drops or cuts. It never makes up or changes a message.
 """
 
 from __future__ import annotations
@@ -242,6 +242,87 @@ class CompactWhileAway(OfAWatcher):
             self.proof = [str(error)]
 
 
+async def watches_with_events(fault: Triggered) -> list[Habit]:
+    """Returns one copy's open watches whose keys change. A run's first fault waits for an event."""
+
+    def found() -> list[Habit]:
+        return [watch for watch in fault.moments.habits.watches() if watch.open and watch.responses]
+
+    if not fault.moments.tried and fault.moments.habits.watches():
+        await fault.until(found, PATIENCE)
+    return fault.least_tried(found(), "no copy had a watch with events")
+
+
+class HoldWatch(CompactWhileAway):
+    """A watcher has to start over, after a compaction or a `restart`. A new watch without a start revision is
+    held back until its keys have changed."""
+
+    did = "made to start over, with its new watches held back"
+    _watches: list[Habit]
+    _killed: Copy | None = None
+
+    @classmethod
+    def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
+        return {"away_seconds": 0.1, "restart": False}
+
+    def watches(self) -> list[Habit]:
+        return self._watches
+
+    async def start(self) -> None:
+        self._watches = await watches_with_events(self)
+        if self.params["restart"]:
+            self.begin(self._watches[0].copy)
+            self._killed = self.copies[self._hit]
+            await self._killed.kill()
+            self.gate.open.clear()
+            await self._start_again()
+            self._felt, self.proof = True, ["it was killed and started again"]
+        else:
+            await super().start()
+        await self._hold_new_watches()
+
+    async def _hold_new_watches(self) -> None:
+        habits, gate = self.moments.habits, self.gate
+        ranges = {(watch.key, watch.end) for watch in self._watches}
+        began_ns = habits.now()
+
+        def hold(rpc: str, request: Any) -> None:
+            if rpc != "Watch/Watch" or not request.HasField("create_request"):
+                return
+            create = request.create_request
+            if (keys := (create.key, create.range_end)) in ranges and create.start_revision <= 0:
+                ranges.remove(keys)
+                habits.awaited.add(keys)
+                gate.open.clear()
+
+        def watches_again() -> bool:
+            return all(
+                any(began_ns < since <= habits.now() for since in watch.open.values())
+                for watch in self._watches
+            )
+
+        gate.notices = hold
+        while (left := 2 * PATIENCE - (habits.now() - began_ns) / 1e9) > 0:
+            gate.open.set()
+            await self.until(lambda: not gate.open.is_set() or watches_again(), min(left, PATIENCE))
+            if gate.open.is_set():
+                return
+            changed = await self.until(lambda: not habits.awaited, PATIENCE)
+            self.proof.append(
+                f"a watch was held back, and its keys {'changed' if changed else 'did not change'}"
+            )
+            habits.awaited.clear()
+            await asyncio.sleep(0.2)  # for the member that gets the watch to apply the change too
+
+    async def _start_again(self) -> None:
+        if self._killed and not (self._killed.running or self._killed.exited):
+            await self._killed.start()
+
+    async def heal(self) -> None:
+        await super().heal()
+        await self._start_again()
+
+
 class LaggingMember(Triggered):
     """A copy loses its connections, and its new ones go to a member that is cut off and behind."""
 
@@ -376,5 +457,5 @@ class ExpireLease(OfALease):
 
 TRIGGERED: Final = (
     *(DropResponse, CutAfterCreated, CutInBacklog, LaggingMember),
-    *(LateWrite, PauseHolder, ExpireLease, CompactWhileAway),
+    *(LateWrite, PauseHolder, ExpireLease, CompactWhileAway, HoldWatch),
 )

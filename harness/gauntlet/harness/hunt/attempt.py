@@ -69,6 +69,7 @@ class Outcome:
     suspects: tuple[str, ...] = ()  # the names of the faults of a command's run, the likeliest cause first
     stopped_command: bool = False  # a copy still ran when the duration was over
     grave_bugs: tuple[tuple[Symptom, str], ...] = ()  # the symptoms that fit one, each with its reference
+    notes: tuple[tuple[str, str], ...] = ()  # on the application: each code, with one text
 
     def __str__(self) -> str:
         said = self.failed or "; ".join(self.reasons) or self.verdict.value
@@ -176,6 +177,7 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
             end.ending is Ending.STOPPED and end.process in plan.copy_names for end in members.exits
         ),
         grave_bugs=_grave_bugs(played, found) if diagnosis else (),
+        notes=tuple(result.record.notes_by_code.items()),
     )
 
 

@@ -21,6 +21,7 @@ from gauntlet.harness.engine.epochs import count_epochs
 from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.faults import Command, known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.episode import Episode
+from gauntlet.harness.faults.outages import OUTAGES
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.faults.registry import TRAFFIC
 from gauntlet.harness.faults.shell.faults import BY_SHELL
@@ -81,6 +82,7 @@ EPISODE_CARDS: Final = dict.fromkeys(CARDS, 1) | {
     MIXED: 0,
     **dict.fromkeys(("kv", "txn", "lock", "election", "kubernetes"), 3),
 }
+OUTAGES_FROM: Final = 300.0  # seconds of a hunt that has the time for runs with long outages
 DURATIONS: Final = (10.0, 15.0, 20.0, 25.0, 35.0)  # of runs with faults
 
 # Each line is one thing to change, with the ways to do it. A flag that is still experimental in some version
@@ -199,6 +201,16 @@ def _for_a_command(seed: int, target: str, given: Mapping[str, Any]) -> Plan:
     faults = TRAFFIC if seed % 2 else ",".join(filter(None, (TRAFFIC, "app", others)))
     chosen = {"workload": NO_WORKLOAD, "faults": faults, "duration": 20.0 if seed % 2 else 45.0, **given}
     return Plan(**{**chosen, "target": target, "seed": seed, "nodes": nodes})
+
+
+def with_outages(plan: Plan, given: Mapping[str, Any], seconds: float) -> Plan:
+    """Gives every fourth run of a command the outages for which it is too short, if a hunt of so many seconds
+    has the time, and the user has left the faults and the duration to it."""
+    if plan.seed % 4 != 1 or seconds < OUTAGES_FROM or given.keys() & {"faults", "duration"}:
+        return plan
+    return replace(
+        plan, faults=f"{plan.faults},{','.join(kind.name() for kind in OUTAGES)}", allow_missing_faults=True
+    )
 
 
 def has_episodes(seed: int, target: str, given: Mapping[str, Any]) -> bool:

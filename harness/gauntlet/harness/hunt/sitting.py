@@ -29,6 +29,7 @@ from gauntlet.harness.hunt.draw import (
     found_programs,
     has_episodes,
     settable,
+    with_outages,
     workload_cards,
 )
 from gauntlet.harness.hunt.findings import counts
@@ -191,8 +192,11 @@ def _plans(
     for seed in itertools.count(first):
         if seed in done:
             continue
-        if "application" in given or "episodes" in given:
-            yield draw(seed, episodic="application" not in given)
+        if "application" in given:
+            yield with_outages(draw(seed, episodic=False), given, asked["seconds"])
+            continue
+        if "episodes" in given:
+            yield draw(seed, episodic=True)
             continue
         episodic = table is not None and bool(asked.get("episodes")) and has_episodes(seed, target, given)
         if steering is not None and steering.steers(seed):

@@ -49,6 +49,7 @@ class FaultRecord(Struct):
     evidence: Evidence = field(default_factory=Evidence)
     carried: bool = False  # it counts in another epoch
     unplanned: bool = False  # it came from outside, or a hung Toxiproxy was replaced
+    spans: dict[str, list[int | None]] = {}  # by member, where it hit that for only a part of its time
 
     def __post_init__(self) -> None:
         self.words = self.words or self.name
@@ -372,9 +373,20 @@ class Results(Struct):
     def notes(self) -> list[str]:
         """What the application did that may or may not be a mistake."""
         details = next((each.details for each in self.checks if each.name == "application"), {})
-        texts = [each["text"] for each in details.get("remarks", ())[:3]]
+        of_each_code = list(self.notes_by_code.values())
+        others = [note["text"] for note in details.get("remarks", ()) if note["text"] not in of_each_code]
+        texts = [*of_each_code, *others][: max(3, len(of_each_code))]
         more = details.get("remarks_in_all", 0) - len(texts)
         return texts + [f"And {more:,} more."] * (more > 0)
+
+    @property
+    def notes_by_code(self) -> dict[str, str]:
+        """The first of the application's notes with each code."""
+        first: dict[str, str] = {}
+        for check in self.checks:
+            for note in check.details.get("remarks", ()) if check.name == "application" else ():
+                first.setdefault(note.get("code", ""), note["text"])
+        return first
 
     @property
     def suppressed(self) -> str:

@@ -73,6 +73,8 @@ class Call:
         if not (first or self.method.client_streaming):
             raise Undecodable("a second request")
         self._request = message
+        if notices := self._caller.gate.notices:
+            notices(self._rpc, message)
         if self.method.unary:
             self._line = {"id": self._history.number(), "client": self._caller.client(), **self._line}
             self._line |= {"request": fields, "call_ns": self._history.now()}
@@ -80,8 +82,6 @@ class Call:
             pending_of(self._history)[self._line["id"]] = {**self._line, "outcome": outcome}
             if self._rpc == "KV/Compact":
                 self._caller.compactions.append(message.revision)
-            if notices := self._caller.gate.notices:
-                notices(self._rpc, message)
             return
         if first:
             self._line |= {"stream": self._history.number(), "client": self._caller.client()}

@@ -6,7 +6,8 @@ Rules:
 2. A close is passed on as a close. A reset, or a member that cannot be reached, is passed on as a reset.
 3. A request is decoded before it is forwarded and a response after, so the recorded times enclose the effect.
 4. Whatever goes wrong in decoding, the bytes keep flowing, and the history says that it is incomplete.
-5. A fault may hold up or cut the connections of a process (`gate`). What it withholds is not recorded.
+5. A fault may hold up, silence or cut the connections of a process (`gate`). A response that it withholds is
+   not recorded.
 """
 
 from __future__ import annotations
@@ -174,8 +175,16 @@ class Relay:
         return self._callers.setdefault((member, process, life), caller)
 
     async def _join(self, client: _Socket, member: _Socket, decoder: Decoder) -> None:
-        requests = asyncio.create_task(self._requests(client[0], member[1], decoder))
         gate = decoder.caller.gate
+        if gate.refuses:
+            gate.refused += 1
+            _reset(member[1])
+            return
+
+        def is_silent() -> bool:
+            return cut in gate.silent
+
+        requests = asyncio.create_task(self._requests(client[0], member[1], decoder, is_silent))
 
         def cut() -> None:
             decoder.close(LOST)
@@ -188,6 +197,8 @@ class Relay:
                 if client[1].is_closing():
                     decoder.close(None)
                     return
+                if is_silent():
+                    continue
                 while data and gate.withholds:
                     piece, data = data[: (size := decoder.piece(data))], data[size:]
                     decoder.feed(piece, False)
@@ -199,6 +210,8 @@ class Relay:
                 decoder.feed(data, False)
                 with suppress(OSError):  # the other direction notices
                     await client[1].drain()
+            if is_silent():  # the client does not learn that the member has closed it
+                await asyncio.wait([requests])
             if cut not in gate.connections:
                 await asyncio.sleep(_LINGER)
                 return
@@ -206,6 +219,8 @@ class Relay:
             client[1].close()
             member[1].close()
         except OSError:
+            if is_silent():
+                await asyncio.wait([requests])
             decoder.close(LOST)
         finally:
             gate.connections.discard(cut)
@@ -214,7 +229,11 @@ class Relay:
             decoder.close(None)
 
     async def _requests(
-        self, client: asyncio.StreamReader, member: asyncio.StreamWriter, decoder: Decoder
+        self,
+        client: asyncio.StreamReader,
+        member: asyncio.StreamWriter,
+        decoder: Decoder,
+        is_silent: Callable[[], bool],
     ) -> None:
         compactions = decoder.caller.compactions
         try:
@@ -225,6 +244,8 @@ class Relay:
                     compactions.clear()
                     await self._before_compaction(revision)
                 await decoder.caller.gate.open.wait()
+                if is_silent():
+                    continue
                 if member.is_closing():
                     return
                 member.write(data)

@@ -17,6 +17,7 @@ from gauntlet.harness.hunt.findings import Finding, counts
 from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.search import Search
 from gauntlet.harness.records.formats import OUTPUT_FORMAT
+from msgspec import to_builtins
 from porcupine.search import Verdict
 
 
@@ -63,6 +64,9 @@ class HuntResult:
             yield command(_command(finding), width, "  ", "    ")
             if finding.example.plan.spec.features.controls_goroutines and finding.example.directory:
                 yield f"  gauntlet replay {shlex.quote(str(near(finding.example.directory)))}"
+        for note in (notes := directory.notes()):
+            yield folded(str(note), width, indent="    ")
+            yield command(note.command, width, "  ", "    ")
         known = [f"{each.symptom} ({each.times})" for each in findings if each.symptom.known]
         if known and not search.strict:
             yield folded(f"known bugs: {', '.join(known)}", width, indent="    ")
@@ -73,6 +77,8 @@ class HuntResult:
         yield f"report: {near(self.page)}"
         yield from (folded(note, width, indent="    ") for note in self.passed_over)
         verdict = f"{self.verdict.upper()}: {counts(findings)} in {directory.seconds:.0f} s"
+        if notes:
+            verdict += f"; {counted(len(notes), 'note')}"
         if self.stopped:
             verdict += (
                 f"; the command was stopped at a default limit in {counted(self.stopped, 'run')}, and a"
@@ -91,6 +97,7 @@ class HuntResult:
             "stopped": self.stopped,
             "seconds": round(directory.seconds, 1),
             "findings": [self._finding(each) for each in findings],
+            "notes": to_builtins(directory.notes()),
             "coverage": [directory.coverage.summary(), *self.patch] if directory.coverage.reached else [],
             "report": str(self.page),
             "tested": directory.tested,

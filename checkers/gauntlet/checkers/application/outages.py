@@ -1,0 +1,73 @@
+"""When the faults of a run kept a process of the application from every quorum."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from itertools import combinations, pairwise
+from typing import Final
+
+from gauntlet.checkers.environment.effects import ANY, NEVER, Cause, Effect, causes_of
+from gauntlet.checkers.environment.windows import Span, Windows
+from gauntlet.checkers.run import Fields, Run
+
+UNNOTICED: Final = "unnoticed_seconds"  # a fault measures for how long a copy has kept silent connections
+_OF_CLIENTS: Final = {Effect.CLIENTS}
+_OF_MEMBERS: Final = {Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.PARTITION, Effect.UNDECLARED}
+_DISRUPTIVE: Final = {*_OF_CLIENTS, *_OF_MEMBERS, Effect.LAG}
+
+
+def outage_words(faults: Sequence[Fields]) -> Iterator[str]:
+    """Yields a clause on the longest fault of clients and the longest of members, if any took effect."""
+    effective = (fault for fault in faults if (fault.get("evidence") or {}).get("took_effect"))
+    causes = [cause for fault in effective for cause in causes_of(fault) if cause.end < NEVER]
+    clauses = []
+    for whose, effects in (("clients", _OF_CLIENTS), ("a member", _OF_MEMBERS)):
+        if lengths := [(cause.end - cause.start, cause.fault) for cause in causes if cause.effect in effects]:
+            length_ns, name = max(lengths)
+            clauses.append(f"{length_ns / 1e9:.1f} s for {whose} by {name}")
+    if clauses:
+        yield f"longest outage: {' and '.join(clauses)}"
+
+
+def unnoticed_silences(run: Run, name: str) -> Iterator[Span]:
+    """Yields the times in which this process kept silent connections, although new ones would have worked."""
+    for fault in run.faults:
+        if UNNOTICED in fault.get("measured", ()) and name in _subjects(fault):
+            yield Span(fault["start_ns"], fault["end_ns"])
+
+
+def without_quorum(run: Run, name: str) -> Windows:
+    """Returns the times in which no majority of undisturbed members was within reach of this process."""
+    names = {process.name for process in run.processes.values()}
+    causes = [
+        cause._replace(member=ANY) if cause.member == name else cause
+        for fault in run.faults
+        if name in _subjects(fault) or names.isdisjoint(_subjects(fault))
+        if UNNOTICED not in fault.get("measured", ())
+        for cause in causes_of(fault)
+        if cause.effect in _DISRUPTIVE
+    ]
+    members = ({header.member for header in run.headers} | {cause.member for cause in causes}) - {ANY}
+    moments = sorted({moment for cause in causes for moment in (cause.start, cause.served)})
+    causes.sort(key=lambda cause: -cause.start)
+    spans: list[Span] = []
+    in_force: list[Cause] = []
+    for start, end in pairwise(moments):
+        while causes and causes[-1].start <= start:
+            in_force.append(causes.pop())
+        in_force = [cause for cause in in_force if cause.served > start]
+        if in_force and not _leave_a_quorum(in_force, members):
+            spans.append(Span(start, end))
+    return Windows(spans)
+
+
+def _subjects(fault: Fields) -> set[str]:
+    """Returns the members and processes that the fault hit, or whose links it hit."""
+    return {str(target).partition(">")[0] for target in fault.get("targets") or ()}
+
+
+def _leave_a_quorum(causes: Sequence[Cause], members: Collection[str]) -> bool:
+    return any(
+        not any({cause.member, cause.peer} <= {ANY, *majority} for cause in causes)
+        for majority in combinations(members, len(members) // 2 + 1)
+    )
