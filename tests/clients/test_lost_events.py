@@ -31,3 +31,13 @@ def test_the_events_are_lost(prepare, install, fault, command):
     done = subprocess.run(gauntlet, cwd=folder, stdout=subprocess.PIPE, timeout=600, check=False)
     assert json.loads(done.stdout)["explanation"]["code"] == "watch-resumed-with-gap"
     assert any("LOST" in log.read_text() for log in folder.glob("run/application/app*.log"))
+
+
+def test_the_watch_of_etcd3gw_hangs(tmp_path):
+    pytest.importorskip("etcd3gw", reason="etcd3gw is not installed")
+    options = "run --target etcd:3.7.4 --faults cut-after-created --duration 5 --seed 1 --out run --json"
+    command = [sys.executable, EXAMPLE / "watch.py"]
+    gauntlet = [sys.executable, "-m", "gauntlet.harness", *options.split(), "--", *command]
+    done = subprocess.run(gauntlet, cwd=tmp_path, stdout=subprocess.PIPE, timeout=600, check=False)
+    assert json.loads(done.stdout)["explanation"]["code"] == "watch-not-resumed"
+    assert (tmp_path / "run/application/app1.log").read_text().split()[-1] == "watching"

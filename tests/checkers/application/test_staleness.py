@@ -1,4 +1,6 @@
-"""What a process does after its watch broke."""
+"""Whether and when a process learns of the changes in a range that it follows."""
+
+from random import Random
 
 import pytest
 from support.application_script import APP1, APP1_RESTARTED, APP2, DATA, WORKLOAD, Script, outcome
@@ -146,3 +148,143 @@ def test_a_process_that_skips_changes_without_a_fault_may_skip_them_after_one(fa
     s.put(APP2)
     s.deliver(s.watch(), s.put(APP2))
     assert outcome(s.check(faults=[{"name": "kill", "start_ns": 0, "end_ns": fault_ends}])) == verdict
+
+
+class Listed(Outage):
+    """app1 has listed the range at revision 2, and has no watch yet. Revision 3 writes /data/a."""
+
+    def __init__(self, writer=APP2, **keys):
+        Script.__init__(self)
+        self.options = {}
+        self.put(APP2)
+        self.get(APP1, **keys or DATA)
+        self.put(writer)
+
+
+def test_a_gap_between_the_list_and_the_first_watch():
+    s = Listed()
+    s.watch()
+    found = s.check().explanation
+    assert found["headline"] == "app1 listed keys at revision 2, watched them from 4, and missed 1 change"
+    assert "the list's header" in found["text"]
+
+
+AFTER_A_LIST = {
+    "watches from its revision": ("valid", {}, lambda s: s.watch(3)),
+    "lists again": ("valid", {}, lambda s: (s.watch(), s.get(APP1, **DATA))),
+    "made the change itself": ("valid", {"writer": APP1}, lambda s: s.watch()),
+    "overwrote the change": ("valid", {}, lambda s: (s.put(APP1), s.watch())),
+    "listed other keys": ("valid", {"key": "/other"}, lambda s: s.watch()),
+    "asked for one of many": ("valid", {**DATA, "limit": 1}, lambda s: s.watch()),
+    "restarts": ("valid", {}, lambda s: s.watch(client=APP1_RESTARTED)),
+    "read a single key": ("note", {"key": "/data/a"}, lambda s: s.watch()),
+    "watches much later": ("note", {}, lambda s: (s.tick(100), s.watch())),
+    "goes on without it": ("note", {}, lambda s: (s.watch()("closed", True), s.tick(5), s.put(APP1, "/x"))),
+    "starts one too late": ("invalid", {}, lambda s: s.watch(4)),
+    "follows one key": ("invalid", {"key": "/data/a"}, lambda s: s.watch(keys={"key": "/data/a"})),
+    "watches more": ("invalid", {}, lambda s: s.watch(keys={"key": "/", "range_end": "0"})),
+}
+
+
+@pytest.mark.parametrize("case", AFTER_A_LIST)
+def test_after_a_list(case):
+    expected, options, steps = AFTER_A_LIST[case]
+    s = Listed(**options)
+    steps(s)
+    assert outcome(s.check()) == expected
+
+
+@pytest.mark.parametrize(("pause", "expected"), [(3, "valid"), (30, "note")])
+def test_a_process_that_keeps_listing_is_judged_by_the_time_alone(pause, expected):
+    s = Listed()
+    s.watch()
+    for _ in range(2):
+        s.tick(pause)
+        s.get(APP1, **DATA)
+    assert outcome(s.check()) == expected
+
+
+def fault(effect, *targets, seconds=20, **more):
+    times = {"start_ns": 0, "end_ns": seconds * 10**9}
+    evidence = {"took_effect": True}
+    return {"name": "f", "effects": [effect], "targets": targets, "evidence": evidence, **times, **more}
+
+
+def links(copy):
+    return [f"{copy}>m{number}" for number in (1, 2, 3)]
+
+
+ISOLATION = fault("partition", "m1>m2", "m1>m3")
+SILENCE = fault("clients", *links("app1"), measured={"unnoticed_seconds": 20})
+DELAYS = {
+    "no fault": ([], "change-learned-late"),
+    "its member is cut off": ([ISOLATION], "cut-off-member-watched"),
+    "it keeps a silent connection": ([SILENCE], "silent-connection-kept"),
+    "another copy is cut off": ([fault("clients", *links("app2"))], "change-learned-late"),
+    "there is no quorum": ([ISOLATION, fault("restart", "m2")], None),
+    "it is cut off": ([fault("clients", *links("app1"))], None),
+    "it backs off": ([fault("clients", *links("client"), seconds=8)], None),
+    "it is paused": ([ISOLATION, fault("clients", "app1")], None),
+}
+
+
+@pytest.mark.parametrize("ends", ["with the event", "with the process"])
+@pytest.mark.parametrize("case", DELAYS)
+def test_a_long_delay_is_noted_if_a_quorum_could_have_told_it(case, ends):
+    faults, code = DELAYS[case]
+    s = Listed()
+    send = s.watch(3)
+    s.tick(20)
+    if ends == "with the event":
+        s.deliver(send, 3)
+    send("closed", True)
+    result = s.check(faults=faults)
+    notes = [(note["code"], note["brief"]) for note in result.details["remarks"]]
+    assert result.verdict == "valid"
+    assert notes == ([(code, "app1 was stale for 20 s while a quorum served")] if code else [])
+
+
+@pytest.mark.parametrize(("ending", "expected"), [(("closed", True), "valid"), (BROKEN, "note")])
+def test_a_pause_that_the_process_chose_is_no_delay(ending, expected):
+    s = Outage(ending)
+    s.tick(30)
+    s.deliver(s.watch(3), 3, 4)
+    assert outcome(s.check()) == expected
+
+
+def test_a_silent_connection_is_noted_without_any_change():
+    [note] = Listed().check(faults=[SILENCE]).details["remarks"]
+    assert note["brief"] == "app1 waited for 20 s, while new connections worked"
+
+
+def test_a_long_outage_excuses_no_gap_and_is_in_the_summary(s):
+    s.tick(100)
+    s.watch()
+    result = s.check(faults=[fault("clients", *links("app1"), seconds=90), ISOLATION])
+    assert outcome(result) == "invalid"
+    assert "longest outage: 90.0 s for clients by f and 20.0 s for a member by f" in result.summary
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_a_cache_is_invalid_exactly_if_it_lacks_a_key(seed):
+    random, s = Random(seed), Listed()
+    cached = {2}  # the revisions of its keys
+
+    def write():
+        for _ in range(random.randrange(3)):
+            s.put(APP2, f"/data/{s.revision}")
+
+    for _ in range(random.randint(1, 4)):
+        if random.random() < 0.4:
+            s.get(APP1, **DATA)
+            cached = set(s.events)
+        write()
+        start = random.choice([0, max(cached), max(cached) + 1, min(max(cached) + 2, s.revision + 1)])
+        send, first = s.watch(start), start or s.revision + 1
+        s.put(APP2, f"/data/{s.revision}")
+        s.deliver(send, *range(first, s.revision + 1))
+        cached.update(range(first, s.revision + 1))
+        s.tick(3)
+        send(*BROKEN)
+        write()
+    assert (outcome(s.check()) == "invalid") == (cached != set(range(2, max(cached) + 1)))

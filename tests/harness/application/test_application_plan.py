@@ -2,22 +2,27 @@
 
 import asyncio
 import shlex
+from contextlib import closing
 from dataclasses import replace
 from itertools import islice
 
 import pytest
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.parts import parts
+from gauntlet.harness.application.restarts import exit_hints
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.engine.fault_choice import extensions
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.faults import parse_faults
+from gauntlet.harness.faults.outages import OUTAGES
+from gauntlet.harness.faults.triggered import HoldWatch
 from gauntlet.harness.hunt.attempt import Outcome
-from gauntlet.harness.hunt.draw import drawn
+from gauntlet.harness.hunt.directory import HuntDirectory
+from gauntlet.harness.hunt.draw import drawn, with_outages
 from gauntlet.harness.hunt.shrink import shrink
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.plan import UNLIMITED, NotPossible, Plan
-from gauntlet.harness.records.schema import Ending, Exit
+from gauntlet.harness.records.schema import Ending, Exit, FaultRecord
 from gauntlet.harness.testing import Settings
 from porcupine.search import Verdict
 
@@ -179,7 +184,8 @@ def test_triggered_faults_come_first_and_alone_and_a_compaction_after_the_cuts(s
     plan = Settings.of({"application": ["true"], "copies": 2, "seed": seed}).plan
     phases = prepare(plan, tmp_path).faults.phases
     first = [fault.name for phase in phases[:8] for fault in phase.faults]
-    assert sorted(first) == sorted(kind.name() for kind in parse_faults("traffic"))
+    short = {*parse_faults("traffic")} - {*OUTAGES, HoldWatch}
+    assert sorted(first) == sorted(kind.name() for kind in short)
     assert first[-1] == "compact-while-away"
     ids = [fault.id for phase in phases for fault in phase.faults]
     assert len(set(ids)) == len(ids) > 30
@@ -193,3 +199,56 @@ def test_a_hunt_shrinks_a_command_to_the_fault_that_matters():
     first = asyncio.run(run(drawn(1, "reference", {"application": ("true",)}, [])))
     small = asyncio.run(shrink(first, SYMPTOM, run, 2))
     assert (small.plan.faults, small.plan.duration, small.plan.only) == ("expire-lease", 8, "")
+
+
+@pytest.mark.parametrize(
+    ("values", "outages"),
+    [
+        ({}, ""),
+        ({"duration": 20}, ""),
+        ({"copies": 2}, "isolate-watched"),
+        ({"copies": 2, "fault_scale": 2}, ""),
+        ({"duration": 180}, "isolate-watched silent-connection long-outage"),
+        ({"duration": 180, "nodes": 1, "left_out": "long-outage"}, "silent-connection"),
+        ({"duration": 1, "faults": "hold-watch,long-outage"}, "long-outage"),
+    ],
+)
+def test_a_run_has_the_outages_that_fit_or_are_named(values, outages, tmp_path):
+    plan = Settings.of({"application": ["true"], "seed": 1, "allow_missing_faults": True, **values}).plan
+    schedule = prepare(plan, tmp_path).faults
+    planned = [fault.name for fault in schedule.faults if fault.fault in OUTAGES]
+    assert planned == outages.split()
+    asked = {kind.name() for kind in parse_faults(plan.faults) if kind in OUTAGES}
+    assert asked - {*planned} <= schedule.refused.keys()
+    assert schedule.faults[-1].name == "hold-watch"
+
+
+@pytest.mark.parametrize(
+    ("given", "seconds", "runs"), [({}, 600, 1), ({}, 60, 0), ({"duration": 5.0}, 600, 0)]
+)
+def test_a_long_hunt_has_runs_with_the_outages(given, seconds, runs):
+    given = {"application": ("true",), **given}
+    plans = [with_outages(drawn(seed, "reference", given, []), given, seconds) for seed in range(4)]
+    assert sum("long-outage" in plan.faults for plan in plans) == runs
+
+
+def test_a_hunt_keeps_and_counts_the_notes_of_its_runs(tmp_path):
+    asked = {"given": {"target": "reference", "first": 1}, "seconds": 1, "settings": []}
+    with closing(HuntDirectory.create(tmp_path / "hunt", asked)) as hunt:
+        for seed in (1, 2):
+            hunt.note(Outcome(Plan(seed=seed), Verdict.VALID, notes=(("late", f"stale in seed {seed}"),)))
+    with closing(HuntDirectory(tmp_path / "hunt")) as hunt:
+        [note] = hunt.notes()
+        assert (str(note), note.command) == ("note in 2 runs: stale in seed 1", Plan(seed=1).command())
+        assert str(note) in hunt.write_index(hunt.findings()).read_text()
+
+
+@pytest.mark.parametrize(
+    ("process", "at_ns", "count"), [("app1", 5, 0), ("writer", 15, 0), ("app1", 15, 1), ("app1", 25, 2)]
+)
+def test_a_copy_that_exits_after_a_fault_gets_advice(process, at_ns, count):
+    plan = Settings.of({"application": ["true", "a b"]}).plan
+    faults = [FaultRecord(name="expire-lease", start_ns=10), FaultRecord(name="long-outage", start_ns=20)]
+    hints = list(exit_hints(plan, [Exit(process, at_ns, 1, Ending.EXITED)], faults))
+    endings = ["done' sh true 'a b'", "add long-outage to --left-out"][:count]
+    assert all(hint.endswith(ending) for hint, ending in zip(hints, endings, strict=True))

@@ -268,3 +268,25 @@ def test_a_dead_watch_beside_a_writer_and_a_last_command(cluster, capsys):
     assert result.record.faults["never_arose"] == {"late-write": "no --lock is declared"}
     assert call(["recheck", str(result.directory.path), "--lock", "/l=a", "--json"]) == 1
     assert "--lock=/l=a" in json.loads(capsys.readouterr().out)["command"]
+
+
+def test_recovery_is_judged_when_a_plan_is_over_and_the_command_goes_on(cluster, tmp_path, monkeypatch):
+    said, go, port = [], tmp_path / "go", free_port()
+
+    def end_the_command_once_it_is_awaited(_observer, message):
+        said.append(message)
+        if message.startswith("waiting for the command to end"):
+            go.touch()
+
+    monkeypatch.setattr(Observer, "say", end_the_command_once_it_is_awaited)
+    script = WATCHES_ONCE.replace("time.sleep(600)", f"while not os.path.exists('{go}'): time.sleep(0.05)")
+    script = script.replace(
+        "connection.getresponse().read()", "print(r := connection.getresponse()); r.read()"
+    )
+    plan = tmp_path / "plan.toml"
+    plan.write_text('[[phase]]\nquiet = 0.3\n[[phase.fault]]\nname = "long-outage"\naway_seconds = 0.1')
+    arguments = [str(port), "{etcd-addresses}", "{etcd-host}", "{etcd-port}"]
+    command = [sys.executable, "-S", "-c", script, *arguments]
+    result = cluster.run(application=command, port=port, phases=str(plan), recovery=0.5, ready="output:HTTP")
+    assert any(line.startswith("the faults are over: app1 no longer watches a") for line in said)
+    assert result.verdict == "valid", "a command that ends by itself owes nothing"

@@ -208,3 +208,33 @@ def test_a_withheld_response_reaches_neither_the_client_nor_the_history(tmp_path
     run = read_history(tmp_path / "history")
     assert [each.is_unknown for each in run.history] == [True]
     assert [each.kind for each in run.watches[0].deliveries] == ["created", "error"]
+
+
+@pytest.mark.integration
+def test_a_silent_connection_carries_nothing_while_a_new_one_works(tmp_path):
+    gates = {}
+
+    async def session():
+        async with (
+            member(tmp_path) as upstream,
+            relayed(tmp_path, upstream, gates=gates) as port,
+            EtcdClient(f"{HOST}:{port}", dial=GrpcChannel) as old,
+            EtcdClient(f"{HOST}:{port}", dial=GatewayChannel) as new,
+            await old.watch(pb.WatchRequest(create_request={"key": b"a"})) as watch,
+        ):
+            gate = gates["app1"]
+            assert (await watch.receive()).created
+            gate.silent.update(gate.connections)
+            lost = [asyncio.create_task(call) for call in (watch.receive(), old.put(b"a", b"old"))]
+            for revision in range(2, 12):
+                assert (await new.put(b"a", b"new")).header.revision == revision
+            assert not lost[0].done()
+            gate.restore()
+            for call in lost:
+                with pytest.raises(RpcError):
+                    await call
+            assert (await new.put(b"a", b"new")).header.revision == 12
+
+    asyncio.run(session())
+    [watcher] = read_history(tmp_path / "history").watches
+    assert [delivery.kind for delivery in watcher.deliveries] == ["created", "error"]

@@ -63,7 +63,7 @@ class _Delay(NamedTuple):
 
 
 def stale_views(traffic: Traffic, tally: Tally) -> Iterator[Finding]:
-    """Yields the violations. Counts, doubts and notes go to the tally; of delays, the longest of each cause."""
+    """Yields the violations. The tally gets the rest, with a note on the longest delay of each cause."""
     delays = []
     for view in _views(traffic):
         yield from view.gaps(tally)
@@ -180,9 +180,10 @@ class _View:
 
     @cached_property
     def _end_ns(self) -> int:
-        """When its last watch ended. Whether it should have watched again is a matter of its recovery."""
-        last = self.traffic.known.shown.last_without(NEVER)
-        return max(last if watch.ended_ns == NEVER else watch.ended_ns for watch in self.attempts)
+        """When its last watch, or the run, ended. To watch again after that is a matter of its recovery."""
+        last_call = self.traffic.known.shown.last_without(NEVER)
+        responses = (delivery.at_ns for watch in self.attempts for delivery in watch.watcher.deliveries[-1:])
+        return min(self._open.ends[-1], max(last_call, *responses))
 
     @cached_property
     def _open(self) -> Windows:
@@ -244,8 +245,8 @@ class _View:
         for place, skipped in self._skipped.items():
             old, new = self._furthest[place], self.watches[place]
             never = [change for change in skipped if not self.knowledge.first_read(change)]
-            if self._polls and not (never and self._end_ns > new.created_ns + LATE_NS):
-                continue  # its next list has come, or is not late yet
+            if self._polls and not never:
+                continue
             if excuse := self._excuse(old, new, never):
                 if excuse not in noted:
                     tally.remark(self._finding(old, new, never or skipped, excuse))
@@ -289,6 +290,8 @@ class _View:
 
     def _carried_on(self, old: Watch | None, new: Watch, key: bytes) -> bool:
         """Returns whether the process used the new watch, and did not just stop on its way to a list."""
+        if self._polls and self._end_ns < new.created_ns + LATE_NS:
+            return False
         deadline = new.created_ns + LIST_NS
         if self.knowledge.called_after(deadline):
             return True

@@ -284,7 +284,7 @@ class HoldWatch(CompactWhileAway):
     async def _hold_new_watches(self) -> None:
         habits, gate = self.moments.habits, self.gate
         ranges = {(watch.key, watch.end) for watch in self._watches}
-        began_ns = habits.now()
+        began_ns, was_held = habits.now(), False
 
         def hold(rpc: str, request: Any) -> None:
             if rpc != "Watch/Watch" or not request.HasField("create_request"):
@@ -306,13 +306,17 @@ class HoldWatch(CompactWhileAway):
             gate.open.set()
             await self.until(lambda: not gate.open.is_set() or watches_again(), min(left, PATIENCE))
             if gate.open.is_set():
-                return
+                break
             changed = await self.until(lambda: not habits.awaited, PATIENCE)
             self.proof.append(
                 f"a watch was held back, and its keys {'changed' if changed else 'did not change'}"
             )
             habits.awaited.clear()
             await asyncio.sleep(0.2)  # for the member that gets the watch to apply the change too
+            was_held = True
+        gate.restore()
+        if was_held:  # the run may end now, and a copy that watches first needs time for its list
+            await self.until(lambda: False, SOON)
 
     async def _start_again(self) -> None:
         if self._killed and not (self._killed.running or self._killed.exited):
