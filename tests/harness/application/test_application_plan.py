@@ -8,8 +8,7 @@ from itertools import islice
 
 import pytest
 from gauntlet.checkers.verdict import CheckResult
-from gauntlet.harness.analysis.parts import parts
-from gauntlet.harness.application.restarts import exit_hints
+from gauntlet.harness.analysis.parts import exit_hints, parts
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.engine.fault_choice import extensions
 from gauntlet.harness.engine.prepare import prepare
@@ -19,6 +18,7 @@ from gauntlet.harness.faults.triggered import HoldWatch
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import drawn, with_outages
+from gauntlet.harness.hunt.notes import notes_of
 from gauntlet.harness.hunt.shrink import shrink
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.plan import UNLIMITED, NotPossible, Plan
@@ -238,7 +238,7 @@ def test_a_hunt_keeps_and_counts_the_notes_of_its_runs(tmp_path):
         for seed in (1, 2):
             hunt.note(Outcome(Plan(seed=seed), Verdict.VALID, notes=(("late", f"stale in seed {seed}"),)))
     with closing(HuntDirectory(tmp_path / "hunt")) as hunt:
-        [note] = hunt.notes()
+        [note] = notes_of(hunt.outcomes)
         assert (str(note), note.command) == ("note in 2 runs: stale in seed 1", Plan(seed=1).command())
         assert str(note) in hunt.write_index(hunt.findings()).read_text()
 

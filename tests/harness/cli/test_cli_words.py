@@ -96,7 +96,7 @@ def test_help_of_run_names_the_lists(capsys: Capture) -> None:
     ("typed", "offered"),
     [
         ("gauntlet ru", {"run", "runs"}),
-        ("gauntlet run --faults isol", {"isolate"}),
+        ("gauntlet run --faults isol", {"isolate", "isolate-watched"}),
         ("gauntlet run --faults cut,pau", {"cut,pause", "cut,pause-holder"}),
         ("gauntlet run --workload reg", {"register"}),
         ("gauntlet run --target ref", {"reference"}),

@@ -56,7 +56,7 @@ def test_names_and_groups() -> None:
 
 def test_who_may_not_lose_packets_gets_the_same_plan_without_that() -> None:
     lost = 0
-    for seed in map(str, range(100)):
+    for seed in map(str, range(200)):
         roots, others = (
             make_plan(FAULTS.values(), members(3), seed, 20.0, capabilities).faults
             for capabilities in (ALL, ALL - {PACKETS, PEER_PACKETS})

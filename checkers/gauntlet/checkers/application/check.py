@@ -10,11 +10,11 @@ from gauntlet.checkers.application import fencing, staleness
 from gauntlet.checkers.application.claims import Locks
 from gauntlet.checkers.application.guards import Guard
 from gauntlet.checkers.application.lost_updates import lost_updates
-from gauntlet.checkers.application.outages import outage_words
 from gauntlet.checkers.application.retries import repeated_writes
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.check import checker
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.outages import outage_words
 from gauntlet.checkers.etcd.watches import order
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.lease.check import check_leases

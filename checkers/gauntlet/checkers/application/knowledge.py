@@ -9,8 +9,8 @@ from functools import cached_property
 from itertools import accumulate
 from typing import Any, NamedTuple
 
-from gauntlet.checkers.application.outages import without_quorum
 from gauntlet.checkers.application.traffic import Traffic
+from gauntlet.checkers.environment.outages import without_quorum
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import within

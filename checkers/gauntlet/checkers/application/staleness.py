@@ -23,11 +23,11 @@ from itertools import accumulate
 from typing import Final, NamedTuple
 
 from gauntlet.checkers.application.knowledge import Change, Knowledge, Watch
-from gauntlet.checkers.application.outages import unnoticed_silences
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.description import SECOND, environment
 from gauntlet.checkers.environment.effects import Effect
+from gauntlet.checkers.environment.outages import unnoticed_silences
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd.watches import Watcher, order
 from gauntlet.checkers.etcd.words import text

@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from gauntlet.checkers.application.check import HOLDERS
-from gauntlet.checkers.application.outages import outage_words
+from gauntlet.checkers.environment.outages import outage_words
 from gauntlet.checkers.registry import UnknownCheck
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
 from gauntlet.harness.analysis.totals import added_up

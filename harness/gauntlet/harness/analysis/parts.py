@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import Final
 
 from gauntlet.checkers.verdict import CheckResult, overall
-from gauntlet.harness.records.schema import Ending, Exit, Part, Parts
+from gauntlet.harness.application.process import restart_advice
+from gauntlet.harness.faults.outages import OUTAGES
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.schema import Ending, Exit, FaultRecord, Part, Parts
 from porcupine.search import Verdict
 
 APPLICATION: Final = "application"  # the check
@@ -29,3 +32,18 @@ def _command(exits: Sequence[Exit]) -> Part | None:
         return Part(Verdict.INVALID, "; ".join(map(str, failed)))
     ends = [str(each) for each in exits if each.ending is not Ending.KILLED]
     return Part(Verdict.VALID, "; ".join(ends)) if exits else None
+
+
+def exit_hints(plan: Plan, exits: Sequence[Exit], faults: Sequence[FaultRecord]) -> Iterator[str]:
+    """Yields advice on the first copy that failed, unless it did so before any fault."""
+    failed = [end for end in exits if end.failed and end.process in plan.copy_names]
+    if not failed:
+        return
+    end = min(failed, key=lambda end: end.at_ns)
+    before = [fault for fault in faults if fault.start_ns <= end.at_ns and not fault.evidence.refused]
+    if not before:
+        return
+    name = max(before, key=lambda fault: fault.start_ns).name
+    yield f"{end.process} exited after {name} began. {restart_advice(plan.redacted().application)}"
+    if name in (kind.name() for kind in OUTAGES) and not (plan.phases or name in plan.faults):
+        yield f"If it need not survive so long an outage, add {name} to --left-out"

@@ -33,10 +33,9 @@ from gauntlet.harness.analysis.member_logs import (
     skipped_a_lost_snapshot,
     took_damage_for_an_end,
 )
-from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, parts
+from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, exit_hints, parts
 from gauntlet.harness.analysis.undecided import why_undecided
 from gauntlet.harness.analysis.unexamined import reservations
-from gauntlet.harness.application.restarts import exit_hints
 from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise

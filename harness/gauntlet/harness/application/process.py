@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
+import shlex
 import signal
 from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections.abc import Callable, Mapping, Sequence
@@ -35,6 +36,15 @@ PLACEHOLDERS: Final = {
 _PLACEHOLDER: Final = re.compile(rf"(?<!\$)\{{({'|'.join(PLACEHOLDERS)})\}}")
 # What the user's shell may have set for another cluster.
 _OF_A_CLUSTER: Final = re.compile(r"ETCDCTL_(ENDPOINTS|CACERT|CERT|KEY|USER|PASSWORD|DISCOVERY_.*|AUTH_.*)")
+_LOOP: Final = ("sh", "-c", 'while :; do "$@"; sleep 1; done', "sh")
+
+
+def restart_advice(command: Sequence[str]) -> str:
+    """Returns a sentence for a service that leaves the loss of its session to its supervisor."""
+    return (
+        "If it exits on purpose when it loses its session, restart it as a supervisor would:"
+        f" -- {shlex.join([*_LOOP, *command])}"
+    )
 
 
 class ApplicationError(HarnessError):

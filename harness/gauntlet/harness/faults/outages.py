@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, Final
 
-from gauntlet.checkers.application.outages import UNNOTICED
 from gauntlet.checkers.environment.effects import Effect
+from gauntlet.checkers.environment.outages import UNNOTICED
 from gauntlet.harness.faults.fault import Refused
 from gauntlet.harness.faults.triggered import NEVER_AROSE, LaggingMember, Triggered, watches_with_events
 from gauntlet.harness.targets.links import PEER

@@ -28,6 +28,7 @@ import msgspec
 from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.findings import Finding, Findings, counts
+from gauntlet.harness.hunt.notes import notes_of
 from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.script import MEMBERS
 from gauntlet.harness.hunt.steering import Steering
@@ -57,18 +58,6 @@ _BESIDE = (
 TABLE: Final = "episodes.json"
 TABLE_SECONDS: Final = 20.0  # between two writes of it
 FINDING: Final = "finding.json"
-
-
-class Note(msgspec.Struct):
-    """What an application did that may or may not be a mistake. `command` repeats the first run with it."""
-
-    code: str
-    text: str
-    command: str
-    runs: int = 0
-
-    def __str__(self) -> str:
-        return f"note in {counted(self.runs, 'run')}: {self.text}"
 
 
 class _Asked(msgspec.Struct):
@@ -313,14 +302,6 @@ class HuntDirectory:
                     finding.small = None if value["small"] is None else self._placed("small", value)
         return findings
 
-    def notes(self) -> list[Note]:
-        """Returns one of the runs' notes on the application for each code."""
-        found: dict[str, Note] = {}
-        for outcome in self.outcomes:
-            for code, said in outcome.notes:
-                found.setdefault(code, Note(code, said, outcome.plan.command())).runs += 1
-        return list(found.values())
-
     def write_index(self, findings: Findings, patch: Sequence[str] = ()) -> Path:
         """The page of the whole hunt. patch: what is said of its coverage."""
         runs = [self._listed(each, each.summary, findings) for each in self.outcomes if each.summary]
@@ -329,7 +310,7 @@ class HuntDirectory:
         rows = [self._row(finding) for finding in ranked]
         heads = ("Kind", "Finding", "Example", "Runs", "Reproduced")
         listed = table(heads, rows, (2, 3, 4)) if rows else ""
-        for note in self.notes():
+        for note in notes_of(self.outcomes):
             listed += f'<p class="note">{text(note)}<br><code>{text(note.command)}</code></p>'
         searched = numbers((f"{number:,}", what) for what, number in self._searched().items() if number)
         searched += self._covered(patch)

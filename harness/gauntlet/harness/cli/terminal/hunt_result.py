@@ -14,6 +14,7 @@ from gauntlet.harness.cli.terminal.layout import command, folded, near
 from gauntlet.harness.errors import counted
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.findings import Finding, counts
+from gauntlet.harness.hunt.notes import notes_of
 from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.search import Search
 from gauntlet.harness.records.formats import OUTPUT_FORMAT
@@ -64,7 +65,7 @@ class HuntResult:
             yield command(_command(finding), width, "  ", "    ")
             if finding.example.plan.spec.features.controls_goroutines and finding.example.directory:
                 yield f"  gauntlet replay {shlex.quote(str(near(finding.example.directory)))}"
-        for note in (notes := directory.notes()):
+        for note in (notes := notes_of(directory.outcomes)):
             yield folded(str(note), width, indent="    ")
             yield command(note.command, width, "  ", "    ")
         known = [f"{each.symptom} ({each.times})" for each in findings if each.symptom.known]
@@ -97,7 +98,7 @@ class HuntResult:
             "stopped": self.stopped,
             "seconds": round(directory.seconds, 1),
             "findings": [self._finding(each) for each in findings],
-            "notes": to_builtins(directory.notes()),
+            "notes": to_builtins(notes_of(directory.outcomes)),
             "coverage": [directory.coverage.summary(), *self.patch] if directory.coverage.reached else [],
             "report": str(self.page),
             "tested": directory.tested,
