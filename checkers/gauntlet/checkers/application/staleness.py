@@ -64,7 +64,7 @@ class _Delay(NamedTuple):
 
 def stale_views(traffic: Traffic, tally: Tally) -> Iterator[Finding]:
     """Yields the violations. The tally gets the rest, with a note on the longest delay of each cause."""
-    delays = []
+    delays: list[Finding] = []
     for view in _views(traffic):
         yield from view.gaps(tally)
         delays += view.delays()

@@ -330,7 +330,7 @@ class HoldWatch(CompactWhileAway):
 class LaggingMember(Triggered):
     """A copy loses its connections, and its new ones go to a member that is cut off and behind."""
 
-    causes = (Effect.CLIENTS, Effect.PARTITION)
+    causes: ClassVar[Causes] = (Effect.CLIENTS, Effect.PARTITION)
     least_members = 3
     did = "sent to a member that lags"
 
