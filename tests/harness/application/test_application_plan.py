@@ -8,6 +8,7 @@ from itertools import islice
 
 import pytest
 from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.analysis import long_run
 from gauntlet.harness.analysis.parts import exit_hints, parts
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.engine.fault_choice import extensions
@@ -22,7 +23,7 @@ from gauntlet.harness.hunt.notes import notes_of
 from gauntlet.harness.hunt.shrink import shrink
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.plan import UNLIMITED, NotPossible, Plan
-from gauntlet.harness.records.schema import Ending, Exit, FaultRecord
+from gauntlet.harness.records.schema import Ending, Evidence, Exit, FaultRecord
 from gauntlet.harness.testing import Settings
 from porcupine.search import Verdict
 
@@ -252,3 +253,12 @@ def test_a_copy_that_exits_after_a_fault_gets_advice(process, at_ns, count):
     hints = list(exit_hints(plan, [Exit(process, at_ns, 1, Ending.EXITED)], faults))
     endings = ["done' sh true 'a b'", "add long-outage to --left-out"][:count]
     assert all(hint.endswith(ending) for hint, ending in zip(hints, endings, strict=True))
+
+
+def test_a_run_in_epochs_names_its_longest_outage():
+    epoch = parts([CheckResult(name, Verdict.VALID, "") for name in ("etcd", "application")], {"etcd"}, [])
+    cut = FaultRecord(
+        name="app-cut", end_ns=3 * 10**9, effects=["clients"], evidence=Evidence(took_effect=True)
+    )
+    summary = long_run._parts([epoch, epoch], [cut]).application.summary
+    assert summary == "no mistake found in 2 epochs, longest outage: 3.0 s for clients by app-cut"

@@ -197,7 +197,11 @@ def _parts(epochs: Sequence[Parts], faults: Sequence[FaultRecord]) -> Parts | No
     store, use = gravest([each.store for each in epochs]), gravest([each.application for each in epochs])
     if use.verdict is Verdict.VALID:
         found = f"no mistake found in {counted(len(epochs), 'epoch')}"
-        use = Part(use.verdict, ", ".join([found, *outage_words(to_builtins(faults))]))
+        # A line of faults.jsonl has the key `refused` only if the fault was refused.
+        lines = [
+            to_builtins(fault) | {"evidence": {"took_effect": fault.evidence.took_effect}} for fault in faults
+        ]
+        use = Part(use.verdict, ", ".join([found, *outage_words(lines)]))
     return Parts(store, use, next((each.command for each in reversed(epochs) if each.command), None))
 
 
