@@ -101,7 +101,8 @@ def test_a_load_with_a_login_beside_a_crash(folder, capsys):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("load", [*LOADS, "gauntlet.workloads.register:Register"])
-def test_a_load_beside_every_activity(load, folder):
+def test_a_load_beside_every_activity(load, folder, monkeypatch):
+    monkeypatch.setattr(Writes, "PUTS", 500)
     together = "+".join(name for name in ACTIVITIES if name != "compaction")  # which would end the catch-up
     options = f"--target etcd:3.7.4 --auth --tls --load {load} --beside compaction,{together}"
     samples = measured(f"{options} --rates none --seconds 0.2", folder)

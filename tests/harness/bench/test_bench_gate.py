@@ -15,7 +15,7 @@ from gauntlet.harness.cli.commands.bench import _judge
 
 CLOSED = cell_of("put", 1, Sizes(), callers=100)
 OPEN = cell_of("put", 1, Sizes(), rate=500, beside="compaction")
-TODAY, EARLIER = {"turns": "long"}, {}
+TODAY, EARLIER = {"turns": "long", "given_rates": True}, {}
 STEADY = (1000, 1010, 990, 1005, 995)
 
 
@@ -138,3 +138,14 @@ def test_the_gate_detects_what_it_says_beforehand():
     assert 0.1 < least < 0.3
     for loss, code in ((least - 0.01, 0), (least + 0.01, 1)):
         assert exit_code(results(rate=rates), results(rate=scaled(rates, 1 - loss))) == code
+
+
+def test_climbing_rates_are_gated_and_measured_again_up_to_most_of_the_saturation():
+    samples = []
+    for rate in (300, 500, 700, 1000, 1500):
+        cell = replace(OPEN, rate=rate)
+        samples += results(cell=cell, rate=[min(rate, 1100)] * 5, p99=STEADY).samples
+    before = Results({"turns": "long"}, ["reference"], samples)
+    required = baseline.required_cells(before, BenchPlan())
+    assert {cell.rate for cell in required} == {300, 500, 700}
+    assert {change.cell for change in baseline.changes(before, before, 0.1)} == required

@@ -34,6 +34,7 @@ WORSE, NOT_WORSE, UNDECIDED = "worse", "not worse", "undecided"
 _SETTINGS: Final = ("auth", "connections", "delay", "processes", "seconds", "tls", "to")  # in no cell
 # A median that is worse by such a factor is not put down to noise. Tail latencies vary far more.
 BEYOND_NOISE, TAIL_BEYOND_NOISE = 1.6, 5.0
+_SUSTAINABLE: Final = 0.7  # of the highest rate that a target kept up with
 _NEARLY_ZERO: Final = 1e-9  # takes the place of 0, which has no logarithm
 
 
@@ -118,12 +119,12 @@ def _series(before: Results, now: Results) -> Iterator[_Series]:
     """Yields the figures of the baseline that count for the targets of `now`."""
     look = _look(before, now)
     for cell, target in product(before.cells, judged_targets(before, now)):
+        if not is_old(before) and _is_near_saturation(before, cell, target):
+            continue
         gated = dict.fromkeys(_judged_figures(cell), True)
         if cell in before.compared:
             for name in before.cost_figures(cell):
                 gated.setdefault(name, not is_old(before))
-        elif not is_old(before):  # Near saturation, a climbing rate decides nothing.
-            continue
         if before.is_never_served(cell, target, "p99"):  # Then only the rate shows further refusals.
             gated["rate"] = True
         if is_old(before) and not is_old(now) and any(before.values(cell, target, "errors")):
@@ -132,6 +133,27 @@ def _series(before: Results, now: Results) -> Iterator[_Series]:
             values = look(before, cell, target, name)
             if values and median(values):
                 yield _Series(cell, target, name, _positive(values), is_gated)
+
+
+def _is_near_saturation(before: Results, cell: Cell, target: str) -> bool:
+    """Returns whether `--rates auto` climbed to this cell, and latency there is mostly a matter of chance."""
+    if not cell.rate or before.about.get("given_rates"):
+        return False
+    return cell.rate > _SUSTAINABLE * before.saturation(cell, target)
+
+
+def _planned_series(before: Results, plan: BenchPlan) -> list[_Series]:
+    """Returns the figures of the baseline that will count for the targets of a plan."""
+    return list(_series(before, Results({"turns": plan.turns}, tuple(plan.names), ())))
+
+
+def required_cells(before: Results, plan: BenchPlan) -> set[Cell]:
+    """Returns the open loops that are gated. A target must not escape them by falling behind earlier."""
+    cells = set()
+    for series in _planned_series(before, plan):
+        if series.cell.rate and not _is_near_saturation(before, series.cell, series.target):
+            cells.add(series.cell)
+    return cells
 
 
 def _positive(values: Sequence[float]) -> list[float]:
@@ -220,7 +242,7 @@ def _verdict(
 
 def sensitivity(before: Results, plan: BenchPlan, threshold: float) -> str:
     """Returns a sentence on the least change of each figure that will fail the gate, before measuring."""
-    series = list(_series(before, Results({"turns": plan.turns}, tuple(plan.names), ())))
+    series = _planned_series(before, plan)
     noise, error = _pooled_noise(series), error_rate(sum(one.gated for one in series))
     parts = parts_of(plan)
     least_changes: dict[str, list[float]] = {}

@@ -9,7 +9,7 @@ Members and clients talk directly; Toxiproxy stands between them only for a dela
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
@@ -53,13 +53,16 @@ class Comparison:
         directory: Path,
         say: Say,
         undecided: Callable[[Results], set[Cell]] = undecided,
+        required: Collection[Cell] = (),
     ) -> None:
-        """directory: where members have their disks while they run. undecided: what needs further rounds."""
+        """directory: where members have their disks while they run. undecided: what needs further rounds.
+        required: open loops that `--rates auto` measures even if it would not climb to them."""
         require_posix()
         self._plan = plan
         self._directory = directory
         self._say = say
         self._undecided = undecided
+        self._required = required
         self._about: dict[str, Any] = {}
         self._samples: list[Sample] = []
         self._versions: dict[str, str] = {}
@@ -169,7 +172,7 @@ class Comparison:
                 return
             await self._closed_loops(visits, closed)
             for visit in visits:
-                await _on_all([visit], partial(Visit.measure_the_rest, only=only))
+                await _on_all([visit], partial(Visit.measure_the_rest, only=only, required=self._required))
         finally:
             await shielded(self._finish(visits))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import shutil
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -346,7 +346,7 @@ class Visit:
             result += f" on {self.name}"
         self._say(f"  {cell.words(varied(self._plan))}: {result}{_most(load.errors)}")
 
-    async def measure_the_rest(self, only: Sequence[Cell]) -> None:
+    async def measure_the_rest(self, only: Sequence[Cell], required: Collection[Cell]) -> None:
         """Measures the open loops, or what happens once. If `only` has cells, it measures no others."""
         plan, part = self._plan, self._part
         if part.load in TIMED:
@@ -358,10 +358,18 @@ class Visit:
         elif plan.has_rates(part.load):
             peak = max(sample.figures["rate"] for sample in self.samples) / units_of(part.load, part.sizes)
             lag = min(plan.seconds, *(sample.figures.get("p50", 0.0) / 1000 for sample in self.samples))
-            for rate in climb(peak) if plan.rates == AUTO else plan.given_rates:
+            if plan.rates == AUTO:
+                await self._climb(peak, lag, {cell.rate for cell in required if part.has(cell)})
+            for rate in plan.given_rates:
                 await self.measure(part.cell(rate=rate), lag)
-                if plan.rates == AUTO and self._load.rate < KEEPS_UP * rate:
-                    break
+
+    async def _climb(self, peak: float, lag: float, required_rates: set[float]) -> None:
+        """Measures rising rates until the target falls behind, and the required ones in any case."""
+        keeps_up = True
+        for rate in sorted(required_rates.union(climb(peak))):
+            if keeps_up or rate in required_rates:
+                await self.measure(self._part.cell(rate=rate), lag)
+                keeps_up = self._load.rate >= KEEPS_UP * rate
 
     def _job(self, cell: Cell, leader: Member) -> Job:
         plan, guard = self._plan, self._dialer.guard

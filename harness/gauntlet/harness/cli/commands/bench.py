@@ -172,7 +172,7 @@ def bench(
     import msgspec
     from gauntlet.harness.bench.activities import ACTIVITIES
     from gauntlet.harness.bench.as_json import as_json as for_programs
-    from gauntlet.harness.bench.baseline import turns_of
+    from gauntlet.harness.bench.baseline import required_cells, turns_of
     from gauntlet.harness.bench.cells import check_loads
     from gauntlet.harness.bench.compare import Comparison
     from gauntlet.harness.bench.conclusion import undecided
@@ -221,8 +221,9 @@ def bench(
         for line in (*unused, *_sensitivity(plan, before, threshold)):
             say(line)
         wanted = undecided if before is None else partial(_undecided, before, threshold)
+        required = () if before is None else required_cells(before, plan)
         with answered_by(interrupted), scratch("gauntlet-bench-", place) as directory:
-            comparison = Comparison(plan, directory.resolve(), say, wanted)
+            comparison = Comparison(plan, directory.resolve(), say, wanted, required)
             try:
                 results = run_until_interrupted(comparison.run())
             except KeyboardInterrupt:
