@@ -13,7 +13,7 @@ from gauntlet.harness import cli
 from gauntlet.harness.bench.activities import ACTIVITIES, OLD_VERSIONS, Scene, Writes
 from gauntlet.harness.bench.beside import run_activities
 from gauntlet.harness.bench.cells import SIZES, Cell, parts_of, why_unused
-from gauntlet.harness.bench.channel import Dialer
+from gauntlet.harness.bench.channel import Dialer, User
 from gauntlet.harness.bench.loads import LOADS, RANGE, Sizes
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.requests import current_revision, write_keys
@@ -54,6 +54,38 @@ def test_an_activity_on_a_member(name, tmp_path, monkeypatch):
     run_member(alone(tmp_path, client, peer), work)
 
 
+def test_a_load_logs_in_again_when_its_token_is_revoked(tmp_path):
+    client, peer = support.free_ports(2)
+    read = pb.RangeRequest(key=b"k").SerializeToString()
+
+    async def work(_member):
+        async with AsyncExitStack() as stack:
+            channel = await Dialer(user=User("root", "pw")).connect(stack, f"127.0.0.1:{client}", None)
+
+            async def administer(rpc, request):
+                await channel.unary(f"/etcdserverpb.Auth/{rpc}", request.SerializeToString())
+
+            async def is_served():
+                response = asyncio.get_running_loop().create_future()
+                channel.call(RANGE, read, response.set_result)
+                return isinstance(await response, bytes)
+
+            await administer("UserAdd", pb.AuthUserAddRequest(name="root", password="pw"))
+            await administer("UserGrantRole", pb.AuthUserGrantRoleRequest(user="root", role="root"))
+            for rpc, request in (
+                ("AuthEnable", pb.AuthEnableRequest()),
+                ("UserChangePassword", pb.AuthUserChangePasswordRequest(name="root", password="pw")),
+            ):
+                token = channel.token
+                await administer(rpc, request)
+                assert not await is_served()
+                while not await is_served():
+                    pass
+                assert channel.token not in ("", token)
+
+    run_member(alone(tmp_path, client, peer, "--bcrypt-cost=4"), work)
+
+
 def test_no_activity_hides_a_fault():
     assert not ACTIVITIES.keys() & known_faults().keys()
 
@@ -90,12 +122,15 @@ def folder(tmp_path, monkeypatch):
 
 @pytest.mark.integration
 def test_a_load_with_a_login_beside_a_crash(folder, capsys):
-    samples = measured("--load put --beside kill --auth --rates 100 --seconds 0.2 --html page", folder)
-    for sample in samples:
-        assert sample.figures["max"] == NEVER_MS
-        assert "cpu" not in sample.figures
-        assert not any("user name is empty" in error for error in sample.errors)
-    assert "passed over --watchers" in capsys.readouterr().out
+    options = "--load put --beside none,kill+backup --auth --rates none --seconds 0.2 --html page"
+    calm, crashed = measured(options, folder)
+    assert not calm.errors
+    assert crashed.figures["max"] == NEVER_MS
+    assert crashed.figures["seconds"] > 0.2
+    assert "cpu" not in crashed.figures
+    printed = capsys.readouterr().out
+    assert "passed over --watchers" in printed
+    assert "backup broke off" in printed
     assert "m1 killed" in (folder / "page").read_text()
 
 

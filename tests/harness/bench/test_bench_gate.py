@@ -149,3 +149,23 @@ def test_climbing_rates_are_gated_and_measured_again_up_to_most_of_the_saturatio
     required = baseline.required_cells(before, BenchPlan())
     assert {cell.rate for cell in required} == {300, 500, 700}
     assert {change.cell for change in baseline.changes(before, before, 0.1)} == required
+
+
+@pytest.mark.parametrize(("memory", "code"), [(1.4, 0), (1.7, 1)])
+def test_a_faster_store_may_hold_as_much_more_as_it_wrote(memory, code):
+    now = results(rate=scaled(STEADY, 1.4), memory=scaled(STEADY, memory))
+    assert exit_code(results(rate=STEADY, memory=STEADY), now) == code
+
+
+@pytest.mark.parametrize(("longer", "code"), [(1, 0), (3, 1)])
+def test_an_outage_is_gated_by_its_duration(longer, code):
+    cell, refused = replace(CLOSED, beside="kill"), dict.fromkeys(("p50", "p99", "max"), [NEVER_MS] * 5)
+    before = results(cell=cell, rate=[3] * 5, seconds=STEADY, **refused)
+    assert (
+        exit_code(before, results(cell=cell, rate=[0] * 5, seconds=scaled(STEADY, longer), **refused)) == code
+    )
+
+
+def test_new_errors_in_some_rounds_are_named():
+    (change,) = baseline.changes(results(errors=[0] * 3), results(errors=[0, 9, 0]), 0.1)
+    assert (change.verdict, change.now) == (UNDECIDED, 9)

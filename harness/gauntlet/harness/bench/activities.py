@@ -29,7 +29,7 @@ from gauntlet.harness.bench.requests import (
 )
 from gauntlet.harness.provision.needs import Needs
 from gauntlet.harness.targets import Member, Target
-from gauntlet.harness.tools.tasks import ended, raise_errors
+from gauntlet.harness.tools.tasks import ended
 
 COMPACT: Final = "/etcdserverpb.KV/Compact"
 DEFRAGMENT: Final = "/etcdserverpb.Maintenance/Defragment"
@@ -103,23 +103,20 @@ class Watchers(Activity):
     async def prepare(self) -> None:
         scene = self.scene
         create = pb.WatchCreateRequest(key=scene.load_prefix, range_end=scene.load_prefix[:-1] + b"0")
-        self._readers = []
         for first in range(0, scene.sizes.watchers, WATCHERS_PER_CONNECTION):
             count = min(WATCHERS_PER_CONNECTION, scene.sizes.watchers - first)
             stream = await open_watches(await scene.connect(), [create] * count)
-            self._readers.append(asyncio.create_task(self._read(stream)))
-            scene.stack.push_async_callback(ended, self._readers[-1])
+            scene.stack.push_async_callback(ended, asyncio.create_task(self._read(stream)))
 
     async def run(self) -> None:
         await asyncio.sleep(self.scene.seconds)
-        try:
-            raise_errors(self._readers)
-        except RpcError as error:
-            self.remark = f"watchers ended early ({error.message})"
 
     async def _read(self, stream: ClientStream) -> None:
-        while True:
-            await _next_events(stream)
+        try:
+            while True:
+                await _next_events(stream)
+        except RpcError as error:
+            self.remark = f"watchers ended early ({error.message})"
 
 
 class _AfterHistory(Activity):

@@ -27,6 +27,7 @@ from gauntlet.harness.bench.intervals import (
     unpaired,
     without_stalls,
 )
+from gauntlet.harness.bench.loads import writes
 from gauntlet.harness.bench.plan import LONG, BenchPlan, option
 from gauntlet.harness.bench.results import FIGURES, PERCENTILES, Results
 
@@ -125,13 +126,17 @@ def _series(before: Results, now: Results) -> Iterator[_Series]:
         if cell in before.compared:
             for name in before.cost_figures(cell):
                 gated.setdefault(name, not is_old(before))
+        if "p99" not in _judged_figures(cell) and before.shown(cell, target, "p99") is None:
+            gated.pop("p99", None)
         if before.is_never_served(cell, target, "p99"):  # Then only the rate shows further refusals.
             gated["rate"] = True
+        if cell.beside and before.is_never_served(cell, target, "p50"):  # An outage has only its duration.
+            gated = {"seconds": True}
         if is_old(before) and not is_old(now) and any(before.values(cell, target, "errors")):
             gated["p99"] = False
         for name, is_gated in gated.items():
             values = look(before, cell, target, name)
-            if values and median(values):
+            if values and median(values) and not before.is_never_served(cell, target, name):
                 yield _Series(cell, target, name, _positive(values), is_gated)
 
 
@@ -180,7 +185,7 @@ def _without_deferred_cpu(results: Results) -> Results:
 
 
 def changes(before: Results, now: Results, threshold: float, early: bool = False) -> list[Change]:
-    """Returns a verdict for each figure that both have, and for errors in every round where there were none.
+    """Returns a verdict for each figure that both have, and for errors where there were none.
 
     With `early`, the intervals are the wider ones that may end a cell's rounds.
     """
@@ -189,8 +194,10 @@ def changes(before: Results, now: Results, threshold: float, early: bool = False
     found = []
     for cell, target in product(now.cells, judged_targets(before, now)):
         old, new = before.values(cell, target, "errors"), now.values(cell, target, "errors")
-        if old and new and not any(old) and all(new):
-            found.append(Change(cell, target, "errors", 0, median(new), Spread(*[math.inf] * 3), WORSE))
+        if old and not any(old) and any(new):
+            verdict = WORSE if all(new) else UNDECIDED
+            errors = median(filter(None, new))
+            found.append(Change(cell, target, "errors", 0, errors, Spread(*[math.inf] * 3), verdict))
     look, series = _look(before, now), list(_series(before, now))
     noise, count = _pooled_noise(series), sum(one.gated for one in series)
     for cell, target, name, old, gated in series:
@@ -207,6 +214,8 @@ def changes(before: Results, now: Results, threshold: float, early: bool = False
         allowed = threshold
         if min(len(old), len(new)) < LEAST_ROUNDS and name not in _judged_figures(cell):
             allowed = max(threshold, _beyond_noise(name) - 1)
+        if name == "memory":
+            allowed = (1 + allowed) * _growth_of_data(before, now, cell, target) - 1
         verdict = _verdict(old, new, ratio, FIGURES[name].lower, allowed, _beyond_noise(name))
         remark = f" relative to {now.targets[0]}" if look is _ratios else ""
         if now.shown(cell, target, name) is None:
@@ -215,6 +224,14 @@ def changes(before: Results, now: Results, threshold: float, early: bool = False
             remark += " (a refusal counts as an hour)"
         found.append(Change(cell, target, name, median(old), median(measured), ratio, verdict, remark, gated))
     return found
+
+
+def _growth_of_data(before: Results, now: Results, cell: Cell, target: str) -> float:
+    """Returns how many times as much the target has written by being faster, and at least 1."""
+    old, new = (_look(before, now)(results, cell, target, "rate") for results in (before, now))
+    if not (cell.callers and writes(cell.load) and old and new and median(old)):
+        return 1.0
+    return max(1.0, median(new) / median(old))
 
 
 def _verdict(

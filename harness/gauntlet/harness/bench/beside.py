@@ -9,6 +9,7 @@ from functools import cache
 from statistics import median
 from typing import NamedTuple
 
+from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.activities import ACTIVITIES, Activity
 from gauntlet.harness.bench.fault_activity import FaultActivity, as_activity
 from gauntlet.harness.bench.plan import BenchPlanError
@@ -43,25 +44,39 @@ def activities_of(beside: str) -> tuple[type[Activity], ...]:
             found.append(as_activity(parse_faults(name)[0]))
         else:
             names = [*ACTIVITIES, *known_faults()]
-            raise BenchPlanError(unknown("activity", name, names, "gauntlet bench --list"))
+            raise BenchPlanError(
+                unknown("activity", name, names, "gauntlet bench --list", {"partition": "isolate"})
+            )
     if sum(issubclass(activity, FaultActivity) for activity in found) > 1:
         raise BenchPlanError(f"--beside {beside}: a load runs beside one fault at a time")
     return tuple(found)
 
 
-async def run_activities(activities: Sequence[Activity], seconds: float) -> Progress:
-    """Runs prepared activities together. Returns when all have ended and so many seconds have passed."""
+async def run_activities(
+    activities: Sequence[Activity], seconds: float, is_disrupted: bool = False
+) -> Progress:
+    """Runs prepared activities together. Returns when all have ended and so many seconds have passed.
+
+    If members are disrupted on purpose, by the caller or by a fault, an activity that fails says so in its
+    remark. Otherwise its error is raised.
+    """
+    is_disrupted = is_disrupted or any(isinstance(activity, FaultActivity) for activity in activities)
     began = time.monotonic()
     spans, usual_durations = [], []
 
     async def run(activity: Activity) -> None:
         durations: list[float] = []
-        while not durations or (activity.repeats and time.monotonic() < began + seconds):
-            start = time.monotonic()
-            await activity.run()
-            durations.append(time.monotonic() - start)
+        try:
+            while not durations or (activity.repeats and time.monotonic() < began + seconds):
+                start = time.monotonic()
+                await activity.run()
+                durations.append(time.monotonic() - start)
+        except (RpcError, TimeoutError) as error:
+            if not is_disrupted or isinstance(activity, FaultActivity):
+                raise
+            activity.remark = f"{activity.name()} broke off ({str(error) or 'no response in time'})"
         spans.append(Span(activity.label, round(time.monotonic() - began, 3)))
-        if activity.is_timed:
+        if activity.is_timed and durations:
             usual_durations.append(median(durations))
 
     await concurrently(map(run, activities))

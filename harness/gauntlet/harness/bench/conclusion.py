@@ -50,7 +50,8 @@ class CostRatio(NamedTuple):
 
     @property
     def title(self) -> str:
-        return "the longest wait" if self.figure == "max" else FIGURES[self.figure].title
+        in_words = {"max": "the longest wait", "seconds": "the activity's duration"}
+        return in_words.get(self.figure, FIGURES[self.figure].title)
 
     def __str__(self) -> str:
         return f"{self.ratio} {_SHORT.get(self.word, self.word)}"

@@ -17,7 +17,7 @@ from gauntlet.harness.faults.leader import LeaderObserver
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.registry import BUILT_IN
 from gauntlet.harness.faults.schedule import Schedule
-from gauntlet.harness.targets import NETWORK, Target
+from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.capabilities import FAILPOINTS
 from gauntlet.harness.targets.session import CALL_SECONDS
 from gauntlet.harness.tools.tasks import ended
@@ -48,7 +48,6 @@ class FaultActivity(Activity):
 
     fault: ClassVar[type[Fault]]
     sizes = ()
-    is_timed = False
 
     @classmethod
     def name(cls) -> str:
@@ -117,6 +116,6 @@ def as_activity(kind: type[Fault]) -> type[Activity]:
         needs = needs_of_fault(kind)
         needs_failpoints = kind.needs == FAILPOINTS
         switches_auth = kind.changes == USERS
-        is_confinable = kind in BUILT_IN and kind.needs == NETWORK  # It breaks only our own connections.
+        is_confinable = kind in BUILT_IN  # There the capabilities allow only faults of our own connections.
 
     return OfFault

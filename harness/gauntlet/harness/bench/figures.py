@@ -39,6 +39,7 @@ def cost_figures(before: Cost, after: Cost, deferred: float, requests: int) -> d
     figures = {}
     if before.cpu is not None and after.cpu is not None:
         figures["cpu"] = (after.cpu - before.cpu) / requests * 1e6
+    if deferred > 0:
         figures["deferred"] = deferred / requests * 1e6
     if after.memory is not None:
         figures["memory"] = after.memory / 1e6

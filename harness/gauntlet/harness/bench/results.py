@@ -94,6 +94,7 @@ class _About(msgspec.Struct):
     failures: list[str]
     seconds: float = 0.0
     caveats: list[str] = []
+    members: dict[str, int] = {}
 
 
 class _SavedResults(msgspec.Struct):
@@ -334,6 +335,8 @@ class Results:
         names = ["p99", "cpu", "memory"]
         if cell.beside or cell.once:  # One long stall may hold up too few requests to show in p99.
             names.insert(1, "max")
+        if cell.beside:
+            names.append("seconds")
         speed = self.speed_figure(cell)
         return [name for name in names if name != speed and self.values(cell, self.targets[0], name)]
 

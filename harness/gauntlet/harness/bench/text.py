@@ -66,7 +66,10 @@ class Table(NamedTuple):
 
     def columns(self, wanted: Sequence[str]) -> list[str]:
         """Those that say something."""
-        return [name for name in wanted if any(row.figures.get(name, "0") != "0" for row in self.rows)]
+        telling = {
+            name for row in self.rows for name, text in row.figures.items() if text != "0" or name == "rate"
+        }
+        return [name for name in wanted if name in telling]
 
 
 def title(results: Results) -> str:

@@ -44,7 +44,7 @@ from gauntlet.harness.confinement.claim import Claim, claim_cluster
 from gauntlet.harness.confinement.guard import put_cost
 from gauntlet.harness.engine.clients import turn_auth_on_unrecorded
 from gauntlet.harness.engine.needs import GROWN
-from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.provision.cluster import lacks, provide
 from gauntlet.harness.provision.needs import ALL_LINKS, Needs
@@ -55,7 +55,7 @@ from gauntlet.harness.targets import NETWORK, Member, Target, TargetSpecError
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.links import CLIENT, Toxic
 from gauntlet.harness.targets.proc import process_tree
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 from gauntlet.harness.transport.credentials import Credentials
 
@@ -329,9 +329,7 @@ class Visit:
             self._add_caveat(
                 f"members were still busy {SETTLE_SECONDS:g} s after the load, so CPU is too low"
             )
-        for activity in self._activities:
-            if activity.remark:
-                self._add_caveat(activity.remark)
+        self._note_remarks()
         if load.cut_short is not None:
             self._say(f"  {cell.words()}: the write budget ended it after {load.cut_short:.2f} s")
             self.caveats.append(
@@ -404,6 +402,11 @@ class Visit:
         measured = [*(sample.cell for sample in self.samples), self._cell]
         return measured != self._part.closed_loops(self._plan)[: len(measured)]
 
+    def _note_remarks(self) -> None:
+        for activity in self._activities:
+            if activity.remark:
+                self._add_caveat(activity.remark)
+
     def _add_caveat(self, remark: str) -> None:
         self.caveats.append(f"{self.name}, {self._part.cell().words()}: {remark}.")
 
@@ -424,11 +427,10 @@ class Visit:
         figures: dict[str, float] = {}
 
         async def measure() -> None:
-            beside = asyncio.create_task(run_activities(self._activities, OPEN_END))
+            beside = asyncio.create_task(run_activities(self._activities, OPEN_END, is_disrupted=True))
             try:
                 figures.update(await timed.measure_with_cost(scene))
-                if beside.done():  # Its member may have been stopped on purpose.
-                    self._add_caveat(f"the activity broke off ({beside.exception()})")
+                raise_errors([beside])
             finally:
                 await ended(beside)
 
@@ -443,6 +445,7 @@ class Visit:
         else:
             await measure()
             self.samples.append(Sample(cell, self.name, self._round, figures))
+        self._note_remarks()
         self._say(f"  {cell.words(varied(self._plan))}: {figures['seconds']:.2f} s")
 
 
@@ -459,4 +462,4 @@ def _most(errors: Counter[str]) -> str:
     if not errors:
         return ""
     ((error, _),) = errors.most_common(1)
-    return f"; {errors.total():,} errors, as {error}"
+    return f"; {counted(errors.total(), 'error')}, as {error}"
