@@ -48,13 +48,13 @@ Observation = tuple[Hashable, Hashable]
 
 
 def error_name(error: object) -> str:
-    """Returns the name in ``:name``, ``[:name details]``, ``{:name :name}`` or ``{:type :name}``, in lower
+    """Returns the name in ``:name``, ``[:name details]``, or a map such as ``{:type :name}``, in lower
     case and with hyphens, or an empty string. Each form may also be text, as in a log."""
     if isinstance(error, tuple) and error:
         error = error[0]
     elif isinstance(error, dict):
-        name = error_name(error.get("name"))
-        return name if name in CLAIMS else error_name(error.get("type"))
+        names = (error_name(error.get(field)) for field in ("name", "type", "text", "message"))
+        return next((name for name in names if name in CLAIMS), "")
     return _name_in_text(error) if isinstance(error, str) else ""
 
 
@@ -65,6 +65,8 @@ def _name_in_text(text: str) -> str:
     elif text.startswith(("{", '"')):
         with suppress(edn.EdnError):
             return error_name(edn.read(text))
+    if text.lower().startswith(("key ", "no such key")):  # Other texts may speak of a file or a host.
+        text = text.partition(": ")[0]
     match = _NAME.fullmatch(text)
     return re.sub("[_ ]", "-", match[1].lower()) if match else ""
 

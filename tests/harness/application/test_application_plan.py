@@ -206,15 +206,13 @@ def test_a_hunt_shrinks_a_command_to_the_fault_that_matters():
     ("values", "outages"),
     [
         ({}, ""),
-        ({"duration": 20}, ""),
-        ({"copies": 2}, "isolate-watched"),
-        ({"copies": 2, "fault_scale": 2}, ""),
-        ({"duration": 180}, "isolate-watched silent-connection long-outage"),
-        ({"duration": 180, "nodes": 1, "left_out": "long-outage"}, "silent-connection"),
+        ({"copies": 2}, ""),
+        ({"duration": 180}, ""),
+        ({"nodes": 1, "faults": "traffic,isolate-watched,silent-connection"}, "silent-connection"),
         ({"duration": 1, "faults": "hold-watch,long-outage"}, "long-outage"),
     ],
 )
-def test_a_run_has_the_outages_that_fit_or_are_named(values, outages, tmp_path):
+def test_a_run_has_the_outages_that_are_named(values, outages, tmp_path):
     plan = Settings.of({"application": ["true"], "seed": 1, "allow_missing_faults": True, **values}).plan
     schedule = prepare(plan, tmp_path).faults
     planned = [fault.name for fault in schedule.faults if fault.fault in OUTAGES]

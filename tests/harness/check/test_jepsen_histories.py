@@ -491,3 +491,21 @@ def test_a_damaged_history_gets_one_verdict_or_a_refusal(check, count):
             )
         codes.add(check(text))
     assert codes >= {VALID, INVALID, REFUSED}
+
+
+@pytest.mark.parametrize(
+    ("error", "name"),
+    [
+        ({"code": 20, "text": "key does not exist"}, "key-does-not-exist"),
+        ("Key not found: /a", "key-not-found"),
+        ("not found: host n1", ""),
+    ],
+)
+def test_an_error_in_words(error, name):
+    assert failures.error_name(error) == name
+
+
+@pytest.mark.parametrize("total", [6, 7])
+def test_a_failed_add_is_named_if_it_explains_a_sum(check, total):
+    assert check(as_edn(f"add 1; add 5 ! fail; read nil > {total}"), "--model", "counter") == INVALID
+    assert ("The failed add(5)" in check.said) is (total == 6)

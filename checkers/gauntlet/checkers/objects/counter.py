@@ -73,9 +73,10 @@ def check_counter(ops: Sequence[Op]) -> Report:
     known = [add for add in adds if add.ok]
     ended = _Sums.of(known, [add.end for add in known])
     called = _Sums.of(adds, [add.call for add in adds])
+    failed = [op for op in ops if op.name == "add" and not (op.ok or op.unknown)]
     widest = 0
     for reading in readings:
-        widest = max(widest, _within(report, reading, ended, called))
+        widest = max(widest, _within(report, reading, ended, called, failed))
     amounts = [add.argument for add in adds]
     for sign in (1, -1):
         if all(sign * amount >= 0 for amount in amounts):
@@ -97,7 +98,7 @@ def _integer(op: Op, value: object) -> None:
         raise ValueError(f"operation {op.operation.id}: {say(op.operation)}: {value!r} is no integer")
 
 
-def _within(report: Report, reading: Op, ended: _Sums, called: _Sums) -> int:
+def _within(report: Report, reading: Op, ended: _Sums, called: _Sums, failed: Sequence[Op]) -> int:
     """Rule 1; gives the distance of the bounds."""
     certain = bisect_left(ended.times, reading.call)
     possible = bisect_right(called.times, reading.end)
@@ -117,9 +118,17 @@ def _within(report: Report, reading: Op, ended: _Sums, called: _Sums) -> int:
         else f"{possible} adds had been called before it returned"
     )
     told = f", the last of them {say(others[-1].operation)}" if others else ""
+
+    def suspect() -> str:
+        for add in reversed(failed):
+            is_possible = add.call <= reading.end and isinstance(add.argument, int)
+            if is_possible and least <= reading.answer - add.argument <= greatest:
+                return f" The failed {say(add.operation)} would explain it."
+        return ""
+
     report.add(
         Code.SUM_TOO_SMALL if small else Code.SUM_TOO_LARGE,
-        lambda: f"{say(operation)}: the sum was {word} {bound}; {why}{told}.",
+        lambda: f"{say(operation)}: the sum was {word} {bound}; {why}{told}.{suspect()}",
         *(each.operation for each in others),
         operation,
     )

@@ -45,5 +45,5 @@ def exit_hints(plan: Plan, exits: Sequence[Exit], faults: Sequence[FaultRecord])
         return
     name = max(before, key=lambda fault: fault.start_ns).name
     yield f"{end.process} exited after {name} began. {restart_advice(plan.redacted().application)}"
-    if name in (kind.name() for kind in OUTAGES) and not (plan.phases or name in plan.faults):
+    if name in (kind.name() for kind in OUTAGES) and not plan.phases:
         yield f"If it need not survive so long an outage, add {name} to --left-out"

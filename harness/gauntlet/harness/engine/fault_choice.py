@@ -16,10 +16,11 @@ from gauntlet.harness.engine.stimuli import check_episodes, faults_named
 from gauntlet.harness.faults import FaultPlan, Phase, make_plan, parse_faults
 from gauntlet.harness.faults.application import AppKill
 from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault
+from gauntlet.harness.faults.outages import OUTAGES
 from gauntlet.harness.faults.plan import LONG
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.registry import GROUPS
-from gauntlet.harness.faults.rounds import too_long, with_rounds
+from gauntlet.harness.faults.rounds import with_rounds
 from gauntlet.harness.faults.shell.faults import BY_SHELL, ShellFault
 from gauntlet.harness.faults.triggered import Triggered
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan
@@ -168,8 +169,13 @@ def _draw(plan: Plan, target: Target, seed: str, decisive_first: bool = False) -
         if issubclass(kind, ShellFault) and kind not in (planned.fault for planned in drawn.faults):
             drawn = _followed_by(drawn, make_plan([kind], members, f"{seed}:{kind.name()}", 0.0, able))
     if plan.application:
-        unnamed = (kind for kind in triggered if kind.name() not in named_faults(plan))
-        left_out = too_long(unnamed, 0.0 if plan.unlimited else plan.duration, plan.fault_scale)
+        # A command that passes the group's other faults need not survive these, so they must be named.
+        outages = (kind.name() for kind in triggered if kind in OUTAGES)
+        left_out = {
+            name: f"{name} needs to be named in --faults"
+            for name in outages
+            if name not in named_faults(plan)
+        }
         drawn = replace(drawn, refused={**drawn.refused, **left_out})
     return with_rounds(drawn, triggered, members, able, AppKill in kinds).scaled(plan.fault_scale)
 

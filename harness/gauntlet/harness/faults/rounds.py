@@ -2,8 +2,7 @@
 
 Rules:
 1. A round of the short ones comes first, and again between the drawn phases.
-2. The outages follow the first turn of those, and come again now and then. A group has only the outages that
-   take at most a third of the run. Without a time limit it has none, since the command may be a test.
+2. The outages follow the first turn of those, and come again now and then.
 3. `hold-watch` comes last. A later fault could make the copy list its keys again, and so hide a gap.
 4. The faults of rules 2 and 3 are numbered last, so that `--only` names the same others without them.
 """
@@ -12,7 +11,7 @@ from __future__ import annotations
 
 import itertools
 import math
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from random import Random
 from typing import Final
@@ -25,16 +24,6 @@ FIRST_QUIET: Final = 1.5  # seconds for the copies to show their habits
 BETWEEN: Final = 20.0  # seconds of drawn faults between two rounds
 ALONE: Final = 2.0  # the same of quiet, where there are none
 BETWEEN_OUTAGES: Final = 200  # phases, which take about ten minutes
-
-
-def too_long(kinds: Iterable[type[Triggered]], seconds: float, scale: float) -> dict[str, str]:
-    """Returns, by name, why a run of so many seconds has no time for some of these faults."""
-    needed = {kind.name(): 3 * kind.overhead * scale for kind in kinds if kind in OUTAGES}
-    return {
-        name: f"{name} needs a --duration of {least:g} s, or to be named"
-        for name, least in needed.items()
-        if seconds < least
-    }
 
 
 def with_rounds(

@@ -204,8 +204,8 @@ def _for_a_command(seed: int, target: str, given: Mapping[str, Any]) -> Plan:
 
 
 def with_outages(plan: Plan, given: Mapping[str, Any], seconds: float) -> Plan:
-    """Gives every fourth run of a command the outages for which it is too short, if a hunt of so many seconds
-    has the time, and the user has left the faults and the duration to it."""
+    """Gives every fourth run of a command the long outages, if a hunt of so many seconds has the time,
+    and the user has left the faults and the duration to it."""
     if plan.seed % 4 != 1 or seconds < OUTAGES_FROM or given.keys() & {"faults", "duration"}:
         return plan
     return replace(
