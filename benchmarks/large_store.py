@@ -34,6 +34,7 @@ from realistic import cpu_seconds
 PAGE = 500  # keys
 SAMPLED_PAGES = 10  # They are spread evenly over the store, because an early page can cost more.
 CHANGED_KEYS = 1000  # They are deleted after the older revision, and as many others are created.
+SETTLE = 1  # seconds for the members to commit those changes, so that no read pays for that
 TIMEOUT = 600  # seconds
 
 from_first_key = partial(pb.RangeRequest, key=b"\0", range_end=b"\0")
@@ -129,6 +130,7 @@ def compare(clients: list[Client], key_count: int, rounds: int) -> None:
     for key in keys[:: key_count // CHANGED_KEYS]:
         for client in clients:
             client.rename(key)
+    time.sleep(SETTLE)
     rows = reads(keys, listed.header.revision)
     error = error_rate(len(Sample._fields) * len(rows) * (len(clients) - 1))
     print_row("filling the store, s", [[sample.elapsed / 1000] for sample, _ in fills], error)
