@@ -60,11 +60,17 @@ class Script:
     def delete(self, client, key, lost=False):
         self.call(client, "KV/DeleteRange", {"key": key}, (key, None, 0), lost=lost, deleted=1)
 
-    def get(self, client, key, range_end="", limit=0):
+    def get(self, client, key, range_end="", limit=0, **fields):
         found = [self.keys[each] for each in sorted(self.keys) if each == key or key < each < range_end]
-        page = found[: limit or None]
-        request = message(key=key, range_end=range_end, limit=limit)
-        self.call(client, "KV/Range", request, kvs=page, count=len(found), more=page != found)
+        least, most = fields.get("min_mod_revision", 0), fields.get("max_create_revision", self.revision)
+        chosen = [kv for kv in found if kv["mod_revision"] >= least and kv["create_revision"] <= most]
+        if fields.get("count_only"):
+            chosen = []
+        if fields.get("keys_only"):
+            chosen = [{name: field for name, field in kv.items() if name != "value"} for kv in chosen]
+        page = chosen[: limit or None]
+        request = message(key=key, range_end=range_end, limit=limit, **fields)
+        self.call(client, "KV/Range", request, kvs=page, count=len(found), more=page != chosen)
 
     def grant(self, client, lease, ttl=5):
         self.call(client, "Lease/LeaseGrant", {"TTL": ttl}, ID=lease, TTL=ttl)

@@ -177,6 +177,12 @@ AFTER_A_LIST = {
     "listed other keys": ("valid", {"key": "/other"}, lambda s: s.watch()),
     "asked for one of many": ("valid", {**DATA, "limit": 1}, lambda s: s.watch()),
     "restarts": ("valid", {}, lambda s: s.watch(client=APP1_RESTARTED)),
+    "made a query": ("valid", {**DATA, "max_create_revision": 1}, lambda s: s.watch()),
+    "read only names": ("note", {**DATA, "keys_only": True}, lambda s: s.watch()),
+    "counts later": ("note", {}, lambda s: (s.watch(), s.get(APP1, **DATA, count_only=True))),
+    "watches from a count": ("note", {}, lambda s: (s.get(APP1, **DATA, count_only=True), s.watch(4))),
+    "watches from names": ("note", {}, lambda s: (s.get(APP1, **DATA, keys_only=True), s.watch(4))),
+    "catches up by a query": ("valid", {}, lambda s: (s.watch(), s.get(APP1, **DATA, min_mod_revision=3))),
     "read a single key": ("note", {"key": "/data/a"}, lambda s: s.watch()),
     "watches much later": ("note", {}, lambda s: (s.tick(100), s.watch())),
     "goes on without it": ("note", {}, lambda s: (s.watch()("closed", True), s.tick(5), s.put(APP1, "/x"))),
@@ -288,3 +294,13 @@ def test_a_cache_is_invalid_exactly_if_it_lacks_a_key(seed):
         send(*BROKEN)
         write()
     assert (outcome(s.check()) == "invalid") == (cached != set(range(2, max(cached) + 1)))
+
+
+@pytest.mark.parametrize(("name", "expected"), [("hold-watch", "invalid"), ("compact-while-away", "note")])
+def test_the_list_that_the_last_fault_forces_closes_no_gap(s, name, expected):
+    send = s.watch()
+    s.tick(8)
+    send(*BROKEN)
+    s.get(APP1, **DATA)
+    s.watch(5)
+    assert outcome(s.check(faults=[fault("clients", "app1", name=name, start_ns=6 * 10**9)])) == expected

@@ -71,6 +71,8 @@ class Read(NamedTuple):
     """A process learned the state of these keys at `revision`, which is 0 if it only tried to.
 
     `is_list` is false for a comparison, a count or a query, from which no copy of the keys can be built.
+    `has_values` is false if it was given only a count, names, or a few keys in another order than by name.
+    `more` is true for a page that is not the last.
     """
 
     call_ns: int
@@ -79,6 +81,8 @@ class Read(NamedTuple):
     end: bytes
     revision: int
     is_list: bool
+    has_values: bool = False
+    more: bool = False
 
 
 class _ReadsOfRange:
@@ -86,6 +90,10 @@ class _ReadsOfRange:
         self.reads = reads
         self._newest = list(accumulate((read.revision for read in reads), max))
         self._lists = sorted((read for read in reads if read.is_list), key=lambda read: read.return_ns)
+
+    @cached_property
+    def with_values(self) -> _ReadsOfRange:
+        return _ReadsOfRange([read for read in self.reads if read.has_values])
 
     def last_list(self, moment: int) -> Read | None:
         place = bisect_left(self._lists, moment, key=lambda read: read.return_ns)
@@ -114,18 +122,24 @@ class Knowledge:
         """Returns when any of its watches first delivered the change, or NEVER."""
         return self._events.get((change.revision, change.key), NEVER)
 
-    def first_read(self, change: Change) -> Read | None:
+    def first_read(self, change: Change, with_values: bool = False) -> Read | None:
         """Returns its first read of the key at the change's revision or a later one."""
-        reads = (of_range.first_at(change.revision) for of_range in self._ranges_with(change.key))
+        reads = (
+            of_range.first_at(change.revision) for of_range in self._ranges_with(change.key, with_values)
+        )
         return min(filter(None, reads), default=None)
 
-    def last_list(self, key: bytes, moment: int) -> Read | None:
+    def last_list(self, key: bytes, moment: int, with_values: bool = False) -> Read | None:
         """Returns the last list with the key that it had received before that moment."""
-        reads = (of_range.last_list(moment) for of_range in self._ranges_with(key))
+        reads = (of_range.last_list(moment) for of_range in self._ranges_with(key, with_values))
         return max(filter(None, reads), default=None)
 
     def reads_of(self, key: bytes) -> Iterator[Read]:
         return (read for of_range in self._ranges_with(key) for read in of_range.reads)
+
+    def is_continued(self, page: Read) -> bool:
+        """Returns whether it asked for the keys behind this page."""
+        return any(read.call_ns >= page.return_ns for read in self.reads_of(page.end))
 
     def wrote(self, revision: int) -> bool:
         authors = self.traffic.authors.get(revision, ())
@@ -145,10 +159,12 @@ class Knowledge:
             for start, end in zip(outages.starts, outages.ends, strict=True)
         )
 
-    def _ranges_with(self, key: bytes) -> list[_ReadsOfRange]:
+    def _ranges_with(self, key: bytes, with_values: bool = False) -> list[_ReadsOfRange]:
         if key not in self._covering:
             ranges = ((key, b""), *(keys for keys in self._wide_ranges if within(key, *keys)))
             self._covering[key] = [self._reads[keys] for keys in ranges if keys in self._reads]
+        if with_values:
+            return [of_range.with_values for of_range in self._covering[key]]
         return self._covering[key]
 
     @cached_property
@@ -185,5 +201,7 @@ def _reads(operation: Operation, call: object, response: Any) -> Iterator[Read]:
         if isinstance(response, c.RangeAnswer) and response.more and response.kvs and paged:
             end = response.kvs[-1].key + b"\0"
         at = call.revision if revision and call.revision > 0 else revision
-        is_query = call.count_only or (call.end and call.limit == 1) or (call.limit and not paged)
-        yield Read(*times, call.key, end, at, bool(at) and not is_query)
+        is_summary = call.count_only or (call.limit and not paged)
+        is_query = is_summary or call.filters or (call.end and call.limit == 1)
+        has_values = not (is_summary or call.keys_only)
+        yield Read(*times, call.key, end, at, bool(at) and not is_query, has_values, more=end != call.end)

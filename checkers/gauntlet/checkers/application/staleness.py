@@ -8,7 +8,8 @@ Rules:
    have delivered, by a later event or a progress notification, counts too: lost events are the store's.
 2. A change is skipped once a watch of the view starts after it, and no other still waits for it. Never to
    learn of it is a violation, or a note where a correct application could have sent the same requests.
-3. To learn of a skipped change only by luck, from the list before a later watch, is a note.
+3. To learn of a skipped change only by luck, from the list before a later watch, is a note. The list that
+   the fault `hold-watch` forces at the end of a run does not count, or it would excuse every earlier gap.
 4. To be without a change for long is a note. Time counts while a quorum could have told the process, and it
    has not ended its watch.
 """
@@ -22,7 +23,7 @@ from functools import cached_property
 from itertools import accumulate
 from typing import Final, NamedTuple
 
-from gauntlet.checkers.application.knowledge import Change, Knowledge, Watch
+from gauntlet.checkers.application.knowledge import Change, Knowledge, Read, Watch
 from gauntlet.checkers.application.traffic import Traffic
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.description import SECOND, environment
@@ -36,6 +37,7 @@ from gauntlet.checkers.run import Process
 from gauntlet.checkers.timeline.known import NEVER
 
 GUARANTEE: Final = "resumed"
+HOLD_WATCH: Final = "hold-watch"
 LIST_NS: Final = 2 * SECOND  # for a process that watches first to send its list request
 LATE_NS: Final = 10 * SECOND  # etcd takes about half of that to cancel a watch that requires a leader
 UNRELATED_NS: Final = 60 * SECOND  # after so long without an attempt, a watch may have another purpose
@@ -124,11 +126,29 @@ class _View:
         first = self.watches[0]
         request = first.watcher.request
         for key in self.traffic.store.keys(order(request.key), order(request.range_end)):
-            read = self.knowledge.last_list(key, first.call_ns)
+            read = self._last_list(key, first)
             known = min(first.start - 1, read.revision if read else NEVER)
             of_key = changes.get(key, ())
             since = bisect_right(of_key, known, key=lambda change: change.revision)
             yield from filter(first.wants, of_key[since:])
+
+    def _keeps_values(self, key: bytes) -> bool:
+        """Returns whether it listed a range with the key, and with values, before its first watch."""
+        read = self.knowledge.last_list(key, self.watches[0].call_ns, with_values=True)
+        return bool(read and read.end)
+
+    def _last_list(self, key: bytes, watch: Watch) -> Read | None:
+        return self.knowledge.last_list(key, watch.call_ns, self._keeps_values(key))
+
+    def _first_read(self, change: Change) -> Read | None:
+        return self.knowledge.first_read(change, self._keeps_values(change.key))
+
+    def _forced_from_ns(self, watch: Watch) -> int:
+        """Returns from when its reads close no gap of this watch, by rule 3; or NEVER."""
+        if self._polls:
+            return NEVER
+        starts = (fault["start_ns"] for fault in self.traffic.run.faults if fault.get("name") == HOLD_WATCH)
+        return min((start for start in starts if start > watch.created_ns + LIST_NS), default=NEVER)
 
     def _follow(self, change: Change) -> None:
         """Finds out when the process learned of the change, and records it if that is late or never."""
@@ -136,7 +156,7 @@ class _View:
         learned = self.knowledge.event_ns(change)
         if learned - since <= LATE_NS:
             return
-        read = self.knowledge.first_read(change)
+        read = self._first_read(change)
         if learned == NEVER:
             place = bisect_right(self._starts, change.revision)
             if (furthest := self._furthest[place]) and furthest.reached >= change.revision:
@@ -244,7 +264,8 @@ class _View:
         noted = set()
         for place, skipped in self._skipped.items():
             old, new = self._furthest[place], self.watches[place]
-            never = [change for change in skipped if not self.knowledge.first_read(change)]
+            forced = self._forced_from_ns(new)
+            never = [change for change in skipped if not _is_before(self._first_read(change), forced)]
             if self._polls and not never:
                 continue
             if excuse := self._excuse(old, new, never):
@@ -272,16 +293,26 @@ class _View:
             return "It skips changes of these keys without any fault too."
         if old and not old.is_broken:
             return "It ended the first watch itself, so the two may be unrelated."
-        keys = {change.key for change in never}
-        if all(any(read.call_ns > new.call_ns for read in self.knowledge.reads_of(key)) for key in keys):
+        keys, forced = {change.key for change in never}, self._forced_from_ns(new)
+        if never and all(_is_before(self.knowledge.first_read(change), forced) for change in never):
+            return "It asked for a count, the names or a few of these keys, which may not have been enough."
+        if all(
+            any(new.call_ns < read.call_ns < forced for read in self.knowledge.reads_of(key)) for key in keys
+        ):
             return "It asked for these keys later, and its view was stale until then."
-        read = self.knowledge.last_list(never[0].key, new.call_ns)
+        read = self._last_list(never[0].key, new)
         ends = [watch.ended_ns for watch in self.attempts if watch.ended_ns <= new.call_ns]
         last = max([read.return_ns if read else 0, *ends])
         if new.call_ns - last - self.knowledge.unreachable.within(last, new.call_ns) > UNRELATED_NS:
             return "The two are far apart, so they may be unrelated."
         if not old and read and new.watcher.request.range_end and not read.end:
             return "It read single keys, and may keep no copy of the range."
+        if (
+            not old
+            and read
+            and (not read.has_values or (read.more and not self.knowledge.is_continued(read)))
+        ):
+            return "It read only names or a first page, and may keep no copy of the range."
         if not (old or self.attempts[-1].is_broken) and self.knowledge.called_after(self._end_ns + LIST_NS):
             return "It went on without the watch, and may have waited for the next change only."
         if not self._carried_on(old, new, never[0].key):
@@ -302,7 +333,7 @@ class _View:
 
     def _finding(self, old: Watch | None, new: Watch, missed: Sequence[Change], excuse: str = "") -> Finding:
         name, first, count = self.knowledge.process.name, missed[0], len(missed)
-        read = self.knowledge.last_list(first.key, new.call_ns)
+        read = self._last_list(first.key, new)
         if old and not (read and read.revision >= old.reached and read.call_ns > old.ended_ns):
             reason = old.end and ("compacted" if old.end.compact_revision else old.end.reason)
             brief, fix = f"{name} resumed a watch at revision {new.start} instead of {old.reached + 1}", FIX
@@ -332,6 +363,10 @@ class _View:
             revision=first.revision,
             brief=f"{brief}, and missed {count} change{'s' * (count > 1)}",
         )
+
+
+def _is_before(read: Read | None, moment: int) -> bool:
+    return read is not None and read.call_ns < moment
 
 
 def _further(one: Watch, later: Watch) -> Watch:

@@ -317,6 +317,12 @@ class Habits:
         since = self.now() - seconds * SECOND
         return any(habit.begun_ns > since for habit in self.of_kind(Kind.WRITE, Kind.LOCK, Kind.LEASE))
 
+    def writes_what_it_watches(self, watch: Habit) -> bool:
+        return any(
+            habit.copy in (watch.copy, "") and habit.family.startswith(watch.family)
+            for habit in self.of_kind(Kind.WRITE, Kind.LOCK)
+        )
+
     def rate(self, watch: Habit) -> float:
         """Of changes in its range, a second."""
         return watch.changes / max(1.0, (self.now() - watch.first_ns) / SECOND)

@@ -62,6 +62,9 @@ async def expect_same_stream(
         revision = next((chunk.header.revision for chunk in chunks if chunk.HasField("header")), 0)
         least = outcome.header.revision
         expect_that(f"revision of {about}", revision >= least, f"{least} or later", revision)
+        if revision > least:  # Another client may have written since.
+            most = (await t.client().call("/etcdserverpb.KV/Range", request)).header.revision
+            expect_that(f"revision of {about}", revision <= most, f"{most} or earlier", revision)
 
 
 def _expect_same_objects(about: str, chunks: list[pb.RangeResponse], expected: pb.RangeResponse) -> None:

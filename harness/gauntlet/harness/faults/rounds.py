@@ -23,6 +23,7 @@ from gauntlet.harness.faults.triggered import CompactWhileAway, HoldWatch, Trigg
 FIRST_QUIET: Final = 1.5  # seconds for the copies to show their habits
 BETWEEN: Final = 20.0  # seconds of drawn faults between two rounds
 ALONE: Final = 2.0  # the same of quiet, where there are none
+BEFORE_HOLD: Final = 2.0  # seconds in which a copy can close an earlier gap by itself
 BETWEEN_OUTAGES: Final = 200  # phases, which take about ten minutes
 
 
@@ -69,6 +70,6 @@ def with_rounds(
     for place in reversed(range(len(short), len(phases), BETWEEN_OUTAGES)):
         phases[place:place] = [phase_of(kind) for kind in usable if kind in OUTAGES]
     if HoldWatch in usable:
-        phases.insert(-1, phase_of(HoldWatch, restart=may_kill))
+        phases.insert(-1, phase_of(HoldWatch, BEFORE_HOLD, restart=may_kill))
     phases[0] = replace(phases[0], quiet=FIRST_QUIET)
     return replace(drawn, phases=tuple(phases))

@@ -285,6 +285,8 @@ class HoldWatch(CompactWhileAway):
         habits, gate = self.moments.habits, self.gate
         ranges = {(watch.key, watch.end) for watch in self._watches}
         began_ns, was_held = habits.now(), False
+        # The gate holds the copy's writes too, so the change may never come if the copy is the writer.
+        longest = SOON if any(map(habits.writes_what_it_watches, self._watches)) else PATIENCE
 
         def hold(rpc: str, request: Any) -> None:
             if rpc != "Watch/Watch" or not request.HasField("create_request"):
@@ -307,7 +309,7 @@ class HoldWatch(CompactWhileAway):
             await self.until(lambda: not gate.open.is_set() or watches_again(), min(left, PATIENCE))
             if gate.open.is_set():
                 break
-            changed = await self.until(lambda: not habits.awaited, PATIENCE)
+            changed = await self.until(lambda: not habits.awaited, longest)
             self.proof.append(
                 f"a watch was held back, and its keys {'changed' if changed else 'did not change'}"
             )
