@@ -120,7 +120,7 @@ def _series(before: Results, now: Results) -> Iterator[_Series]:
     """Yields the figures of the baseline that count for the targets of `now`."""
     look = _look(before, now)
     for cell, target in product(before.cells, judged_targets(before, now)):
-        if not is_old(before) and _is_near_saturation(before, cell, target):
+        if not is_old(before) and _is_unsteady(before, cell, target):
             continue
         gated = dict.fromkeys(_judged_figures(cell), True)
         if cell in before.compared:
@@ -140,10 +140,12 @@ def _series(before: Results, now: Results) -> Iterator[_Series]:
                 yield _Series(cell, target, name, _positive(values), is_gated)
 
 
-def _is_near_saturation(before: Results, cell: Cell, target: str) -> bool:
-    """Returns whether `--rates auto` climbed to this cell, and latency there is mostly a matter of chance."""
+def _is_unsteady(before: Results, cell: Cell, target: str) -> bool:
+    """Returns whether `--rates auto` climbed to this cell only now and then, or it is near saturation."""
     if not cell.rate or before.about.get("given_rates"):
         return False
+    if len(before.of(cell, target)) < min(LEAST_ROUNDS, before.about.get("rounds", 0)):
+        return True
     return cell.rate > _SUSTAINABLE * before.saturation(cell, target)
 
 
@@ -156,7 +158,7 @@ def required_cells(before: Results, plan: BenchPlan) -> set[Cell]:
     """Returns the open loops that are gated. A target must not escape them by falling behind earlier."""
     cells = set()
     for series in _planned_series(before, plan):
-        if series.cell.rate and not _is_near_saturation(before, series.cell, series.target):
+        if series.cell.rate and not _is_unsteady(before, series.cell, series.target):
             cells.add(series.cell)
     return cells
 
@@ -261,13 +263,13 @@ def sensitivity(before: Results, plan: BenchPlan, threshold: float) -> str:
     """Returns a sentence on the least change of each figure that will fail the gate, before measuring."""
     series = _planned_series(before, plan)
     noise, error = _pooled_noise(series), error_rate(sum(one.gated for one in series))
+    if series and min(max(len(one.values) for one in series), plan.rounds) < LEAST_ROUNDS:
+        return f"with fewer than {LEAST_ROUNDS} rounds on either side, noise alone can fail the gate"
     parts = parts_of(plan)
     least_changes: dict[str, list[float]] = {}
     for cell, _, name, values, gated in series:
         if not gated or not any(part.has(cell) for part in parts):
             continue
-        if min(len(values), plan.rounds) < LEAST_ROUNDS:
-            return f"with fewer than {LEAST_ROUNDS} rounds on either side, noise alone can fail the gate"
         reach = min(baseline_reach(values, plan.rounds, error, noise[name]), math.log(_beyond_noise(name)))
         change = math.exp(reach) - 1 if FIGURES[name].lower else 1 - math.exp(-reach)
         least_changes.setdefault(name, []).append(max(change, threshold))
