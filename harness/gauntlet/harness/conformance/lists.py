@@ -63,7 +63,8 @@ async def expect_same_stream(
         least = outcome.header.revision
         expect_that(f"revision of {about}", revision >= least, f"{least} or later", revision)
         if revision > least:  # Another client may have written since.
-            most = (await t.client().call("/etcdserverpb.KV/Range", request)).header.revision
+            later: Any = await t.client().call("/etcdserverpb.KV/Range", request)
+            most = later.header.revision
             expect_that(f"revision of {about}", revision <= most, f"{most} or earlier", revision)
 
 
