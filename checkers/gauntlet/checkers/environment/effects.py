@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 NEVER: Final = 1 << 62
 ANY: Final = ""  # as a member: it is not known which
 OUTSIDE: Final = "outside"  # the kind of a fault that the run has observed, and not injected
+UNNOTICED: Final = "unnoticed_seconds"  # a fault measures for how long a copy has kept silent connections
 
 
 class Effect(StrEnum):

@@ -6,11 +6,10 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import combinations, pairwise
 from typing import Final
 
-from gauntlet.checkers.environment.effects import ANY, NEVER, Cause, Effect, causes_of
+from gauntlet.checkers.environment.effects import ANY, NEVER, UNNOTICED, Cause, Effect, causes_of
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.run import Fields, Run
 
-UNNOTICED: Final = "unnoticed_seconds"  # a fault measures for how long a copy has kept silent connections
 _OF_CLIENTS: Final = {Effect.CLIENTS}
 _OF_MEMBERS: Final = {Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.PARTITION, Effect.UNDECLARED}
 _DISRUPTIVE: Final = {*_OF_CLIENTS, *_OF_MEMBERS, Effect.LAG}

@@ -1,7 +1,7 @@
 """Triggered faults that last as long as real outages do.
 
-Each lasts for `away_seconds`, unless the copy finds a way around it earlier. rounds.py says which runs have
-the time for them.
+Each lasts for `away_seconds`, unless the copy finds a way around it earlier. A run has them only if they
+are named, and rounds.py gives them their place.
 """
 
 from __future__ import annotations
@@ -10,8 +10,7 @@ from collections.abc import Sequence
 from random import Random
 from typing import Any, Final
 
-from gauntlet.checkers.environment.effects import Effect
-from gauntlet.checkers.environment.outages import UNNOTICED
+from gauntlet.checkers.environment.effects import UNNOTICED, Effect
 from gauntlet.harness.faults.fault import Refused
 from gauntlet.harness.faults.triggered import NEVER_AROSE, LaggingMember, Triggered, watches_with_events
 from gauntlet.harness.targets.links import PEER
