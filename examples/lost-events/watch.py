@@ -13,6 +13,6 @@ while True:
         print("watching")
         for event in events:
             print(event["kv"]["key"])
-    except Exception as error:
+    except Exception as error:  # Any error leads to a new watch, so a hang is the library's.
         print("the watch failed:", error)
-    time.sleep(1)
+    time.sleep(1)  # Back off before the next watch.

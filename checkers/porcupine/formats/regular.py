@@ -82,7 +82,7 @@ class Values(dict[str | None, Any]):
 
 
 class Shapes(dict[str, Shape]):
-    """Of one file, by their patterns."""
+    """The shapes of lines that were learned from one file, keyed by their regular expressions."""
 
     _tries = 0
 

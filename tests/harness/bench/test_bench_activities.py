@@ -155,6 +155,7 @@ def test_a_load_beside_every_fault(fault, folder, capsys):
     printed = capsys.readouterr().err
     if f"--beside {fault} on reference: {fault} needs" in printed:
         assert code == 3
+        # The fault needs more members, several versions, or something that this machine lacks.
         pytest.skip(printed.splitlines()[-1])
     assert code == 0, printed
     (sample,) = Results.load(folder / "saved").samples

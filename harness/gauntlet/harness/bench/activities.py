@@ -14,6 +14,7 @@ from random import Random
 from typing import ClassVar, Final
 
 from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.client_connection import ClientStream
 from gauntlet.api.wire.http2_client import Http2Channel
@@ -102,7 +103,7 @@ class Watchers(Activity):
 
     async def prepare(self) -> None:
         scene = self.scene
-        create = pb.WatchCreateRequest(key=scene.load_prefix, range_end=scene.load_prefix[:-1] + b"0")
+        create = pb.WatchCreateRequest(key=scene.load_prefix, range_end=prefix_end(scene.load_prefix))
         for first in range(0, scene.sizes.watchers, WATCHERS_PER_CONNECTION):
             count = min(WATCHERS_PER_CONNECTION, scene.sizes.watchers - first)
             stream = await open_watches(await scene.connect(), [create] * count)
@@ -217,7 +218,7 @@ class Expiry(Activity):
                 await self.channel.unary(PUT, put.SerializeToString(), LONGEST)
 
         await concurrently(attach_keys() for _ in range(100))
-        count = pb.RangeRequest(key=prefix, range_end=prefix[:-1] + b"0", count_only=True).SerializeToString()
+        count = pb.RangeRequest(key=prefix, range_end=prefix_end(prefix), count_only=True).SerializeToString()
         async with asyncio.timeout(LONGEST):
             while True:
                 if not pb.RangeResponse.FromString(await self.channel.unary(RANGE, count)).count:

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
-from collections.abc import Mapping
 from random import Random
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from gauntlet.harness.bench.activities import Activity
 from gauntlet.harness.bench.generators import BenchError
+from gauntlet.harness.bench.no_records import NoRecords
 from gauntlet.harness.engine.needs import needs_of_fault
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.faults.fault import ROOT, USERS, Fault, FaultContext
@@ -22,25 +21,6 @@ from gauntlet.harness.targets.capabilities import FAILPOINTS
 from gauntlet.harness.targets.session import CALL_SECONDS
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import Client
-
-
-class _NoRecords:
-    """Takes the place of a run's history and files, which a benchmark does not keep."""
-
-    def __init__(self) -> None:
-        self._numbers = itertools.count()
-
-    def now(self) -> int:
-        return 0
-
-    def number(self) -> int:
-        return next(self._numbers)
-
-    def write(self, value: Mapping[str, Any]) -> None:
-        pass
-
-    def flush(self) -> None:
-        pass
 
 
 class FaultActivity(Activity):
@@ -59,7 +39,7 @@ class FaultActivity(Activity):
 
     async def prepare(self) -> None:
         target, stack = self.scene.target, self.scene.stack
-        self._records = _NoRecords()
+        self._records = NoRecords()
         self._clients: list[Client] = []
         self._is_root = bool(self.scene.dialer.token) and target.spec.features.managed
         witnesses = {

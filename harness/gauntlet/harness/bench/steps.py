@@ -19,6 +19,7 @@ from gauntlet.harness.bench.clock import Clock
 from gauntlet.harness.bench.job import Job, Measured, measured, wait_for_load
 from gauntlet.harness.bench.loads import SETUP_SECONDS
 from gauntlet.harness.bench.loops import Tally, Window
+from gauntlet.harness.bench.no_records import NoRecords
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.guard import Guard
@@ -32,19 +33,13 @@ from gauntlet.workloads.workload import Place, Settings
 TIMEOUT = 5.0  # seconds of a call
 
 
-class _Errors:
+class _Errors(NoRecords):
     """Of the history that clients write, what went wrong is all that is kept."""
 
     def __init__(self) -> None:
+        super().__init__()
         self.tally: Tally | None = None
         self.failed: set[object] = set()  # tasks, in their present step
-        self._numbers = itertools.count()
-
-    def now(self) -> int:
-        return 0
-
-    def number(self) -> int:
-        return next(self._numbers)
 
     def write(self, line: Mapping[str, Any]) -> None:
         if self.tally is not None and (error := line.get("error")):

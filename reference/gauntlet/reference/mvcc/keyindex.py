@@ -151,7 +151,10 @@ class KeyIndex:
         return found, self.count(key, end) if 0 < limit == len(found) else len(found)
 
     def first(self, key: bytes, end: bytes, bound: bytes, limit: int) -> list[Entry]:
-        """The same without the count. A read of the past takes time for the whole `extent` of its range."""
+        """Returns the entries that `read` returns, without the count.
+
+        A read of the past takes time for the whole `extent` of its range.
+        """
         if not bound:
             return self._newest(self.live_keys(key, end, limit))
         if not end:

@@ -1,4 +1,4 @@
-"""Of clients that create the same thing at once, exactly one succeeds, and the store keeps what it sent.
+"""When clients create the same thing at once, exactly one succeeds, and the store keeps what it sent.
 
 A faulty store can pass by chance. The word "concurrent" in a case's name keeps its entry in a profile valid.
 """
