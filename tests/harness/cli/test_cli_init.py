@@ -6,6 +6,7 @@ import zipfile
 from pathlib import Path
 
 import pytest
+import yaml
 from gauntlet.harness import cli
 
 Capture = pytest.CaptureFixture[str]
@@ -44,6 +45,14 @@ def test_a_pipeline_means_gitlab(tmp_path: Path, capsys: Capture) -> None:
     assert (tmp_path / ".gitlab-ci.yml").read_text() == "mine"
     assert (tmp_path / ".gitlab/gauntlet.yml").read_bytes() == (EXAMPLES / "gitlab.yml").read_bytes()
     assert "Add `- local: .gitlab/gauntlet.yml`" in capsys.readouterr().out
+
+
+def test_the_gitlab_job_replaces_the_defaults_that_could_break_it(tmp_path: Path) -> None:
+    assert init(tmp_path, "--ci", "gitlab") == 0
+    job = yaml.safe_load((tmp_path / ".gitlab/gauntlet.yml").read_text())["gauntlet"]
+    assert (job["before_script"], job["services"], job["retry"]) == ([], [], 0)
+    assert {"image", "after_script", "cache", "artifacts", "timeout"} <= job.keys()
+    assert not {"tags", "inherit"} & job.keys(), "without the project's tags, no runner may take the job"
 
 
 def test_target_and_source(tmp_path: Path) -> None:

@@ -2,6 +2,10 @@
 gauntlet:
   image: python:3.13
   timeout: 45 minutes
+  # These replace the project's defaults, which were written for other jobs. Its runner tags still apply.
+  before_script: []
+  services: []
+  retry: 0 # a second attempt could pass, and hide a violation
   variables:
     # GitLab caches only what is inside the project's directory.
     PIP_CACHE_DIR: $CI_PROJECT_DIR/.cache/pip
