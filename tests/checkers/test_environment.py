@@ -138,7 +138,7 @@ def test_terms_show_whether_the_leader_can_have_been_deposed(later_term, verdict
     assert (final["judged"], final["excused"]) == ((1, 0) if verdict == "invalid" else (0, 1))
     if verdict == "valid":
         assert (final["state"], final["excuses"]) == ("not exercised", {"partition on m1": 1})
-        assert "excused: final 1 of 1" in result.summary
+        assert "observations could not be judged (most common cause: partition on m1)" in result.summary
 
 
 def test_a_fault_that_declares_nothing_excuses_it_whatever_the_terms():

@@ -251,11 +251,12 @@ class Tally:
         return f"kept: {', '.join(held) or 'what was looked at'} ({subject}){more}"
 
     def _shares(self) -> str:
-        excused = {each: self.excused[each].total() for each in self.names if each in self.excused}
-        shares = (
-            f"{each} {times:,} of {times + self.checked.get(each, 0):,}" for each, times in excused.items()
-        )
-        return f"; excused: {', '.join(shares)}" if excused else ""
+        causes: Counter[str] = sum(self.excused.values(), Counter())
+        if not causes:
+            return ""
+        excused, (cause, _) = causes.total(), causes.most_common(1)[0]
+        total = excused + sum(self.checked.values())
+        return f"; {excused:,} of {total:,} observations could not be judged (most common cause: {cause})"
 
     def _excused(self) -> str:
         broken = [each for each in self.names if self.state(each) == KNOWN]

@@ -11,6 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from gauntlet.checkers.guarantees import Tally
+from gauntlet.checkers.history import read
+from gauntlet.checkers.service.stats import check_stats
 from gauntlet.harness.records.rundir import RunDirectoryError
 from gauntlet.harness.report import write_report
 from gauntlet.harness.report.data import load_run, points
@@ -208,8 +211,8 @@ def test_a_failing_run_names_its_contradiction(tmp_path: Path) -> None:
     assert "get saw an older value </script>" in page.text, "the text is shown as text"
     assert "faults then m1 isolated" in page.text, "the cards name the faults that were active"
     assert "Members are cut off from all others (isolate)." in page.text
-    assert "Known by: m1 to m2 refused." in page.text
-    assert "Known by: m3: process 11 became 12." in page.text
+    assert "Evidence: m1 to m2 refused." in page.text
+    assert "Evidence: m3: process 11 became 12." in page.text
     assert "not on this machine" in page.text
     data = json.loads(page.data)
     assert data["marked"] == [50, 70, 100]
@@ -417,6 +420,56 @@ def test_a_page_is_bounded_whatever_the_history_holds(tmp_path: Path, count: int
     assert sum(data["density"]["counts"]) == count, "what is not drawn is counted"
     assert f"{around['elsewhere']:,} operations further away are only counted" in page.text
     assert len(around["rows"]) <= 60
+
+
+def observer_messages(first_id: int, count: int) -> list[Record]:
+    """Returns what an election's observer receives. Each message has a time, but no duration."""
+    stream = {"client": 1, "member": "m1", "rpc": "Election/Observe", "stream": first_id}
+    messages: list[Record] = [{"request": {"name": "e"}}, *[{"response": {"kv": {"key": "e/1"}}}] * count]
+    return [
+        {**stream, "id": first_id + number, "at_ns": SECOND + number, **message}
+        for number, message in enumerate(messages)
+    ]
+
+
+@pytest.mark.parametrize("share", [1, 1000], ids=["points", "cells"])
+def test_records_without_a_duration_are_not_on_the_latency_chart(tmp_path: Path, share: int) -> None:
+    records = operations(50)
+    turn(records[10], "unknown", code="CANCELLED", message="")
+    records[10]["return_ns"] = None
+    expected = points(load_run(make_run(tmp_path / "timed", records[:10] + records[11:])), [], share)
+    expected["shown"]["without_duration"] = 4
+    run = load_run(make_run(tmp_path / "all", records + observer_messages(50, 3)))
+    assert points(run, [10, 51], share) == expected
+
+
+def test_records_without_a_duration_are_counted_but_have_no_latency() -> None:
+    def stats(records: list[Record]) -> Record:
+        return check_stats(read(map(json.dumps, records))).details
+
+    calls, messages = operations(5), observer_messages(5, 600)
+    timed, mixed = stats(calls), stats(calls + messages)
+    assert mixed["counts"]["Election/Observe"]["ok"] == 600
+    assert mixed["latency_ms"] == timed["latency_ms"]
+    assert mixed["service"]["p99_ms"] == timed["service"]["p99_ms"] > 0
+    assert stats(messages)["service"]["p99_ms"] == 0
+
+
+def test_excused_observations_are_reported_in_plain_words(tmp_path: Path) -> None:
+    tally = Tally(["lives", "final", "ttl"])
+    tally.saw("lives", 380)
+    tally.saw("lives", 1, excuse="an election")
+    tally.saw("final", 85)
+    tally.saw("final", 3, excuse="kill on m2")
+    run = make_run(tmp_path / "run", operations(5))
+    results = {"verdict": "valid", "checks": [tally.result("lease", "9 leases", {}).to_json()]}
+    (run / "results.json").write_text(json.dumps(results))
+    text = page_of(run).text
+    assert (
+        "2 guarantees held (9 leases); 4 of 469 observations could not be judged"
+        " (most common cause: kill on m2); 1 guarantee not exercised"
+    ) in text
+    assert "An observation is one chance to test a guarantee" in text
 
 
 def test_points_can_be_read_back(tmp_path: Path) -> None:

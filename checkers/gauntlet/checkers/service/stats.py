@@ -44,6 +44,12 @@ def quantiles(latencies_ns: Sequence[int]) -> dict[str, float]:
     return {f"p{100 * q:g}": ordered[min(last, int(q * len(ordered)))] / 1e6 for q in QUANTILES}
 
 
+def _latency(operation: Operation) -> int:
+    """Returns the ns from call to return. That is 0 for a record without a duration, such as a message to an
+    election's observer, which must stay out of the quantiles."""
+    return (operation.return_time_ns or operation.call_time_ns) - operation.call_time_ns
+
+
 def _service(operations: Sequence[Operation], begin: int = 0) -> dict[str, float]:
     """What clients got of the whole run: successes a second, the latency that 99 % kept to, and the seconds
     of all outages together. While nobody asks there is none."""
@@ -51,7 +57,7 @@ def _service(operations: Sequence[Operation], begin: int = 0) -> dict[str, float
     ends = sorted(each.return_time_ns or each.call_time_ns for each in succeeded)
     if not ends:
         return {}
-    latencies = [(each.return_time_ns or each.call_time_ns) - each.call_time_ns for each in succeeded]
+    latencies = [latency for latency in map(_latency, succeeded) if latency]
     silences = [gap for gap in pairwise([begin, *ends]) if gap[1] - gap[0] >= OUTAGE_NS]
     asked = Windows(
         Span(each.call_time_ns, (each.return_time_ns or each.call_time_ns) + REST_NS)
@@ -60,7 +66,7 @@ def _service(operations: Sequence[Operation], begin: int = 0) -> dict[str, float
     gaps = [asked.within(*gap) for gap in silences]
     return {
         "ok_per_second": round(len(ends) / max((ends[-1] - begin) / 1e9, 1e-9), 1),
-        "p99_ms": round(quantiles(latencies)["p99"], 3),
+        "p99_ms": round(quantiles(latencies).get("p99", 0.0), 3),
         "outage_seconds": round(sum(gap for gap in gaps if gap >= OUTAGE_NS) / 1e9, 3),
     }
 
@@ -106,8 +112,8 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
             (inside if windows.touches(operation.call_time_ns, end) else outside).append(operation)
         name = _name(operation)
         counts[name][operation.outcome] += 1
-        if operation.is_ok:
-            latencies[name].append(end - operation.call_time_ns)
+        if operation.is_ok and (latency := _latency(operation)):
+            latencies[name].append(latency)
         if error := error_of(operation):
             text = f"{error.get('code')}: {error.get('message')}"
             errors[text] = errors.get(text, 0) + 1

@@ -102,6 +102,10 @@ class Log:
         """When it was over: at the end of everything for one that never returned."""
         return self.end[index] if self.returned[index] else end_ns
 
+    def has_duration(self, index: int) -> bool:
+        """Returns False for a message on a stream, and for a call that never returned or took no time."""
+        return self.end[index] > self.call[index]
+
     def indices(self, ids: Iterable[int]) -> list[int]:
         wanted = set(ids)
         return [index for index, number in enumerate(self.id) if number in wanted] if wanted else []
@@ -173,7 +177,7 @@ def load_run(path: Path, history: Log | None = None) -> RunFiles:
 def points(run: RunFiles, marked: Iterable[int], share: int = 1) -> Record:
     """The scatter's points in columns; times in microseconds, the first column and the ids as differences.
     share: one of how many of the usual number of points. `cells` counts the ok operations where not all of
-    them are points."""
+    them are points. Records without a duration are left out."""
     log = run.history
     kept, whole = _sample(log, set(log.indices(marked)), share)
     names = {name: Names() for name in ("ops", "members", "clients", "keys", "errors")}
@@ -195,7 +199,8 @@ def points(run: RunFiles, marked: Iterable[int], share: int = 1) -> Record:
         for name, (column, numbers, listed) in texts.items():
             columns[column].append(names[name].number(str(listed[numbers[index]])[:LONGEST_NAME]))
         last_time, last_id = time, number
-    all_ok = log.outcome.count(0)
+    timed = bytes(outcome for index, outcome in enumerate(log.outcome) if log.has_duration(index))
+    all_ok = timed.count(0)
     shown_ok = sum(1 for outcome in columns["o"] if outcome == 0)
     return {
         "columns": columns,
@@ -205,7 +210,8 @@ def points(run: RunFiles, marked: Iterable[int], share: int = 1) -> Record:
             "ok": shown_ok,
             "all_ok": all_ok,
             "other": len(kept) - shown_ok,
-            "all_other": len(log) - all_ok,
+            "all_other": len(timed) - all_ok,
+            "without_duration": len(log) - len(timed),
         },
     }
 
@@ -218,12 +224,12 @@ def _error_text(error: object) -> str:
 
 def _sample(log: Log, marked: set[int], share: int) -> tuple[list[int], bool]:
     """(indices of the points, whether every ok operation is among them)."""
-    ok = [index for index, outcome in enumerate(log.outcome) if outcome == 0]
-    other = [index for index, outcome in enumerate(log.outcome) if outcome != 0]
+    ok = [index for index, outcome in enumerate(log.outcome) if outcome == 0 and log.has_duration(index)]
+    other = [index for index, outcome in enumerate(log.outcome) if outcome != 0 and log.has_duration(index)]
     whole = len(ok) <= OK_POINTS // share
     if not whole:
         ok = sorted(ok, key=lambda index: log.call[index] - log.end[index])[:SLOWEST_KEPT]
-    return sorted({*ok, *_even(other, OTHER_POINTS // share), *marked}), whole
+    return sorted({*ok, *_even(other, OTHER_POINTS // share), *filter(log.has_duration, marked)}), whole
 
 
 def _cells(run: RunFiles) -> Record:
@@ -231,7 +237,7 @@ def _cells(run: RunFiles) -> Record:
     log, width = run.history, run.span_ns // CELL_COLUMNS + 1
     counts: dict[tuple[int, int], int] = {}
     for outcome, call, end in zip(log.outcome, log.call, log.end, strict=True):
-        if outcome == 0:
+        if outcome == 0 and end > call:
             cell = call // width, int(math.log10(max(1, (end - call) // 1000)) * CELLS_PER_DECADE)
             counts[cell] = counts.get(cell, 0) + 1
     return {

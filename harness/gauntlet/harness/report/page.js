@@ -443,6 +443,7 @@ const { shown } = data.points;
 const notes = [];
 if (cells) notes.push(`The ${shown.all_ok.toLocaleString("en")} ok operations are counted in cells: the darker, the more. The slowest are dots as well.`);
 if (shown.other < shown.all_other) notes.push(`Of ${shown.all_other.toLocaleString("en")} failed and unknown operations ${shown.other.toLocaleString("en")} are drawn, evenly chosen.`);
+if (shown.without_duration) notes.push(`The first chart leaves out records without a duration (${shown.without_duration.toLocaleString("en")}): messages on streams, and calls that never returned or took no time.`);
 document.getElementById("sampled").textContent = notes.join(" ");
 
 // ---- the contradiction -------------------------------------------------------------------------------------------

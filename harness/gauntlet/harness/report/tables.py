@@ -30,6 +30,11 @@ MOST_CODES, MOST_MEMBERS = 20, 9  # in the table of errors
 OUTPUT_LINES = 200
 FAULT_LOG_LINES = 12
 BEFORE_NS, AFTER_NS = 100_000_000, 500_000_000  # of a fault's log window
+_CHECKS_KEY = (
+    '<p class="lead">An observation is one chance to test a guarantee, such as a response. It cannot be'
+    " judged if a fault or an election could explain any result. A guarantee is not exercised if nothing in"
+    " this run tested it.</p>"
+)
 _ADDRESS = re.compile(r"(?:ipv[46]:)?(?:\d+(?:\.\d+){3}|\[[0-9a-f:]*\]|localhost):\d+")
 
 
@@ -64,10 +69,11 @@ def _checks(run: RunFiles) -> str:
         found = check.details.get("certificate") or {}
         if found or cost(check):
             behind.append([name, text(found.get("text", "")), text(cost(check))])
-    folded = fold("Evidence and cost", table(["Check", "What stands behind it", "Cost"], behind))
+    folded = fold("Evidence and cost", table(["Check", "Evidence", "Cost"], behind))
     heads = ["Check", "Verdict", "What it checks, and what it found"]
+    key = _CHECKS_KEY if any(check.details.get("guarantees") for check in checks) else ""
     return (
-        f'<section id="checks"><h2>Checks</h2>{table(heads, rows)}'
+        f'<section id="checks"><h2>Checks</h2>{key}{table(heads, rows)}'
         f"{by_guarantee(checks)}{folded if behind else ''}</section>"
     )
 
@@ -82,7 +88,7 @@ def _result_of(check: CheckResult) -> str:
             return found[0]
         if found[1] == "broken":
             return f"it violates: {'; '.join(declared.guarantee(name).text for name in names)}"
-        return f"{counted(len(names), 'guarantee')} {'held' if found[1] == 'kept' else 'had no occasion'}"
+        return f"{counted(len(names), 'guarantee')} {'held' if found[1] == 'kept' else 'not exercised'}"
 
     return re.sub(r"(kept|broken|not exercised): (\w+(?:, \w+)*)", in_words, check.summary)
 
@@ -142,7 +148,7 @@ def _latencies(stats: Mapping[str, Any]) -> str:
 
 def _availability(stats: Mapping[str, Any]) -> str:
     rows = []
-    for name, words in (("outside_faults", "clear of faults"), ("inside_faults", "during faults")):
+    for name, words in (("outside_faults", "outside faults"), ("inside_faults", "during faults")):
         part = stats.get(name)
         if isinstance(part, Mapping) and part.get("share") is not None:
             rows.append(
@@ -174,7 +180,7 @@ def _errors(run: RunFiles) -> str:
         rows.append([text(code), *(f"{by_member[member]:,}" for member in heads), f"{by_member.total():,}"])
         texts += [[text(code), text(each), f"{count:,}"] for each, count in messages[code].most_common(5)]
     columns = ["Code", *(member or "member not known" for member in heads), "all"]
-    words = fold("What they said", table(["Code", "Message", "Times"], texts, (2,)))
+    words = fold("Error messages", table(["Code", "Message", "Times"], texts, (2,)))
     note = '<p class="note">Under faults operations may fail: only a wrong response violates a guarantee.</p>'
     return f"<div><h3>Errors</h3>{table(columns, rows, range(1, len(columns)))}{note}{words}</div>"
 
@@ -195,9 +201,9 @@ def _fault(run: RunFiles, fault: FaultRecord, recovery: float | None) -> str:
     when, how, state, logged = "", f" {evidence.refused}", chip("not done", ""), ""
     if not evidence.refused:
         when = f"{seconds(start)} to {'the end' if end is None else seconds(end)}"
-        how = (known := evidence.proof or evidence.error) and f" Known by: {known}."
+        how = (known := evidence.proof or evidence.error) and f" Evidence: {known}."
         how += (
-            "" if recovery is None else f" Every member served {recovery:.1f} s after its phase was healed."
+            "" if recovery is None else f" Every member served {recovery:.1f} s after the faults were healed."
         )
         for each in (each for each in run.members.recovered if fault.id in each.faults and each.habits):
             back = "did not recover" if each.seconds is None else f"had recovered {each.seconds:.1f} s later"
@@ -257,13 +263,13 @@ def _plan(run: RunFiles) -> str:
             f"{clients}; others watch everything, and read every key at the end" if clients else None,
         ),
         ("keys", clients and plan.get("keys")),
-        ("time-out", f"{limit:g} s for an operation" if limit else None),
+        ("timeout", f"{limit:g} s for an operation" if limit else None),
         ("flags", ", ".join(plan.get("flags") or ()) or None),
         ("environment", ", ".join(plan.get("env") or ()) or None),
         ("weakened rules", "; ".join(map(str, run.results.weakened)) or None),
         ("lock delays", ", ".join(plan.get("delayed_at") or ()) or None),
         ("Toxiproxy", plan.get("toxiproxy")),
-        ("begun", clock(plan.get("started"))),
+        ("started", clock(plan.get("started"))),
         ("state", plan.get("state")),
     ]
     versions = plan.get("versions") or {}

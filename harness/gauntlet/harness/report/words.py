@@ -45,7 +45,7 @@ def epoch_words(results: Results) -> str:
     valid = sum(each.verdict == "valid" for each in epochs)
     said = f"{valid:,} of {len(epochs):,} valid, with {sum(each.seconds for each in epochs):,.0f} s of load"
     if others := sum(not each.counts for each in epochs):
-        said += f"; {others:,} not counted, for want of calls or faults, or on a spoiled cluster"
+        said += f"; {others:,} not counted (too few calls or faults, or data damaged by a known bug)"
     if results.saw_epochs:
         said += f"; {', '.join(results.saw_epochs)} saw one epoch at a time"
     return said + (f"; epoch {deciding.number} is {deciding.verdict}" if deciding else "")
