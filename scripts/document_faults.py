@@ -22,6 +22,11 @@ from gauntlet.harness.targets import TargetOptions, cluster, create_target, endp
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "faults.md"
 BEGIN, END = "<!-- Written by scripts/document_faults.py -->\n", "<!-- End of it -->\n"
 MEMBERS = ["m1", "m2", "m3", "m4", "m5"]
+LEGEND = (
+    "The column *seconds* gives the range of a fault's length. The last column lists its parameters, with the"
+    " values that the seed chooses from. For `members` it shows how many members of a cluster of five are"
+    " affected, and an asterisk means that the fault is often aimed at the leader."
+)
 BY_SHELL = (
     "With [a shell](../test/break-a-deployed-cluster.md), `endpoints:...` also has `kill`, `pause`, `isolate`"
     " and `cut`."
@@ -74,7 +79,7 @@ def _values(values: Sequence[Any]) -> str:
 
 
 def tables() -> str:
-    lines = ["`members` is how many of five are hit; an asterisk means that the leader often is.", ""]
+    lines = [LEGEND, ""]
     faults = sorted(known_faults().values(), key=lambda fault: [*KINDS].index(group_of(fault)))
     for kind, members in groupby(faults, group_of):
         lines += [
@@ -84,7 +89,7 @@ def tables() -> str:
             "|---|---|---|---|",
         ]
         for fault in members:
-            few = f" At least {fault.least_members} members." if fault.least_members > 2 else ""
+            few = f" Needs at least {fault.least_members} members." if fault.least_members > 2 else ""
             seconds = "" if kind == TRAFFIC else " to ".join(f"{each:g}" for each in fault.seconds)
             lines.append(f"| `{fault.name()}` | {fault.about()}{few} | {seconds} | {parameters(fault)} |")
         lines.append("")

@@ -34,7 +34,7 @@ HOLDERS: Final = "holders"  # in the details of an epoch: `Run.holders` of the n
     "A recorded application resumes its watches without a gap, fences its writes, and recovers from faults.",
     resumed="a process learns of every change in a range that it has listed and watches",
     fenced="a write under a guarded prefix takes effect only while its process holds the lock or leads",
-    recovered="after a fault it watches, keeps its leased keys, uses its lock and is ready, as it did before",
+    recovered="after a fault a service again watches, keeps its leased keys, uses its lock and is ready",
 )
 def check_application(run: Run, tally: Tally) -> CheckResult:
     """Notes are the result's `remarks`; they do not change the verdict."""

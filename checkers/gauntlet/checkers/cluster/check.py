@@ -32,7 +32,7 @@ NAME: Final = "cluster"
     revisions="the revision in a member's headers never goes back; events may be one ahead, as in etcd",
     identity="all responses come from one cluster, and each member keeps its own ID",
     learners="a learner becomes a voter only by MemberPromote, and only if it has started",
-    compaction="a hash names a compaction no older than the last that its member acknowledged",
+    compaction="HashKV reports a compact revision no older than the last one that its member acknowledged",
     members="a linearizable list of members has all that were added, and none that was removed; the response "
     "to a change has the change; an acknowledged update stays, and one that was refused changes nothing",
     alarms="an alarm is reported until it is disarmed, and not after that; under NOSPACE no key is put and "
@@ -41,7 +41,7 @@ NAME: Final = "cluster"
     backups="a snapshot has every write that its member had acknowledged, and the store's keys of that time",
     service="a member that serves other requests responds to every kind of request, and "
     "offers by JSON what it offers by gRPC",
-    leaders="a replaced leader stops claiming to lead within five election timeouts of running",
+    leaders="a replaced leader stops claiming to lead within five election timeouts, not counting pauses",
 )
 def check_cluster(run: Run, tally: Tally) -> CheckResult:
     """By the headers of all answers, and what members told of themselves."""

@@ -291,13 +291,13 @@ def _revision(operation: Operation) -> int:
     granted="a leader has a key of its own",
     one_leader="there is one leader at a revision",
     leader='Leader and Observe return the leader and value of that time, and "no leader" only without one',
-    order="no older key is left when a leader is elected",
+    order="a candidate is elected only when no earlier candidate's key is left",
     observe="an observer is never shown an older leader again, and misses no later value of its leader",
     proclaim="only the leader proclaims",
     resign="a leader that has resigned leads no more",
     exclusion="there are never two holders whose leases are both alive",
-    kept="the key stays while its lease lives, so that a write guarded by it succeeds",
-    fencing="guarded writes come in the order of the holders; none lands after its release",
+    kept="the holder's key stays while its lease lives, so a write guarded by that key succeeds",
+    fencing="guarded writes are applied in the order of the holders, and none after its holder's release",
 )
 def check_elections(run: Run, tally: Tally) -> CheckResult:
     """The run's elections."""

@@ -180,13 +180,16 @@ def _under_faults(bounds: Bounds, around: Environment) -> Bounds:
 @checker(
     NAME,
     "A lease lives as long as it is kept alive, ends when it is not, and its keys go with it.",
-    lives="a lease does not expire before its time",
-    ends=Guarantee("it expires soon after its time", "will be expired by the wall clock time to live (TTL)"),
+    lives="a lease does not expire before its TTL has run out",
+    ends=Guarantee(
+        "a lease expires soon after its TTL has run out",
+        "will be expired by the wall clock time to live (TTL)",
+    ),
     final="a lease that has ended stays gone",
     unique="an ID in use is not granted again",
     ttl="the granted TTL, the remaining TTL and the listed keys are consistent with the history",
-    keys_go="its keys are deleted with it",
-    keys_stay="its keys are not deleted before it ends",
+    keys_go="a lease's keys are deleted when it ends",
+    keys_stay="a lease's keys do not disappear before it ends",
     listed="the list of leases and the keys of a lease are exact, as far as the member has applied the log",
     granted="every lease that appears was granted",
 )

@@ -39,10 +39,10 @@ def judge_locks(calls: Sequence[Operation], context: Context, tally: Tally | Non
     NAME,
     "A lock is granted in the order of the requests, to one living lease at a time.",
     granted="a holder has a key of its own",
-    order="no older key is left when a lock is granted",
+    order="a lock is granted only when no earlier contender's key is left",
     exclusion="there are never two holders whose leases are both alive",
-    kept="the key stays while its lease lives, so that a write guarded by it succeeds",
-    fencing="guarded writes come in the order of the holders; none lands after its release",
+    kept="the holder's key stays while its lease lives, so a write guarded by that key succeeds",
+    fencing="guarded writes are applied in the order of the holders, and none after its holder's release",
 )
 def check_locks(run: Run, tally: Tally) -> CheckResult:
     """The run's locks."""

@@ -41,7 +41,7 @@ NAME = "etcd"
         "each change comes from one request or one lease expiry; a definitely rejected request has no effect",
         "an operation either completes entirely or not at all",
     ),
-    refusals="an error was true at some moment of the call, and an error that was due is returned",
+    refusals="an error was justified at some moment of the call, and a request that must fail does fail",
 )
 def check_etcd(run: Run, tally: Tally) -> CheckResult:
     """Valid, invalid or unknown for the whole store."""

@@ -76,7 +76,7 @@ def judge_watchers(
 @checker(
     NAME,
     "Watchers receive every event once, in order, and resume without a gap.",
-    filter="events are of the keys and kinds that were asked for",
+    filter="events match the watch's key range and filters",
     ordered=Guarantee("events come in the order of their revisions", "events are ordered by revision"),
     unique=Guarantee("each event comes once", "an event will never appear on a watch twice"),
     atomic=Guarantee(
@@ -88,7 +88,7 @@ def judge_watchers(
         "all events up to a revision have been already delivered",
     ),
     resumable=Guarantee(
-        "a watch from a revision on gets nothing older, and everything since",
+        "a watch with a start revision gets every event from that revision on, and no older one",
         "A broken watch can be resumed by establishing a new watch",
     ),
     reliable=Guarantee(
@@ -96,10 +96,10 @@ def judge_watchers(
     ),
     is_create="an event says whether it created its key",
     prev_kv="an event has the previous value, if that was asked for",
-    compacted="a watcher is cut off by a compaction exactly when it needs compacted events",
-    ended="nothing comes after the end",
-    content="each event says what happened",
-    agreement="where the history does not show what happened: watchers received the same events",
+    compacted="a watch is cancelled as compacted if, and only if, it needs compacted events",
+    ended="a watch receives nothing after it has ended",
+    content="each event matches the change that the store made",
+    agreement="watchers receive the same events, even for changes that the history does not show",
 )
 def check_watch(run: Run, tally: Tally) -> CheckResult:
     """The run's watchers against its history, as far as that has a linearization."""

@@ -22,7 +22,7 @@ from msgspec import to_builtins
 from porcupine.search import Verdict
 
 
-@checker("faults", "The fault schedule ran to its end, and at least one took effect.")
+@checker("faults", "The fault schedule ran to its end, and at least one fault took effect.")
 def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
     """Unknown when the schedule broke off, or no fault took effect: this is not the run that was asked
     for."""
@@ -166,7 +166,7 @@ def _outliers(hashes: Hashes) -> list[str]:
     return [name for name, own in hashed.items() if own != usual and own[0] == usual[0]]
 
 
-@checker("guard", "On an external cluster no request had to be refused, and the run left no key or lease.")
+@checker("guard", "On an external cluster Gauntlet had to block no request, and left no key or lease.")
 def check_guard(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
     """Unknown when requests were refused: the workload that ran is then not the one that was asked for."""
     account = cluster.members.guard

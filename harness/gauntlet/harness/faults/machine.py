@@ -371,7 +371,7 @@ class StalledDatabase(Stalling):
 
 
 class UnreadLog(Fault):
-    """One member's log output is blocked, so it waits at its next line."""
+    """One member's log output is blocked, so the member stalls when it next logs a line."""
 
     causes = (Effect.STALL,)
     kind = "machine"

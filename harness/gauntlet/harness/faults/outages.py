@@ -55,7 +55,7 @@ class IsolateWatched(Outage, LaggingMember):
 
 
 class SilentConnection(Outage):
-    """A copy's connections stay open and carry nothing, while new ones work, until it has replaced them."""
+    """A copy's open connections silently stop carrying data, while new connections work."""
 
     overhead = 45.0  # kube-apiserver's pings take 40 s to notice
     did = "left with silent connections"

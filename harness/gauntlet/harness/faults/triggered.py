@@ -254,8 +254,8 @@ async def watches_with_events(fault: Triggered) -> list[Habit]:
 
 
 class HoldWatch(CompactWhileAway):
-    """A watcher has to start over, after a compaction or a `restart`. A new watch without a start revision is
-    held back until its keys have changed."""
+    """A compaction or a restart makes a copy list and watch again. If the new watch has no start revision, it
+    is delayed until its keys have changed."""
 
     did = "made to start over, with its new watches held back"
     _watches: list[Habit]
