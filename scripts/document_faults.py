@@ -24,7 +24,7 @@ BEGIN, END = "<!-- Written by scripts/document_faults.py -->\n", "<!-- End of it
 MEMBERS = ["m1", "m2", "m3", "m4", "m5"]
 LEGEND = (
     "The column *seconds* gives the range of a fault's length. The last column lists its parameters, with the"
-    " values that the seed chooses from. For `members` it shows how many members of a cluster of five are"
+    " values that the seed chooses from. For `members` and `circle` it shows how many of five members are"
     " affected, and an asterisk means that the fault is often aimed at the leader."
 )
 BY_SHELL = (
