@@ -52,7 +52,7 @@ def test_sqlite_bank(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 def test_simulated(tmp_path: Path) -> None:
-    assert " 3 passed in " in shell(copy("simulated", tmp_path), tmp_path)
+    assert " 5 passed in " in shell(copy("simulated", tmp_path), tmp_path)
 
 
 @pytest.mark.integration

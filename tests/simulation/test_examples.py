@@ -31,8 +31,8 @@ def examples() -> dict[str, Test]:
 EXAMPLES = examples()
 
 
-def test_there_are_three() -> None:
-    assert len(EXAMPLES) == 3
+def test_the_example_is_found() -> None:
+    assert len(EXAMPLES) == 1
 
 
 @pytest.mark.parametrize("test", EXAMPLES.values(), ids=EXAMPLES)
