@@ -32,7 +32,7 @@ def test_a_plan_beyond_a_limit(tmp_path, start, piece):
 
 def test_the_limit_of_a_plan_is_the_one_in_the_manual(tmp_path):
     manual = (Path(__file__).parents[3] / "docs/test/histories.md").read_text()
-    limit = int(re.search(r"a fault plan.*\| (\d+) MiB", manual)[1])
+    limit = int(re.search(r"a schedule file.*\| (\d+) MiB", manual)[1])
     (tmp_path / "plan").write_text(PLAN.ljust((limit << 20) + 1, "#"))
     with pytest.raises(FaultSpecError, match=f"limit of {limit} MiB"):
         read_plan(tmp_path / "plan", ["m1"], "1", [COMMANDS])
