@@ -74,7 +74,10 @@ def checker(
 
 
 class Check(ABC):
-    """Subclasses have a sentence for a docstring: what a valid verdict means."""
+    """The base class of your own checks.
+
+    Subclasses have a sentence for a docstring: what a valid verdict means.
+    """
 
     promises: ClassVar[tuple[str, ...]]
     """Their names; each is reported by itself."""

@@ -118,7 +118,10 @@ Known = Callable[[Finding, Sequence[Operation]], str | None]
 
 @dataclass(slots=True)
 class Tally:
-    """Collects for one check. `names` are all guarantees it knows, in the order to show them."""
+    """Collects the observations and violations of one check.
+
+    `names` are all guarantees it knows, in the order to show them.
+    """
 
     names: Sequence[str]
     known: Known | None = None

@@ -45,8 +45,11 @@ class Explanation(TypedDict, total=False):
 
 @dataclass(slots=True)
 class CheckResult:
-    """`summary` is one sentence; `details` are numbers and lists for tables; `explanation` says why it
-    failed."""
+    """The verdict of one check, with its reasons.
+
+    `summary` is one sentence; `details` are numbers and lists for tables; `explanation` says why it
+    failed.
+    """
 
     name: str
     verdict: Verdict

@@ -8,7 +8,10 @@ from gauntlet.harness.text.redaction import redact
 
 
 class HarnessError(Exception):
-    """The message says why, in one line for people. `detail`: the end of a log, where one may help."""
+    """The harness could not do its work, so there is no verdict.
+
+    The message says why, in one line for people. `detail`: the end of a log, where one may help.
+    """
 
     def __init__(self, message: str = "", detail: str = "") -> None:
         super().__init__(redact(message))

@@ -56,18 +56,19 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
-        "gauntlet(workload, faults, nodes, duration, ...): the cluster and the runs of this"
-        " test; takes every option of gauntlet run",
+        "gauntlet(workload, faults, nodes, duration, ...): describes the cluster and the runs of this "
+        "test; docs/reference/settings.md lists the arguments",
     )
     config.addinivalue_line(
         "markers",
-        "gauntlet_seeds(count, first, workload, faults, ...): how many seeds gauntlet_campaign tries in"
-        " simulated time, from which on, and what each of them does, as in gauntlet simulate",
+        "gauntlet_seeds(count, first, workload, faults, ...): makes gauntlet_campaign run `count` "
+        "seeds in simulated time, starting at `first`; the other arguments are those of the mark "
+        "gauntlet",
     )
     config.addinivalue_line(
         "markers",
-        'gauntlet_expect(verdict, ...): the test has to get one of these verdicts, "invalid" or "unknown";'
-        ' with "valid" among them, it may get neither',
+        'gauntlet_expect(verdict, ...): the test must get one of the listed verdicts, "invalid" or '
+        '"unknown"; list "valid" too if it may also get neither',
     )
 
 
@@ -115,7 +116,8 @@ def _announcement(config: pytest.Config, of_conformance: bool) -> list[str]:
 
 @pytest.fixture
 def gauntlet_run(request: pytest.FixtureRequest, tmp_path: Path) -> Generator[RunResult, None, None]:
-    """The judged run that the mark gauntlet describes; `check()` fails the test unless it is valid."""
+    """The result of the run that the mark `gauntlet` describes. The run is over when the test begins, and
+    `check()` fails the test unless it was valid."""
     from gauntlet.harness.testing import run_once
 
     attempt = _attempt(request.node)
@@ -130,7 +132,7 @@ def gauntlet_run(request: pytest.FixtureRequest, tmp_path: Path) -> Generator[Ru
 def gauntlet_cluster(
     request: pytest.FixtureRequest, tmp_path: Path
 ) -> Generator[ClusterUnderTest, None, None]:
-    """A fresh cluster behind Toxiproxy, for `scenario()`, `run()` and `up()`; stopped after the test."""
+    """A new cluster behind Toxiproxy, for `scenario()`, `run()` and `up()`. It is stopped after the test."""
     from gauntlet.harness.testing import ClusterUnderTest
 
     attempt = _attempt(request.node)
@@ -146,8 +148,8 @@ def gauntlet_cluster(
 def gauntlet_module_cluster(
     request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Generator[ClusterUnderTest, None, None]:
-    """Like gauntlet_cluster, but the tests and fixtures of a module share it, with what they leave in it. The
-    module's mark describes it, and a test's mark may change the load and the checks."""
+    """Like `gauntlet_cluster`, but the tests and fixtures of a module share the cluster and its data. The
+    module's mark describes the cluster, and a test's mark may change the load and the checks."""
     module = _module_cluster(request.node)
     with module.running(tmp_path_factory) as cluster:
         yield cluster
@@ -166,9 +168,8 @@ def _gauntlet_shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterat
 def gauntlet_shared_run(
     request: pytest.FixtureRequest, tmp_path: Path, _gauntlet_shared_cluster: SharedCluster
 ) -> RunResult:
-    """Like gauntlet_run, on the cluster that the last such test has left, unless this one needs another. The
-    test is skipped where the target does not allow what the mark asks for. After a valid run nothing of the
-    members' data is kept."""
+    """Like `gauntlet_run`, but it reuses the previous test's cluster where it can. The test is skipped if the
+    target does not support what the mark asks for. The members' data is not kept after a valid run."""
     from gauntlet.harness.plan import FaultUnavailable, NotPossible
 
     attempt = _attempt(request.node)
@@ -186,8 +187,8 @@ def gauntlet_shared_run(
 
 @pytest.fixture
 def gauntlet_campaign(request: pytest.FixtureRequest) -> Findings:
-    """What the seeds of the mark gauntlet_seeds came to; `check()` fails the test with what they found, each
-    finding made small and with the command that repeats it."""
+    """The findings of many simulated runs, one for each seed of the mark `gauntlet_seeds`. `check()` fails
+    the test if there are any, and shows each one shrunk, with the command that repeats it."""
     from gauntlet.harness.errors import counted
     from gauntlet.harness.hunt.simulate import campaign
     from gauntlet.harness.plan import SIMULATED
@@ -344,7 +345,7 @@ def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any,
         yield
     if request.fixturename in _FIXTURES and hasattr(request, "param"):
         sentence = (
-            f"passed over the parameter of {request.fixturename}, which takes none:"
+            f"ignored the parameter of {request.fixturename}, which takes none:"
             " use pytest.param(..., marks=pytest.mark.gauntlet(...))"
         )
         vars(request.node).setdefault(_UNUSED, []).append(sentence)
@@ -413,9 +414,9 @@ def _unused(item: pytest.Item, attempt: Attempt | None) -> list[str]:
     marks = {mark.name: mark for mark in item.own_markers}
     if "gauntlet" in marks and marks["gauntlet"].kwargs and attempt is None and _CAMPAIGN not in vars(item):
         names = ", ".join(marks["gauntlet"].kwargs)
-        unused.append(f"passed over {names} of the mark gauntlet: the test uses no fixture that reads it")
+        unused.append(f"ignored {names} of the mark gauntlet: the test uses no fixture that reads it")
     if "gauntlet_seeds" in marks and _CAMPAIGN not in vars(item):
-        unused.append("passed over the mark gauntlet_seeds: the test does not use gauntlet_campaign")
+        unused.append("ignored the mark gauntlet_seeds: the test does not use gauntlet_campaign")
     return unused
 
 

@@ -106,7 +106,7 @@ def plan_values(given: Mapping[str, Any]) -> dict[str, Any]:
     """For `Plan.changed`. Tests give workload, faults and checks as a name, a class or a list of both."""
     values = dict(given)
     if isinstance(given.get("phases"), list | tuple):
-        raise PlanError("phases is the path of a plan file; to write faults in the test, use scenario()")
+        raise PlanError("phases is the path of a schedule file; to write faults in the test, use scenario()")
     if given.get("application") or given.get("standing"):
         values = for_applications(given) | values
     for field_name in values.keys() & {"workload", "faults", "checks"}:

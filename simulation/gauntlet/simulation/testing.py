@@ -125,7 +125,9 @@ async def simulated_cluster(
     options: Options | None = None,
     etcd: str = "",
 ) -> AsyncIterator[SimulatedCluster]:
-    """A cluster that serves. `flags` are etcd's, for every member; `options` say how its machines are.
+    """Starts a simulated cluster, and waits until it serves.
+
+    `flags` are etcd's, for every member; `options` say how its machines are.
     With `etcd`, a version or the path of a checkout, members run real etcd instead of Gauntlet's node.
 
     MemberDied when a member ended by itself although the test did nothing to it.

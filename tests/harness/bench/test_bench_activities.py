@@ -129,7 +129,7 @@ def test_a_load_with_a_login_beside_a_crash(folder, capsys):
     assert crashed.figures["seconds"] > 0.2
     assert "cpu" not in crashed.figures
     printed = capsys.readouterr().out
-    assert "passed over --watchers" in printed
+    assert "ignored --watchers" in printed
     assert "backup broke off" in printed
     assert "m1 killed" in (folder / "page").read_text()
 

@@ -1,4 +1,4 @@
-"""The project's store at every entry point, and settings that could be passed over."""
+"""The project's store at every entry point, and settings that could be ignored."""
 
 import json
 import tomllib
@@ -31,7 +31,7 @@ def table(text):
 
 @pytest.fixture
 def planned(monkeypatch):
-    """The plan of `gauntlet run OPTIONS`, and what it says that it has passed over."""
+    """The plan of `gauntlet run OPTIONS`, and what it says that it has ignored."""
     found = []
     monkeypatch.setattr(run_command, "execute", lambda plan, *_: found.append((plan, "\n".join(notes()))))
 
@@ -70,7 +70,7 @@ def test_the_command_line_beats_the_file_and_says_so(planned, settings, options,
     table(settings)
     plan, said = planned(options)
     assert {name: getattr(plan, name) for name in expected} == expected
-    assert said.startswith(f"passed over {passed_over}")
+    assert said.startswith(f"ignored {passed_over}")
     assert "\n" not in said
     assert not ("--plan" in plan.command() and "--faults" in plan.command())
 
@@ -187,7 +187,7 @@ def test_a_folder_with_defaults_of_its_own_keeps_the_store(planned, monkeypatch)
 def test_init_does_not_put_its_default_beside_a_target_of_the_project(capsys):
     (path := Path("pyproject.toml")).write_text(f'[tool.pytest.ini_options]\ngauntlet_target = "{GONE}"')
     assert call(["init", "--install-from", "."]) == 0
-    assert "passed over gauntlet_target in pyproject.toml" in capsys.readouterr().out
+    assert "ignored gauntlet_target in pyproject.toml" in capsys.readouterr().out
     assert "store" not in path.read_text()
 
 
@@ -212,8 +212,8 @@ def test_a_result_names_its_target_and_the_setting_that_was_passed_over(command,
     call(command.split())
     *lines, timeout, passed_over, _verdict = capfd.readouterr().out.splitlines()
     assert [line.split(None, 1)[1] for line in lines if line.startswith("target")] == [target]
-    assert timeout.startswith("passed over timeout in pyproject.toml")
-    assert passed_over.startswith("passed over target in pyproject.toml: `store` in")
+    assert timeout.startswith("ignored timeout in pyproject.toml")
+    assert passed_over.startswith("ignored target in pyproject.toml: `store` in")
     assert all(target in page.read_text() for page in Path().rglob("*.html"))
 
 
@@ -224,7 +224,7 @@ def test_a_run_says_that_it_passes_over_the_target_of_pytest(capsys):
     assert call(["run", *QUICK.split(), "--mutant", "lost-apply", "--json"]) in (0, 1)
     result = json.loads(capsys.readouterr().out)
     assert result["tested"] == "simulated (3.7.4), mutant lost-apply"
-    assert result["passed_over"][0].startswith("passed over gauntlet_target in chaos/pytest.ini")
+    assert result["passed_over"][0].startswith("ignored gauntlet_target in chaos/pytest.ini")
     assert "--no-config" in result["command"]
     assert call(["runs"]) == 0
     assert result["tested"] in capsys.readouterr().out

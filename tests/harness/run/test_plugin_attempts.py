@@ -208,7 +208,7 @@ def test_a_module_shares_its_cluster_with_its_fixtures(pytester):
     )
     result = run(pytester, "--gauntlet-out=out")
     result.assert_outcomes(passed=2, warnings=1)
-    result.stdout.fnmatch_lines(["*test_second: passed over nodes of a mark: only a mark of the module can*"])
+    result.stdout.fnmatch_lines(["*test_second: ignored nodes of a mark: only a mark of the module can*"])
     assert len(rows(pytester.path / "out" / "index.html")) == 2
 
 

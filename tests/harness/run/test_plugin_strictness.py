@@ -38,23 +38,23 @@ SILENT = {
     ),
     "faults without a run": (
         "@pytest.mark.gauntlet(faults='kill')\ndef test_it(gauntlet_cluster): pass",
-        "passed over faults of a mark: the test called none of",
+        "ignored faults of a mark: the test called none of",
     ),
     "faults beside a scenario": (
         "@pytest.mark.gauntlet(faults='kill,pause')\ndef test_it(gauntlet_cluster):\n"
         " with gauntlet_cluster.scenario() as cluster, cluster.fault('pause'): pass",
-        "passed over faults of a mark: a scenario has only the faults of its blocks",
+        "ignored faults of a mark: a scenario has only the faults of its blocks",
     ),
     "a scenario without its block": (
         "def test_it(gauntlet_cluster): gauntlet_cluster.scenario()",
-        "passed over a scenario",
+        "ignored a scenario",
     ),
     "no fixture": ("@pytest.mark.gauntlet(faults='kill')\ndef test_it(): pass", "uses no fixture"),
     "seeds without a campaign": ("@pytest.mark.gauntlet_seeds(3)\ndef test_it(): pass", "gauntlet_campaign"),
     "an indirect parameter": (
         "@pytest.mark.parametrize('gauntlet_cluster', ['etcd'], indirect=True)\n"
         "def test_it(gauntlet_cluster): pass",
-        "passed over the parameter of gauntlet_cluster",
+        "ignored the parameter of gauntlet_cluster",
     ),
 }
 
@@ -86,7 +86,7 @@ def test_it(gauntlet_cluster):
             await client.put(b"k", b"1")
     gauntlet_cluster.call(put())
 """
-    run(pytester, code).stdout.fnmatch_lines(["*SilentPassWarning: passed over auth *", "*1 passed*"])
+    run(pytester, code).stdout.fnmatch_lines(["*SilentPassWarning: ignored auth *", "*1 passed*"])
     run(pytester, code, "--gauntlet-strict-tests").stdout.fnmatch_lines(
         ["E *user name is empty", "*1 failed*"]
     )

@@ -204,7 +204,7 @@ def test_the_summary_names_a_target_that_was_passed_over(pytester, fakes, file, 
     pytester.makepyfile(**{"chaos/test_it": test})
     (pytester.path / file).write_text(text)
     result = pytester.runpytest_inprocess(*OPTIONS, "-o", "gauntlet_target=fake")
-    result.stdout.fnmatch_lines([f"*: passed over {key} in {file}: *", "*target: fake*"])
+    result.stdout.fnmatch_lines([f"*: ignored {key} in {file}: *", "*target: fake*"])
 
 
 @pytest.mark.skipif(pytest.version_tuple < (9,), reason="pytest has native TOML since version 9")

@@ -212,9 +212,7 @@ def is_named(name, text):
 
 def judge(seen, name, value, printed):
     """Returns `arrived`, `told` or `refused`, and fails if the value was lost or a note is untrue."""
-    subjects = re.findall(r"passed over (.*?): ", printed) + re.findall(
-        r"Unknown config option:(.*)", printed
-    )
+    subjects = re.findall(r"ignored (.*?): ", printed) + re.findall(r"Unknown config option:(.*)", printed)
     told = any(is_named(name, subject) for subject in subjects)
     if has_arrived(seen, name, value):
         # The fixtures keep the data by themselves until a test has ended.
@@ -344,7 +342,7 @@ def test_the_target_variable(seen, pytester, monkeypatch, capsys, entry_point):
     else:
         printed = call_pytest(pytester, monkeypatch, entry_point, "project", store, {})
     assert (seen.values["target"] == OTHER) is (entry_point == "conformance_bench")
-    assert ("passed over GAUNTLET_TARGET" in printed) is not (entry_point == "conformance_bench")
+    assert ("ignored GAUNTLET_TARGET" in printed) is not (entry_point == "conformance_bench")
 
 
 PERMISSIONS = {

@@ -32,7 +32,7 @@ def resolved_in(folder, table, target=None, others=(), reads_all=False):
 def test_a_limit_holds_for_the_cluster_that_the_table_names(tmp_path, named, target, others, holds):
     resolved = resolved_in(tmp_path, f'{named}\nprefix = "/team/"', target, others)
     assert resolved.values.get("prefix") == ("/team" if holds else None)
-    assert any(note.startswith("passed over prefix") for note in resolved.notes()) is not holds
+    assert any(note.startswith("ignored prefix") for note in resolved.notes()) is not holds
 
 
 @pytest.mark.parametrize("reads_all", [False, True])
@@ -52,4 +52,4 @@ def test_limits_further_up_without_a_store_are_named(tmp_path):
     resolved_in(tmp_path, 'prefix = "/team"')
     resolved = resolved_in(tmp_path / "sub", "", "endpoints:a:1")
     assert "prefix" not in resolved.values
-    assert resolved.notes()[0].startswith("passed over prefix")
+    assert resolved.notes()[0].startswith("ignored prefix")

@@ -653,7 +653,10 @@ _RESULTS: Final = {
 
 
 def compare(key: Data, target: str, result: str, value: Data | int, range_end: Data = b"") -> pb.Compare:
-    """`compare("a", "mod", "=", 5)`: target version, create, mod, value or lease; result =, !=, > or <."""
+    """A condition of a transaction.
+
+    `compare("a", "mod", "=", 5)`: target version, create, mod, value or lease; result =, !=, > or <.
+    """
     if target not in _TARGETS or result not in _RESULTS:
         raise ValueError(f"compare takes one of {', '.join(_TARGETS)} and one of {', '.join(_RESULTS)}")
     number, field = _TARGETS[target]

@@ -36,7 +36,8 @@ async def _stream(etcd: Client, place: Place, read: pb.RequestOp) -> None:
 
 
 class Kubernetes(Workload):
-    """Objects are created, updated and deleted by their revision, listed in pages, watched from a list on."""
+    """Objects are created, updated and deleted by revision, listed in pages, and watched from a list's
+    revision."""
 
     checks = ("etcd", "watch", "lease")
     needs = ("KV/Put", "KV/Range", "Watch/Watch")

@@ -15,7 +15,7 @@ RENEWED_EVERY = 0.5  # seconds
 
 
 class Lease(Workload):
-    """Leases are granted, renewed, asked for, revoked and left to end, with keys on them."""
+    """Leases with keys attached are granted, renewed, queried, revoked and left to expire."""
 
     checks = ("lease", "etcd", "watch")
     needs = ("Lease/LeaseGrant", "KV/Put")

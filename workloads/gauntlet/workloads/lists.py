@@ -12,7 +12,7 @@ WRITES = 24  # of one key
 
 
 class Append(Workload):
-    """Transactions that read lists and append to them, for the graph of who saw whom."""
+    """Transactions that read lists and append to them, to expose dependency cycles."""
 
     checks = ("txn", "etcd")
     needs = ("KV/Put", "KV/Range")
@@ -57,7 +57,7 @@ class Append(Workload):
 
 
 class WR(Append):
-    """Transactions that read registers and write them, for the graph of who saw whom."""
+    """Transactions that read registers and write them, to expose dependency cycles."""
 
     write = "w"
 

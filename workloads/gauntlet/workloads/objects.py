@@ -12,7 +12,7 @@ TAKERS = 4  # clients for each queue
 
 
 class Set(Workload):
-    """Sets whose elements are keys: clients add, and read all of it."""
+    """Sets whose elements are keys: clients add elements and read whole sets."""
 
     checks = ("set", "etcd")
     needs = ("KV/Put", "KV/Range")
@@ -56,7 +56,7 @@ class Counter(Workload):
 
 
 class Queue(Workload):
-    """Queues in the order in which their keys were made: clients put in, and take the oldest."""
+    """Queues of keys in order of creation: clients add an item, or take the oldest."""
 
     checks = ("queue", "etcd")
     needs = ("KV/Put", "KV/DeleteRange")

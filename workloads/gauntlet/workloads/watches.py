@@ -15,7 +15,8 @@ PAST = 100  # revisions that a watch from the oldest one goes through, on averag
 
 
 class Watch(Workload):
-    """Keys change while many watch: with every option, many on a stream, from the past, after a cut."""
+    """Watches of changing keys: with every option, many on one stream, from old revisions, and resumed after
+    a disconnect."""
 
     checks = ("watch", "etcd")
     needs = ("KV/Put", "Watch/Watch")

@@ -64,7 +64,10 @@ def beside(method: Callable[[Any, Client], Awaitable[object]]) -> Callable[[Any,
 
 
 async def together(calls: Iterable[Awaitable[object]]) -> None:
-    """At the same time, each of another client. The first error is raised when all are over."""
+    """Runs calls concurrently; each must be made by a different client.
+
+    The first error is raised when all are over.
+    """
     for result in await asyncio.gather(*calls, return_exceptions=True):
         if isinstance(result, BaseException):
             raise result
@@ -162,7 +165,10 @@ class Swarm:
 
 
 class Workload:
-    """Subclasses have a sentence for a docstring, which is what people are shown."""
+    """The base class of workloads, which say what each client does.
+
+    Subclasses have a sentence for a docstring, which is what people are shown.
+    """
 
     checks: ClassVar[tuple[str, ...]] = ("etcd",)
     """The names of the checks that judge a run. The first must find something to judge."""

@@ -115,8 +115,11 @@ class Finding:
 
 @dataclass(slots=True)
 class Findings(Watched):
-    """`seconds`: of virtual time. `failed`: how often the harness could not carry a run out, by the reason;
-    `first_failed` has an example of each."""
+    """The distinct failures of many runs.
+
+    `seconds`: of virtual time. `failed`: how often the harness could not carry a run out, by the reason;
+    `first_failed` has an example of each.
+    """
 
     runs: int = 0
     undecided: list[Outcome] = field(default_factory=list)

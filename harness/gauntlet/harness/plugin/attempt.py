@@ -193,7 +193,7 @@ class Attempt:
         ]
         sentences = Resolved(passed_over=missed).notes()
         if has_forgotten_scenario(self.cluster):
-            sentences.append("passed over a scenario: it was not used in a `with` statement")
+            sentences.append("ignored a scenario: it was not used in a `with` statement")
         return sentences
 
     @property

@@ -29,13 +29,13 @@ _FALSE: Final = ("false", "f", "no", "n", "off", "0", "")
 class Scope(Enum):
     """What an option belongs to, which decides how far it reaches. The values are the manual's words."""
 
-    STORE = "says which store is tested; a project's `store` and `profile` reach every entry point"
-    LIMIT = "bounds the use of an external cluster; a project's value follows its store to every entry point"
-    PERMISSION = "allows more on an external cluster; holds only for the target that it was given beside"
+    STORE = "says which store is tested"
+    LIMIT = "limits the use of an external cluster"
+    PERMISSION = "allows more on an external cluster"
     STARTUP = "is fixed when the cluster starts"
     RUN = "can differ between the runs on one cluster"
-    COMMAND = "needs a wrapped command"
-    RELAY = "needs a wrapped command or a standing cluster"
+    COMMAND = "applies only to your service, the command after `--`"
+    RELAY = "applies to your service, and to your own clients under `up`"
 
 
 _USUAL_HEADING: Final = {

@@ -53,10 +53,10 @@ class Options:
         "",
         Scope.STARTUP,
         "--mutant NAME",
-        f"Give Gauntlet's own node a bug to be found: {', '.join(MUTANTS)}.",
+        f"Plant a bug in Gauntlet's own node: {', '.join(MUTANTS)}.",
     )
     nodes: int = option(
-        3, Scope.STARTUP, "--nodes N", "Members of the cluster.", validate=validators.at_least_one
+        3, Scope.STARTUP, "--nodes N", "The number of members.", validate=validators.at_least_one
     )
     workload: str = option(
         "mixed",
@@ -70,7 +70,7 @@ class Options:
         DEFAULT_FAULTS,
         Scope.RUN,
         "--faults NAMES",
-        "Faults and groups from `gauntlet faults`, with commas.",
+        "The faults or groups to inject, separated by commas; `gauntlet faults` lists them.",
         heading=FAULTS,
         commas=True,
         paths=Paths.MODULES,
@@ -79,7 +79,8 @@ class Options:
         "",
         Scope.RUN,
         "--plan FILE",
-        "A TOML file with the faults, instead of --faults; see docs/reference/faults.md.",
+        "A schedule file, which says in TOML which faults happen when. It replaces --faults; see "
+        "docs/reference/faults.md.",
         heading=FAULTS,
         paths=Paths.FILE,
         in_hunts=False,
@@ -88,21 +89,21 @@ class Options:
         20.0,
         Scope.RUN,
         "--duration TIME",
-        "How long the load of a run lasts: seconds, or with a unit, as 2m.",
+        "How long the load lasts, such as 90s or 2m.",
         validate=validators.duration,
     )
     rate: float = option(
         2000.0,
         Scope.RUN,
         "--rate N",
-        "Steps a second at the most, of all clients together. Most steps are one call.",
+        "The most workload steps per second, for all clients together. Most steps are one call.",
         validate=validators.positive,
     )
     clients: int = option(
         30,
         Scope.RUN,
         "--clients N",
-        "Clients, spread evenly over the members.",
+        "The number of clients, which are spread evenly over the members.",
         validate=validators.at_least_one,
     )
     keys: int = option(
@@ -112,7 +113,7 @@ class Options:
         1.5,
         Scope.RUN,
         "--timeout TIME",
-        "The timeout of a call: seconds, or as 500ms.",
+        "The timeout of each call, such as 2s or 500ms.",
         validate=validators.positive,
     )
     seed: int = option(
@@ -127,7 +128,8 @@ class Options:
         "auto",
         Scope.STARTUP,
         "--toxiproxy SERVER",
-        "What carries the links: auto, real, embedded or http://HOST:PORT; with docker: an image.",
+        "The Toxiproxy server to use: auto, real, embedded or http://HOST:PORT. For a docker: target, "
+        "name an image.",
         heading=FAULTS,
         secret=True,
     )
@@ -135,7 +137,7 @@ class Options:
         (),
         Scope.STARTUP,
         "--flag FLAG",
-        "A flag for members (--flag=--snapshot-count=100), or m2:FLAG for one.",
+        "A flag for every member, as in --flag=--snapshot-count=100. Write m2:FLAG for one member.",
         validate=validators.flag,
         paths=Paths.WORDS,
         secret=True,
@@ -144,24 +146,25 @@ class Options:
         (),
         Scope.STARTUP,
         "--env NAME=VALUE",
-        "An environment variable for members, or m2:NAME=VALUE for one.",
+        "An environment variable for every member. Write m2:NAME=VALUE for one member.",
         validate=validators.variable,
         paths=Paths.WORDS,
         secret=True,
     )
     tls: bool = option(False, Scope.STARTUP, "--tls", "Use mutual TLS between members, and with clients.")
-    auth: bool = option(False, Scope.STARTUP, "--auth", "Authentication is on, and clients log in as root.")
+    auth: bool = option(False, Scope.STARTUP, "--auth", "Turn authentication on. Clients log in as root.")
     failpoints: bool = option(
         False,
         Scope.STARTUP,
         "--failpoints",
-        "Faults can arm failpoints. etcd:VERSION is built with gofail, once.",
+        "Let faults trigger failpoints. For this, etcd:VERSION is built once with gofail.",
     )
     credentials: str = option(
         "",
         Scope.PERMISSION,
         "--credentials FILE",
-        "cacert, cert, key, user, password as TOML. Else ETCDCTL_*.",
+        "A TOML file with cacert, cert, key, user and password. What it omits comes from ETCDCTL_* "
+        "variables.",
         paths=Paths.FILE,
     )
     prefix: str = option(PREFIX, Scope.LIMIT, "--prefix PREFIX", "Use only keys below this prefix.")
@@ -169,7 +172,7 @@ class Options:
         (),
         Scope.RUN,
         "--check NAME",
-        "A check besides those of the workload, or module:Class for your own.",
+        "Run this check in addition to the workload's. Name your own as module:Class.",
         commas=True,
         paths=Paths.MODULES,
     )
@@ -177,7 +180,7 @@ class Options:
         False,
         Scope.RUN,
         "--strict",
-        "Count known bugs of this version too, and do what triggers them.",
+        "Fail for the known bugs of this etcd version too, and do not avoid what triggers them.",
     )
     avoid: tuple[str, ...] = option(
         (),
@@ -198,7 +201,7 @@ class Options:
         "",
         Scope.RUN,
         "--only IDS",
-        "Inject only these faults of the schedule, as f1,f4.",
+        "Inject only these faults of the schedule, such as f1,f4.",
         heading=FAULTS,
         commas=True,
         in_hunts=False,
@@ -207,14 +210,14 @@ class Options:
         0.0,
         Scope.RUN,
         "--until TIME",
-        "End the load early, at this time; the faults stay as they are.",
+        "End the load at this time, without changing the schedule of faults before it.",
         in_hunts=False,
     )
     calls: str = option(
         "",
         Scope.RUN,
         "--calls NAMES",
-        "Let clients send these kinds of requests only, as KV/Put,KV/Txn.",
+        "Let clients send only these kinds of requests, such as KV/Put,KV/Txn.",
         commas=True,
         in_hunts=False,
     )
@@ -225,27 +228,28 @@ class Options:
         "The cluster and its data may be destroyed: allow all keys and cluster-wide requests.",
     )
     write_budget: float = option(
-        WRITE_BUDGET, Scope.LIMIT, "--write-budget MIB", "Write at most this much in all."
+        WRITE_BUDGET, Scope.LIMIT, "--write-budget MIB", "Write at most this many MiB to an external cluster."
     )
     shared: bool = option(
         False,
         Scope.RUN,
         "--shared",
-        "Other clients write or compact too. Implied by endpoints:.",
+        "Expect other clients to write or compact too. An endpoints: target implies this.",
         heading=CLUSTER,
     )
     allow_missing_faults: bool = option(
         False,
         Scope.RUN,
         "--allow-missing-faults",
-        "Leave out named faults that cannot be injected.",
+        "Skip a named fault that cannot be injected, instead of stopping with an error.",
         heading=FAULTS,
     )
     left_out: str = option(
         "",
         Scope.RUN,
         "--left-out NAMES",
-        "Faults to skip, or none; no other is skipped because of this machine.",
+        "Skip these faults, or none, and stop with an error if this machine cannot inject another one. "
+        "Repeat commands use it to get the same schedule on any machine.",
         heading=FAULTS,
         commas=True,
     )
@@ -253,14 +257,14 @@ class Options:
         (),
         Scope.RUN,
         "--known CODE",
-        "A finding that your store is known to have, by its code; it does not count.",
+        "Suppress violations with this code, because your store is known to have them.",
         commas=True,
     )
     bugs_of: str = option(
         "",
         Scope.RUN,
         "--bugs-of VERSION",
-        "Apply this etcd's known bugs to a store not identified as etcd.",
+        "Apply the known bugs of this etcd version to a store that is not identified as etcd.",
         validate=validators.version,
     )
     application: tuple[str, ...] = option(
@@ -273,7 +277,7 @@ class Options:
         1,
         Scope.COMMAND,
         "--copies N",
-        "Copies of COMMAND. Each has its number in GAUNTLET_COPY and as {copy}.",
+        "How many copies of COMMAND to run. Each gets its number in GAUNTLET_COPY and as {copy}.",
         validate=validators.within(1, MOST_COPIES),
     )
     ready: str = option(
@@ -289,14 +293,15 @@ class Options:
         60.0,
         Scope.COMMAND,
         "--ready-timeout TIME",
-        "How long to wait for that.",
+        "How long to wait for a copy to become ready.",
         validate=validators.positive,
     )
     locks: tuple[str, ...] = option(
         (),
         Scope.RELAY,
         "--lock NAME=PREFIX",
-        "Only the holder of this lock or election may write below PREFIX; a * in both is one object.",
+        "Check that only the holder of this lock or election writes below PREFIX. With a * in both, "
+        "each match has its own lock.",
         validate=validators.lock,
     )
     digests: bool = option(False, Scope.RELAY, "--digests", "Record digests in place of long values.")
@@ -304,7 +309,7 @@ class Options:
         1.0,
         Scope.RUN,
         "--fault-scale X",
-        "Faults, and the pauses between them, last X times as long.",
+        "Make faults, and the pauses between them, last X times as long.",
         heading=FAULTS,
         validate=validators.within(0.1, 1000),
     )
@@ -312,7 +317,8 @@ class Options:
         "",
         Scope.STARTUP,
         "--lock-delays SITES",
-        "Delay etcd where it takes locks: at a share of the sites (30%), at FILE:LINE,..., or none.",
+        "Provoke races by delaying etcd where its source takes a mutex: at a share of those places "
+        "(30%), at FILE:LINE,..., or none.",
         heading=FAULTS,
         validate=validators.lock_delays,
     )
@@ -320,7 +326,7 @@ class Options:
         0,
         Scope.STARTUP,
         "--interleaving N",
-        "Another order of simulated etcd's goroutines for this seed.",
+        "Keep the seed, but run simulated etcd's goroutines in another order.",
         heading=FAULTS,
         in_hunts=False,
     )
@@ -328,13 +334,17 @@ class Options:
         False, Scope.STARTUP, "--coverage", "Report the statements of etcd that were reached. Needs Go."
     )
     unattended: bool = option(
-        False, Scope.RUN, "--unattended", "No administrator compacts or defragments beside the workload."
+        False,
+        Scope.RUN,
+        "--unattended",
+        "Leave out the extra client that compacts, defragments and transfers the leadership.",
     )
     epoch: float = option(
         0.0,
         Scope.RUN,
         "--epoch TIME",
-        "Check a longer run in parts of this length. Else 60 s, for runs of more than two minutes.",
+        "Check the run in parts (epochs) of this length. By default, a run of more than two minutes "
+        "has epochs of 60 s.",
         validate=validators.epoch,
         in_hunts=False,
     )
@@ -356,21 +366,22 @@ class Options:
         (),
         Scope.RUN,
         "--episode EPISODE",
-        "A stimulus, actions and an audit, instead of load and faults; see docs/search/episodes.md.",
+        "Run this episode instead of load and faults: it changes the cluster's state, acts on a "
+        "member, and checks the state; see docs/search/episodes.md.",
         heading=FAULTS,
     )
     recovery: float = option(
         30.0,
         Scope.COMMAND,
         "--recovery TIME",
-        "How long the copies get after a fault to do what they did before.",
+        "How long the service may take after a fault to resume what it did before.",
         validate=validators.positive,
     )
     writer: str = option(
         "",
         Scope.COMMAND,
         "--writer COMMAND",
-        "A shell command beside the copies that is spared the faults.",
+        "A shell command that writes the keys your service reads. Faults of clients and copies spare it.",
         secret=True,
     )
     verify: str = option(
@@ -397,8 +408,8 @@ class Options:
         "",
         Scope.PERMISSION,
         "--shell COMMAND",
-        "Opens a root shell at a member, as 'ssh {host} sudo sh'. Then --faults can name kill, pause, "
-        "isolate and cut.",
+        "A command that opens a root shell on a member's host, such as 'ssh {host} sudo sh'. With it, "
+        "--faults can name kill, pause, isolate and cut.",
         paths=Paths.COMMAND,
         secret=True,
     )
@@ -406,7 +417,7 @@ class Options:
         False,
         Scope.PERMISSION,
         "--allow-quorum-loss",
-        "Inject a fault even if it takes the quorum because another member is missing.",
+        "Inject a fault even if it costs the quorum because another member is already down.",
     )
 
 

@@ -27,7 +27,7 @@ PYTEST_OPTIONS: Final = PLAN_OPTIONS | {
     "suite": _plugin_option(
         "",
         usage="--suite NAME",
-        help="Of gauntlet.workloads.suites: smoke (2 minutes, the default), standard (20) or long.",
+        help="The suite that gauntlet.workloads.suites runs: smoke (the default), standard or long.",
     ),
     "out": _plugin_option(
         "",
@@ -37,13 +37,15 @@ PYTEST_OPTIONS: Final = PLAN_OPTIONS | {
     "fail_unseen": _plugin_option(
         False,
         usage="--fail-unseen",
-        help="Fail a test that never reads a verdict that is not valid, or whose rerun replaces one.",
+        help="Fail a test that gets an invalid or unknown verdict and never reads it, or hides it by a "
+        "rerun.",
     ),
     "strict_tests": _plugin_option(
         False,
         usage="--strict-tests",
-        help="Fail a test for a verdict that is not valid and not declared by the mark gauntlet_expect, for a"
-        " crash, and for a value of its mark that it leaves unused. `gauntlet init` turns this on.",
+        help="Fail a test if it gets an invalid or unknown verdict that gauntlet_expect does not declare, "
+        "if a member crashes, or if an argument of its mark has no effect. `gauntlet init` turns this "
+        "on.",
     ),
     "first_seed": _plugin_option(
         0,

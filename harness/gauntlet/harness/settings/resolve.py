@@ -107,7 +107,7 @@ class Resolved:
                 sentences += (f"a mark overrides {key}; {why}" for key in named)
                 continue
             subject = f"{', '.join(dict.fromkeys(named))} {place}".rstrip()
-            sentences.append(f"passed over {subject}: {why}")
+            sentences.append(f"ignored {subject}: {why}")
         return sentences
 
 

@@ -68,7 +68,7 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     " The same one twice shows the noise.",
     shell_complete=offer(completion.targets),
 )
-@_sizes("--nodes", "Members of the cluster; several sizes with commas, as in all such options.", "Cluster")
+@_sizes("--nodes", "The number of members. Each value of a list is measured.", "Cluster")
 @cluster(
     "--delay", type=Duration(unit=0.001), default=_BENCH.delay, help="One-way delay of each link; 5 is 5ms."
 )
@@ -90,7 +90,7 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     help="An activity from --list, or a fault, during each load. A,B measures each; A+B runs both at once.",
     shell_complete=offer(completion.activities),
 )
-@_sizes("--in-flight", "Callers, each with one request under way.")
+@_sizes("--in-flight", "The number of concurrent requests.")
 @_list(
     "--rates",
     metavar="N,...",
@@ -99,10 +99,15 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
 )
 @_list("--rates-for", metavar="NAME,...", default=_BENCH.rates_for, help="The loads that --rates is for.")
 @load("--connections", metavar="N", default=_BENCH.connections, help="Connections, shared by all callers.")
-@load("--to", metavar="WHOM", default=_BENCH.to, help="Clients ask the leader, or all members (spread).")
+@load(
+    "--to",
+    metavar="WHOM",
+    default=_BENCH.to,
+    help="Where clients send requests: leader, or spread for all members.",
+)
 @_sizes("--keys", "Number of keys.")
-@_list("--key-size", metavar="N,...", callback=_numbers, help="Bytes of a key. Unless this is given, 15.")
-@_sizes("--value-size", "Bytes of a value. Unless this is given, `kubernetes` has 2,200.")
+@_list("--key-size", metavar="N,...", callback=_numbers, help="The size of a key in bytes; 15 by default.")
+@_sizes("--value-size", "The size of a value in bytes. The load `kubernetes` has 2,200 by default.")
 @_sizes("--watchers", "Watchers, for --load watch and --beside watchers.")
 @_sizes("--leases", "Leases, for --load lease and --beside expiry.")
 @load("--processes", metavar="N", default=_BENCH.processes, help="Processes that generate the load.")
@@ -110,19 +115,19 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     "--seed",
     metavar="N",
     default=_BENCH.seed,
-    help="Decides which keys are asked for, and whom a fault hits.",
+    help="Decides which keys are used, and which member a fault hits.",
 )
 @load(
     "--rounds",
     metavar="N",
     default=_BENCH.rounds,
-    help="Rounds of every cell; each measures every target on a new cluster.",
+    help="How often to measure each target, on a new cluster each time.",
 )
 @load(
     "--time-budget",
     type=Duration(),
-    help="Undecided cells get more rounds within this total time. Default: twice that of the first rounds;"
-    " none with --rounds.",
+    help="Add rounds to undecided comparisons until this total time is used. By default it is twice the "
+    "time of the first rounds; with --rounds, none are added.",
 )
 @load("--seconds", type=Duration(), default=_BENCH.seconds, help="Length of one measurement.")
 @load(
@@ -133,8 +138,8 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
 )
 @output("--save", metavar="FILE", type=a_file, help="Write everything that was measured, as JSON.")
 @output("--show", "again", metavar="FILE", type=a_file, help="Measure nothing, and show what --save wrote.")
-@output("--html", metavar="FILE", type=a_file, help="Write a page with curves.")
-@output("--markdown", metavar="FILE", type=a_file, help="Write a page of documentation.")
+@output("--html", metavar="FILE", type=a_file, help="Write an HTML report with charts.")
+@output("--markdown", metavar="FILE", type=a_file, help="Write the results as Markdown.")
 @output("--baseline", metavar="FILE", type=a_file, help="Compare with what --save wrote.")
 @output(
     "--threshold",
@@ -143,9 +148,11 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     callback=_share,
     help="The regression that fails a comparison with --baseline.",
 )
-@output("--fail-undecided", is_flag=True, help="Exit with 2 where a comparison with --baseline cannot tell.")
+@output("--fail-undecided", is_flag=True, help="Exit with 2 if a comparison with --baseline is undecided.")
 @result_as_json
-@output("--directory", "place", metavar="DIR", type=a_file, default=".", help="For the members' disks.")
+@output(
+    "--directory", "place", metavar="DIR", type=a_file, default=".", help="Where the members keep their data."
+)
 @option("--list", "listed", is_flag=True, help="Print the loads and activities, and exit.")
 @settings.no_config()
 def bench(
@@ -279,7 +286,7 @@ def _unused_options(plan: BenchPlan) -> list[str]:
     from gauntlet.harness.bench.cells import why_unused
 
     typed = [field.name for field in fields(plan) if settings.is_typed(field.name)]
-    return [f"passed over {option_of(name)}: {why}" for name in typed if (why := why_unused(plan, name))]
+    return [f"ignored {option_of(name)}: {why}" for name in typed if (why := why_unused(plan, name))]
 
 
 def _sensitivity(plan: BenchPlan, before: Results | None, threshold: float) -> list[str]:

@@ -27,10 +27,14 @@ SKIP = 125  # as `git bisect run` takes it
 @command()
 @click.argument("finding", metavar="FINDING", type=a_file)
 @option(
-    "--releases", metavar="A..B", default="", help="Or a list with commas. [up to the newest of its series]"
+    "--releases",
+    metavar="A..B",
+    default="",
+    help="The releases to try, as a range or a list with commas. By default, up to the newest of the "
+    "finding's series.",
 )
 @option("--checkout", metavar="DIR", type=a_file, help="Try only this checkout, for `git bisect run`.")
-@option("--fix", is_flag=True, help="With --checkout: git looks for the fix, so swap 0 and 1.")
+@option("--fix", is_flag=True, help="With --checkout: swap exit codes 0 and 1, so that git finds the fix.")
 @option("--jobs", metavar="N", type=click.IntRange(1), help="Runs at a time; one per core by default.")
 @result_as_json
 def bisect(

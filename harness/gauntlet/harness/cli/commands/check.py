@@ -105,7 +105,12 @@ class _Request:
 @as_json
 @option("--html", metavar="FILE", type=a_file, help="Write an HTML report to this file.")
 @option("--certificate", metavar="FILE", type=a_file, help="Write the evidence for the verdict to this file.")
-@option("--verify-certificate", metavar="FILE", type=a_file, help="Verify such a file against the history.")
+@option(
+    "--verify-certificate",
+    metavar="FILE",
+    type=a_file,
+    help="Verify a file that --certificate wrote against the history.",
+)
 def check(
     files: tuple[Path, ...],
     isolation: str | None,

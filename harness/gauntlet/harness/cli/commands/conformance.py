@@ -45,7 +45,12 @@ PRINTED = Path("-")  # as the file of --json
     help="The API to test: etcd, kubernetes (what an API server needs), or a file of a store's differences.",
     shell_complete=offer(completion.profiles),
 )
-@option("--draft", metavar="FILE", type=a_file, help="Write how the store differs to this new file.")
+@option(
+    "--draft",
+    metavar="FILE",
+    type=a_file,
+    help="Draft a profile of the store's differences in this new file.",
+)
 @option(
     "--area",
     "areas",
@@ -64,9 +69,21 @@ PRINTED = Path("-")  # as the file of --json
     help="Print the result as JSON, or write it to this file.",
 )
 @option("--html", metavar="FILE", type=a_file, help="Write an HTML report to this file.")
-@option("--random", metavar="N", type=int, callback=at_least_one, help="Take N generated steps, not cases.")
+@option(
+    "--random",
+    metavar="N",
+    type=int,
+    callback=at_least_one,
+    help="Send N randomly generated steps instead of running the cases.",
+)
 @plan_options("seed", group="Options", help="Seed for names and generated steps; random by default.")
-@option("--jobs", metavar="N", type=int, callback=at_least_one, help="Cases at once, on separate members.")
+@option(
+    "--jobs",
+    metavar="N",
+    type=int,
+    callback=at_least_one,
+    help="Cases to run in parallel, on separate members.",
+)
 @option("--list", "list_cases", is_flag=True, help="Print the cases and exit.")
 @plan_options(*TERMS)
 @settings.no_config()

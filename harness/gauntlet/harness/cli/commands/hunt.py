@@ -25,25 +25,37 @@ if TYPE_CHECKING:
 
 
 @click.command(cls=Wrapper)
-@option("--for", "seconds", type=Duration(positive=True), help="How long, as 90s, 30m or 2h. [10m]")
+@option(
+    "--for", "seconds", type=Duration(positive=True), help="How long to search, such as 2h; 10m by default."
+)
 @option(
     "--jobs",
     metavar="N",
     type=int,
     callback=at_least_one,
-    help="Runs at a time. [two a core; simulated: one]",
+    help="Runs in parallel. By default two per core, or one per core if they are simulated.",
 )
 @option("--first", metavar="N", type=int, help="The first seed; random by default.")
 @option("--fail-fast", is_flag=True, help="Stop at the first new finding.")
-@option("--no-shrink", is_flag=True, help="Only search.")
-@option("--dask", metavar="ADDRESS", help="Spread the runs over a dask cluster: its scheduler's address.")
+@option("--no-shrink", is_flag=True, help="Do not shrink the findings.")
+@option(
+    "--dask",
+    metavar="ADDRESS",
+    help="Spread the runs over the dask cluster whose scheduler has this address.",
+)
 @option(
     "--since",
     metavar="REF",
-    help="With a checkout: aim at what has changed since this git ref, and list what was not reached.",
+    help="For a checkout of etcd: aim at the code that has changed since this git ref, and list what "
+    "was not reached.",
 )
 @plan_options(*(name for name in FIELDS if OPTIONS[name].in_hunts), defaults=None)
-@output("--out", metavar="DIR", type=a_file, help="A new folder, or a hunt to resume. Else in gauntlet-runs.")
+@output(
+    "--out",
+    metavar="DIR",
+    type=a_file,
+    help="A new folder, or that of a hunt to resume. By default, one is made in gauntlet-runs.",
+)
 @result_as_json
 @settings.no_config()
 def hunt(

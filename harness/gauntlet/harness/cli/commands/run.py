@@ -40,7 +40,7 @@ def run_options(function: F) -> F:
             "--out",
             metavar="DIR",
             type=a_file,
-            help="An empty or new folder. Else a new one in gauntlet-runs.",
+            help="Save the run in this empty or new folder. By default, one is made in gauntlet-runs.",
         ),
         output(
             "--ui", is_flag=True, help="Follow the run on a read-only web page, which stays until Ctrl-C."
@@ -48,7 +48,7 @@ def run_options(function: F) -> F:
         output(
             "--ui-listen",
             metavar="[HOST:]PORT",
-            help="Where that page is served. Else on a free loopback port.",
+            help="Where to serve the page of --ui. By default, on a free loopback port.",
         ),
         verbose,
         result_as_json,
@@ -65,9 +65,9 @@ def run_options(function: F) -> F:
 def run(**values: Any) -> int:
     """Run a workload on a cluster under faults, check every response, and write a report.
 
-    With `-- COMMAND`, your application is the load. It gets the cluster in ETCDCTL_ENDPOINTS and as
-    {endpoints} in its arguments. It runs alone unless you give --workload, and until it exits or --duration
-    is over. With --copies or --lock that is 60 s by default if it holds a watch, a lease or a lock, and
+    With `-- COMMAND`, your service is the load, alone unless you give --workload. It gets the cluster in
+    ETCDCTL_ENDPOINTS and as {endpoints} in its arguments, and runs until it exits or --duration is over.
+    With --copies or --lock, the default duration is 60 s if it holds a watch, a lease or a lock, and
     ten minutes if not.
 
     Exit codes: 0 valid, 1 invalid, 2 unknown (the run is inconclusive), 3 the harness failed, was interrupted

@@ -36,7 +36,7 @@ dump_option = option(
     metavar="TIME",
     type=Duration(),
     multiple=True,
-    help="Save all goroutines of real etcd at this virtual time, as the report counts it.",
+    help="Save the stacks of real etcd's goroutines at this time of the report's timeline.",
 )
 
 
@@ -45,7 +45,12 @@ dump_option = option(
 @option("--first", metavar="N", type=int, help="The first seed; random by default.")
 @option("--seed", metavar="N", type=int, help="Run only this seed, and print its hash.")
 @option("--keep-going", is_flag=True, help="Collect distinct findings, not just the first.")
-@option("--shrink/--no-shrink", default=True, show_default=False, help="Shrink findings, in more runs.")
+@option(
+    "--shrink/--no-shrink",
+    default=True,
+    show_default=False,
+    help="Whether to shrink findings, which takes more runs. On by default.",
+)
 @option("--jobs", metavar="N", type=click.IntRange(1), help="Seeds in parallel; one per core by default.")
 @option("--story", is_flag=True, help="With --seed: print every state change of every member.")
 @dump_option
@@ -55,7 +60,9 @@ dump_option = option(
     help="simulated, simulated:etcd:VERSION or simulated:etcd:/path/to/checkout.",
 )
 @plan_options(*(name for name in FIELDS if name not in _LEFT_OUT), defaults=SIMULATED)
-@output("--out", metavar="DIR", type=a_file, default=RUNS, help="Where findings go, and the run of --seed.")
+@output(
+    "--out", metavar="DIR", type=a_file, default=RUNS, help="Where to save findings, or the run of --seed."
+)
 @verbose
 @result_as_json
 @settings.no_config()

@@ -73,7 +73,11 @@ class MemberCollector:
         yield gauge(name + "is_learner", "Whether this member is a learner.", float(learner))
         yield labelled(name + "id", "The member's id.", "gauge", ("server_id",), {(own,): 1})
         yield labelled(
-            name + "version", "The version it follows.", "gauge", ("server_version",), {(self._version,): 1}
+            name + "version",
+            "The etcd version that the node follows.",
+            "gauge",
+            ("server_version",),
+            {(self._version,): 1},
         )
         yield counter(name + "leader_changes_seen_total", "Leader changes seen.", node.leadership.changes)
         yield gauge(name + "proposals_committed_total", "The commit index.", node.commit_index)
@@ -81,9 +85,17 @@ class MemberCollector:
         yield gauge(name + "proposals_pending", "Proposals waiting for their result.", len(node.proposals))
         yield counter(name + "proposals_failed_total", "Proposals that timed out.", node.proposals.failed)
         yield counter(name + "slow_apply_total", "Applies slower than the limit.", tally.slow_applies)
-        yield counter(name + "slow_read_indexes_total", "Late or missing responses.", node.reads.slow)
-        yield counter(name + "read_indexes_failed_total", "Reads a new leader ended.", node.reads.failed)
-        yield gauge(name + "snapshot_apply_in_progress_total", "A snapshot.", float(node.installing))
+        yield counter(name + "slow_read_indexes_total", "Late or missing read indexes.", node.reads.slow)
+        yield counter(
+            name + "read_indexes_failed_total",
+            "Reads that failed because the leader changed.",
+            node.reads.failed,
+        )
+        yield gauge(
+            name + "snapshot_apply_in_progress_total",
+            "Whether a snapshot is being installed.",
+            float(node.installing),
+        )
         failures = {(why,): float(count) for why, count in tally.promotions.items() if why}
         yield counter(name + "learner_promote_successes", "Promotions.", tally.promotions.get("", 0))
         yield labelled(
@@ -124,7 +136,9 @@ class MemberCollector:
         machine, tally = self._node.machine, self._tally
         name = "etcd_debugging_mvcc_"
         yield gauge(name + "current_revision", "The store's revision.", machine.store.current_revision)
-        yield gauge(name + "compact_revision", "The last compaction's.", machine.store.compact_revision)
+        yield gauge(
+            name + "compact_revision", "The revision of the last compaction.", machine.store.compact_revision
+        )
         yield gauge(name + "keys_total", "Keys that exist.", machine.store.index.count(b"\x00", b"\x00"))
         yield gauge(name + "watcher_total", "Watchers.", len(machine.watches))
         yield gauge(name + "slow_watcher_total", "Watchers that are behind.", machine.watches.slow)
@@ -132,9 +146,9 @@ class MemberCollector:
         yield counter(name + "events_total", "Events sent to watchers.", tally.events)
         yield gauge(name + "total_put_size_in_bytes", "Bytes of keys and values put.", tally.put_bytes)
         yield counter(name + "db_compaction_keys_total", "Changes compacted.", tally.compacted_keys)
-        yield gauge(name + "db_compaction_last", "When, in unix time.", tally.compactions_at)
+        yield gauge(name + "db_compaction_last", "Unix time of the last compaction.", tally.compactions_at)
         yield histogram(
-            name + "db_compaction_total_duration_milliseconds", "A compaction.", tally.compaction_total
+            name + "db_compaction_total_duration_milliseconds", "Whole compactions.", tally.compaction_total
         )
         yield histogram(
             name + "db_compaction_pause_duration_milliseconds",
@@ -155,7 +169,9 @@ class MemberCollector:
         yield counter("etcd_mvcc_txn_total", "Txns of more than one operation.", tally.txns)
         sizes = machine.backend.sizes()
         yield gauge("etcd_mvcc_db_total_size_in_bytes", "The database's size.", sizes.file)
-        yield gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Without free pages.", sizes.in_use)
+        yield gauge(
+            "etcd_mvcc_db_total_size_in_use_in_bytes", "The database's size without free pages.", sizes.in_use
+        )
         yield histogram(
             "etcd_disk_backend_snapshot_duration_seconds", "Snapshots for clients.", tally.client_snapshots
         )
@@ -198,7 +214,11 @@ class MemberCollector:
         name = "etcd_debugging_server_watch_send_loop_"
         for suffix, words, times in (
             ("watch_stream_duration_seconds", "Sending events.", tally.watch_sends),
-            ("watch_stream_duration_per_event_seconds", "The same by event.", tally.watch_sends_per_event),
+            (
+                "watch_stream_duration_per_event_seconds",
+                "Sending events, per event.",
+                tally.watch_sends_per_event,
+            ),
             ("control_stream_duration_seconds", "Responses to requests.", tally.watch_controls),
             ("progress_duration_seconds", "Sending progress notes.", tally.watch_progress),
         ):
@@ -222,16 +242,18 @@ class MemberCollector:
         yield histogram("etcd_disk_backend_commit_duration_seconds", "Commits.", disk.commit)
         name = "etcd_debugging_disk_backend_commit_"
         yield histogram(name + "spill_duration_seconds", "Building a commit's pages.", disk.commit_spill)
-        yield histogram(name + "write_duration_seconds", "Writing and syncing them.", disk.commit_write)
+        yield histogram(name + "write_duration_seconds", "Writing and syncing a commit.", disk.commit_write)
         yield gauge("etcd_mvcc_db_open_read_transactions", "Readers of the database file.", disk.open_reads)
-        yield gauge("etcd_disk_defrag_inflight", "Whether it is defragmented.", disk.defragmenting)
+        yield gauge("etcd_disk_defrag_inflight", "Whether a defragmentation runs.", disk.defragmenting)
         name = "etcd_debugging_snap_save_"
         yield histogram(name + "marshalling_duration_seconds", "Encoding a snapshot.", disk.snapshot_encode)
         yield histogram(name + "total_duration_seconds", "Saving a snapshot.", disk.snapshot_save)
         yield histogram("etcd_snap_fsync_duration_seconds", "Syncing a snapshot.", disk.snapshot_fsync)
         name = "etcd_snap_db_"
-        yield histogram(name + "fsync_duration_seconds", "Syncing a received one.", disk.received_fsync)
-        yield histogram(name + "save_total_duration_seconds", "Saving a received one.", disk.received_save)
+        yield histogram(name + "fsync_duration_seconds", "Syncing a received snapshot.", disk.received_fsync)
+        yield histogram(
+            name + "save_total_duration_seconds", "Saving a received snapshot.", disk.received_save
+        )
 
     def _network(self) -> Iterable[Metric]:
         own = f"{self._node.config.member_id:x}"
