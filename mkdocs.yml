@@ -65,7 +65,6 @@ plugins:
             show_source: false
 
 hooks:
-  - scripts/site_reference.py
   - scripts/site_links.py
 
 nav:
@@ -75,6 +74,7 @@ nav:
       - start/installation.md
       - start/read-a-report.md
       - What a verdict means: start/verdicts.md
+      - Troubleshooting: start/troubleshooting.md
 
   - Test:
       - test/test-a-cluster-in-ci.md
@@ -102,7 +102,8 @@ nav:
 
   - Reference:
       - Command line: reference/cli.md
-      - Runs and settings: reference/runs.md
+      - Settings: reference/settings.md
+      - Runs: reference/runs.md
       - Targets: reference/targets.md
       - Member settings: reference/member-settings.md
       - Workloads: reference/workloads.md
@@ -116,6 +117,7 @@ nav:
       - Conformance: reference/conformance.md
       - pytest plugin: reference/pytest.md
       - reference/suites.md
+      - Glossary: reference/glossary.md
       - Python API:
           - reference/python/index.md
           - reference/python/testing.md

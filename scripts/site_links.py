@@ -3,6 +3,8 @@
 MkDocs checks links and anchors between pages. This adds the Markdown files at the top of the repository as
 pages, links a page that is named by its path (as help texts do), checks the links of README.md, and refuses
 anything that a page would load from another host. A warning fails the strict build.
+
+A link to a file outside docs, such as a source file, works only in a clone. The site shows its text alone.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from mkdocs.structure.pages import Page
 
 TOP = Path(__file__).resolve().parent.parent
 LOCAL_LINK = re.compile(r"\]\((?!\w+:|#)([^)#]+)(?:#([^)]+))?\)")
+UPWARD_LINK = re.compile(r"\[([^][\n]+)\]\((\.\./[^)#]+)[^)]*\)")
 # Code and links match first, and so stay as they are.
 NAMED_PAGE = re.compile(
     r"(?s:```.*?```)|^ {4}.*|`[^`\n]+`|\[[^]\n]*\]\(.*?\)|(?<![\w/])docs/([\w/-]+\.md)", re.M
@@ -36,6 +39,13 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     here = posixpath.dirname(page.file.src_uri) or "."
+
+    def within_the_site(link: re.Match[str]) -> str:
+        """A link to a missing file stays, so that MkDocs reports it."""
+        target = (TOP / "docs" / here / link[2]).resolve()
+        return link[1] if target.exists() and not target.is_relative_to(TOP / "docs") else link[0]
+
+    markdown = UPWARD_LINK.sub(within_the_site, markdown)
     return NAMED_PAGE.sub(
         lambda found: f"[{found[0]}]({posixpath.relpath(found[1], here)})" if found[1] else found[0], markdown
     )

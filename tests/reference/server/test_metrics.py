@@ -307,7 +307,8 @@ def test_every_name_of_upstream_is_there_or_explained(
     fetch(cluster.endpoints[0], "/v3/kv/range", "POST", '{"key":"YQ=="}')
     page = fetch(cluster.endpoints[0], "/metrics")[1]
     shown = set(re.findall(r"^# TYPE (\S+)", page, re.MULTILINE))
-    explained = set(re.findall(r"`((?:etcd|os|go|grpc)_[a-z0-9_]+)`", DOCUMENT.read_text(encoding="utf-8")))
+    by_hand = re.sub(r"(?s)<!-- Generated.*?<!-- End -->", "", DOCUMENT.read_text(encoding="utf-8"))
+    explained = set(re.findall(r"`((?:etcd|os|go|grpc)_[a-z0-9_]+)`", by_hand))
     missing = sorted(upstream - shown - explained)
     assert not missing, missing
 
