@@ -312,7 +312,7 @@ def test_errors_stand_by_code_and_member(tmp_path: Path) -> None:
 def test_an_unknown_verdict_says_what_the_machine_had_to_do(tmp_path: Path) -> None:
     run = make_run(tmp_path / "run", operations(50), "unknown")
     add_logs(run)
-    assert "The machine: 2 cores, load average 9.5 at the begin." in page_of(run).text
+    assert "The machine: 2 cores, load average 9.5 at the start." in page_of(run).text
 
 
 @pytest.mark.integration
@@ -437,8 +437,9 @@ def test_records_without_a_duration_are_not_on_the_latency_chart(tmp_path: Path,
     records = operations(50)
     turn(records[10], "unknown", code="CANCELLED", message="")
     records[10]["return_ns"] = None
-    expected = points(load_run(make_run(tmp_path / "timed", records[:10] + records[11:])), [], share)
-    expected["shown"]["without_duration"] = 4
+    records[11]["return_ns"] = records[11]["call_ns"] + 2
+    expected = points(load_run(make_run(tmp_path / "timed", records[:10] + records[12:])), [], share)
+    expected["shown"]["without_duration"] = 5
     run = load_run(make_run(tmp_path / "all", records + observer_messages(50, 3)))
     assert points(run, [10, 51], share) == expected
 

@@ -49,5 +49,7 @@ def about(run: RunFiles) -> str:
         " return. Invalid: no such order exists. Unknown: not decided, or too little evidence; never a pass.",
         times,
     ]
+    if run.results.stats.get("probes"):
+        items.append("Probes are requests that Gauntlet sends beside the workload. They are checked too.")
     listed = "".join(f"<li>{text(item)}</li>" for item in items)
     return f'<section><h2>What this page shows</h2><ul class="about">{listed}</ul></section>'

@@ -39,6 +39,7 @@ CELLS_PER_DECADE = 8
 RATE_BINS = 240
 DENSITY_BINS = 1_200
 LEAST_BIN_NS = 500_000_000
+LEAST_DURATION_NS = 1_000  # In simulated time, a call that fails at once still takes a few ns.
 OUTCOMES = ("ok", "failed", "unknown")
 COUNTED_NS = 1_000_000  # how long a line or an event is drawn where a history has no clock times
 LONGEST_NAME = 60  # characters of a key in the charts
@@ -104,7 +105,7 @@ class Log:
 
     def has_duration(self, index: int) -> bool:
         """Returns False for a message on a stream, and for a call that never returned or took no time."""
-        return self.end[index] > self.call[index]
+        return self.end[index] - self.call[index] >= LEAST_DURATION_NS
 
     def indices(self, ids: Iterable[int]) -> list[int]:
         wanted = set(ids)
@@ -237,7 +238,7 @@ def _cells(run: RunFiles) -> Record:
     log, width = run.history, run.span_ns // CELL_COLUMNS + 1
     counts: dict[tuple[int, int], int] = {}
     for outcome, call, end in zip(log.outcome, log.call, log.end, strict=True):
-        if outcome == 0 and end > call:
+        if outcome == 0 and end - call >= LEAST_DURATION_NS:
             cell = call // width, int(math.log10(max(1, (end - call) // 1000)) * CELLS_PER_DECADE)
             counts[cell] = counts.get(cell, 0) + 1
     return {

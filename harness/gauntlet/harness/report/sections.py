@@ -62,7 +62,7 @@ def _parts(run: RunFiles) -> str:
 def _numbers(run: RunFiles) -> str:
     log, probes = run.history, run.results.stats.get("probes")
     shown = [
-        (f"{len(log):,}", f"operations, {probes:,} by Gauntlet itself" if probes else "operations"),
+        (f"{len(log):,}", f"operations, {probes:,} of them probes" if probes else "operations"),
         (f"{log.outcome.count(0):,}", "succeeded"),
         (f"{len(log.clients.known):,}", "clients" if run.source else "clients and streams"),
         (f"{len(log.keys.known):,}", "keys"),

@@ -86,11 +86,15 @@ def _of_the_verdict(run: RunFiles) -> Lead:
     return Lead(verdict, meaning, reasons[0] if reasons else meaning, reasons[1:])
 
 
+def _at(when: str) -> str:
+    return "at the start" if when == "begin" else f"at the {when}"
+
+
 def machine_words(run: RunFiles) -> str:
     """What the machine had to do besides; empty where nobody wrote it down."""
     if not (begin := run.members.machine.get("begin")):
         return ""
-    load = ", ".join(f"{each.load[0]:.1f} at the {when}" for when, each in run.members.machine.items())
+    load = ", ".join(f"{each.load[0]:.1f} {_at(when)}" for when, each in run.members.machine.items())
     return f"The machine: {begin.cores} core{'' if begin.cores == 1 else 's'}, load average {load}."
 
 
@@ -98,7 +102,7 @@ def machine_facts(run: RunFiles) -> list[tuple[str, object]]:
     facts: dict[str, object] = {}
     for when, each in run.members.machine.items():
         load = ", ".join(f"{value:.1f}" for value in each.load)
-        facts |= {"cores": each.cores, f"load at the {when}": f"{load} (1, 5, 15 minutes)"}
+        facts |= {"cores": each.cores, f"load {_at(when)}": f"{load} (1, 5, 15 minutes)"}
     return list(facts.items())
 
 
