@@ -162,7 +162,7 @@ class MoveLeader(Repeated):
         return f"{leader} led, and then {successor}"
 
     def words(self) -> str:
-        return f"leadership moved to {self.who}"
+        return f"leadership moved {'among' if len(self.members) > 1 else 'to'} {self.who}"
 
 
 class NoSpace(AdminFault):
