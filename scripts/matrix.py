@@ -2,7 +2,6 @@
 
     python scripts/matrix.py              # all of it; an hour at most; goes on where it was interrupted
     python scripts/matrix.py kine t4      # these only, printed and not written
-    python scripts/matrix.py profiled     # only the section on kine under its profile, written
 
 Programs that are not there are built into the cache, the way their projects say: by Go, or by npm. Debian's
 package `postgresql` must be installed. The page says what was seen, and gives no reasons but the traits that
@@ -20,7 +19,7 @@ import socket
 import subprocess
 import sys
 import tempfile
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -31,7 +30,6 @@ from typing import Any
 from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import PROFILES, REGISTRY, Case
 from gauntlet.harness.conformance.draft import drafted
-from gauntlet.harness.conformance.report import cause_of
 from gauntlet.harness.conformance.runner import Result, Status, run_suite
 from gauntlet.harness.plan import NotPossible
 from gauntlet.harness.settings.profile import Profile
@@ -44,10 +42,8 @@ PAGE = Path(__file__).resolve().parent.parent / "docs" / "evidence" / "matrix.md
 SECONDS = 3.0  # of load, for each workload
 SEED = 1
 PROFILED_SECONDS = 30.0
-PROFILED = "\n## kine under its profile\n"  # the page's last section
 TRIES = 1  # more, for what failed: a slow machine fails what waits, a store what it always fails
 FAILED = (Status.FAIL, Status.KNOWN)
-WORDS = {Verdict.VALID: "yes", Verdict.INVALID: "**no**", Verdict.UNKNOWN: "-"}
 GO = {"kine": "github.com/k3s-io/kine", "t4": "github.com/t4db/t4/cmd/t4"}
 assert cases.__name__  # importing them enters them in the table
 
@@ -57,12 +53,16 @@ class Store:
     name: str
     version: str
     target: str  # with {program} for one that is installed here
-    alone: str = ""  # how a single member is started, where that differs
     jobs: int = 2  # cases at a time
 
     @property
     def title(self) -> str:
         return f"{self.name} {self.version}".strip()
+
+    @property
+    def is_partial(self) -> bool:
+        """Whether the store offers only a part of etcd's API, and so needs a profile for a run."""
+        return self.target.startswith("command:")
 
 
 KINE_DEFAULTS = (  # which an endpoint with a path of its own would drop
@@ -88,14 +88,10 @@ STORES = (
     Store(
         "antietcd",
         "1.3.1",
-        f"{ANTIETCD} --node_id {{{{name}}}} --cluster_key gauntlet --cluster {{{{cluster}}}}",
         ANTIETCD,
         jobs=8,  # most of its time goes into waiting for responses that never come
     ),
 )
-
-CAUSES = 8  # that are shown for each store
-LONGEST = 150  # characters of each
 
 
 def program(store: Store) -> Path:
@@ -127,26 +123,25 @@ def measure(store: Store, folder: Path) -> dict[str, Any]:
         kept.write_text(json.dumps(found, indent=1), encoding="utf-8")
 
     installed = program(store) if "{program}" in store.target else ""
-    target, alone = (each.format(program=installed) for each in (store.target, store.alone or store.target))
+    target = store.target.format(program=installed)
     lines: dict[str, list[str]] = found.get("cases", {})
     tries = found.get("tries", 0)
     while tries <= TRIES:
         settled = {name for name, (_, status, _) in lines.items() if status != Status.FAIL.value}
         again = [case for case in REGISTRY.all() if case.name not in settled]
-        lines |= {result.case.name: _line(result) for result in _ask(alone, again, store.jobs)}
+        lines |= {result.case.name: _line(result) for result in _ask(target, again, store.jobs)}
         keep("cases", lines)
         keep("tries", tries := tries + 1)
+    if store.is_partial:
+        if "profiled" not in found:
+            keep("profiled", profiled_rows(store, target, folder))
+        return found
     plan = {"target": target, "faults": "none", "rate": 150.0, "clients": 6, "timeout": 5.0, "seed": SEED}
     with SharedCluster(folder / "members") as shared:
         for name in (kind.name() for kind in BUILT_IN if kind.name() not in found):
             verdict, said = _serve(shared, {**plan, "workload": name}, folder / "runs")
             print(f"{store.title}, {name}: {verdict.value} {said}", file=sys.stderr)
             keep(name, [verdict.value, said])
-    if "profile" not in found:
-        suite = partial(run_suite, alone, seed=SEED, jobs=2)
-        profile, outcome = asyncio.run(drafted(suite, REGISTRY.select(["kubernetes"]), Profile("kubernetes")))
-        keep("traits", profile.traits)
-        keep("profile", len(outcome.results) - len(profile.accepted))
     return found
 
 
@@ -180,82 +175,66 @@ def share(lines: Iterable[Sequence[str]], areas: Sequence[str]) -> str:
     return f"{counts[Status.PASS]}, {failed}, {counts.total() - counts[Status.PASS] - failed}"
 
 
-def failures(row: Mapping[str, Any]) -> dict[str, str]:
-    """Name of a case or workload -> what was said."""
-    found = {name: said for name, (_, status, said) in row["cases"].items() if Status(status) in FAILED}
-    for kind in BUILT_IN:
-        verdict, said = row[kind.name()]
-        if Verdict(verdict) is Verdict.INVALID:
-            found[kind.name()] = said
-    return found
+def table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    return "\n".join(f"| {' | '.join(row)} |" for row in (heads, ["---"] * len(heads), *rows))
 
 
-def causes(row: Mapping[str, Any]) -> Iterator[str]:
-    """What failed most often, each with the first case or workload that showed it."""
-    said = failures(row)
-    alike: dict[str, list[str]] = defaultdict(list)
-    for name, text in said.items():
-        alike[cause_of(text)].append(name)
-    largest = sorted(alike.values(), key=len, reverse=True)
-    for first, *others in largest[:CAUSES]:
-        text = re.sub(r" \(to .*|conformance/\S*?/\S*?/", "", said[first]).replace("`", "'")
-        shown = f"`{text[:LONGEST]}{'...' * (len(text) > LONGEST)}`"
-        yield f"- {shown} (`{first}`{f' and {len(others)} more' * bool(others)})"
-    if rest := sum(map(len, largest[CAUSES:])):
-        yield f"- {rest} others"
+def conformance_table(rows: Mapping[Store, dict[str, Any]]) -> str:
+    """Returns the counts of each store for each API as a whole, and then for each area of etcd's API."""
+    groups = {f"**{api}**": areas for api, areas in PROFILES.items()}
+    groups |= {f"`{area}`": (area,) for area in PROFILES["etcd"]}
+    cells = [
+        [title, *(share(row["cases"].values(), areas) for row in rows.values())]
+        for title, areas in groups.items()
+    ]
+    return table(["API or area", *(store.title for store in rows)], cells)
+
+
+def complete_row(store: Store, row: Mapping[str, Any]) -> list[str]:
+    """Returns the cells for a store with the whole API: its workloads' verdicts, and the cases that fail."""
+    verdicts = {kind.name(): Verdict(row[kind.name()][0]) for kind in BUILT_IN}
+    others = [
+        f"`{name}` is {verdict.value}" for name, verdict in verdicts.items() if verdict != Verdict.VALID
+    ]
+    workloads = "; ".join([f"{len(verdicts) - len(others)} of {len(verdicts)}", *others])
+    known = [name for name, (_, status, _) in row["cases"].items() if Status(status) is Status.KNOWN]
+    failed = [name for name, (_, status, _) in row["cases"].items() if Status(status) is Status.FAIL]
+    return [store.title, workloads, _as_code(known), _as_code(failed)]
 
 
 def page(rows: Mapping[Store, dict[str, Any]]) -> str:
-    lines = [
+    paragraphs = [
         "# Stores compared",
-        "",
-        "Made by `python scripts/matrix.py`. Every store ran as Gauntlet starts it"
-        " ([Targets](../reference/targets.md)), unchanged and with nothing in between, and got the same cases"
-        " ([Conformance](../reference/conformance.md)) and workloads.",
-        "",
+        "This page shows how much of etcd's API each store serves correctly. `python scripts/matrix.py`"
+        " writes it. Every store runs unchanged, as [a target](../reference/targets.md).",
         "kine, T4 and antietcd do not claim all of etcd's API. A failure says that a client would notice the"
-        " difference, not that the store has a bug. kine runs on SQLite with its default parameters.",
-        "",
+        " difference, not that the store has a bug. kine runs on SQLite, unless a row says otherwise.",
         "## Conformance",
-        "",
-        "Cases that passed, that failed, and that are not offered: the store says that it has no such call,"
-        " or its version lacks the feature. Known bugs of a release count as failed.",
-        "",
-        "| store | " + " | ".join(PROFILES) + " |",
-        "|---" * (len(PROFILES) + 1) + "|",
-    ]
-    for store, row in rows.items():
-        shares = " | ".join(share(row["cases"].values(), areas) for areas in PROFILES.values())
-        lines.append(f"| {store.title} | {shares} |")
-    lines += [
-        "",
-        "The [traits](../reference/conformance.md#profiles) that probes show, and the Kubernetes cases that"
-        " do not fail under a profile with them:",
-        "",
-        "| store | traits | Kubernetes |",
-        "|---|---|---|",
-        *(
-            f"| {store.title} | {', '.join(f'`{each}`' for each in row['traits'])} | {row['profile']} |"
-            for store, row in rows.items()
+        "Each cell counts the [conformance cases](../reference/conformance.md) that **pass, fail, and are not"
+        " offered**. A case is not offered if the store says that it has no such call, or its version lacks"
+        " the feature. A case that fails gets a second try. Known bugs of a release count as failed, and no"
+        " profile applies. To see why cases fail, run `gauntlet conformance` with `--target` and `--area`.",
+        conformance_table(rows),
+        "## Stores with the whole API",
+        f"Each [workload](../reference/workloads.md) runs for {SECONDS:g} seconds, without faults, and once"
+        " more for twice as long if that proves nothing. In these runs, the"
+        " [known bugs](../start/verdicts.md#known-bugs) of an etcd release are suppressed.",
+        table(
+            ["store", "valid workloads", "cases that fail for a known bug", "other cases that fail"],
+            [complete_row(store, row) for store, row in rows.items() if not store.is_partial],
         ),
-        "",
-        "## Workloads",
-        "",
-        f"{SECONDS:g} seconds of each, without faults or a profile. **yes**: served, with no violation;"
-        " **no**: a response violates a guarantee; **-**: most of its calls are refused."
-        " A store may serve only a part: `lock` also locks by txns, and `membership` changes no members of a"
-        " single-member store. Known bugs of an etcd release are suppressed.",
-        "",
-        "| workload | " + " | ".join(store.title for store in rows) + " |",
-        "|---" * (len(rows) + 1) + "|",
+        "## Partial stores under a profile",
+        "A [profile](../reference/conformance.md#profiles) lists a store's traits, which are the ways in"
+        " which it differs from etcd by design. Each store gets the profile that"
+        " `--profile kubernetes --draft` writes. One member then runs the workload `kubernetes` for"
+        f" {PROFILED_SECONDS:g} seconds, and is killed now and then. No violation is suppressed."
+        " [Findings](findings.md#in-other-stores) has the causes of kine's.",
+        table(
+            ["store", "traits", "Kubernetes cases that pass", "run", "codes of its violations"],
+            [cells for row in rows.values() for cells in row.get("profiled", [])],
+        ),
     ]
-    for kind in BUILT_IN:
-        cells = " | ".join(WORDS[Verdict(row[kind.name()][0])] for row in rows.values())
-        lines.append(f"| `{kind.name()}` | {cells} |")
-    lines += ["", "## What fails"]
-    for store, row in rows.items():
-        lines += ["", f"### {store.title}", "", *(list(causes(row)) or ["Nothing."])]
-    return "\n".join(lines) + "\n"
+    return "\n\n".join(paragraphs) + "\n"
 
 
 @contextmanager
@@ -290,49 +269,33 @@ def under_its_profile(target: str, folder: Path) -> list[str]:
     settings = Settings.of({"target": target, "profile": str(path), "faults": "kill", **load})
     result = run_once(settings, folder / "runs")
     codes = sorted({finding["code"] for check in result.record.checks for finding in check.findings})
-    failed = [name.removeprefix("kubernetes.") for name in profile.accepted]
     passed = f"{outcome.count(Status.PASS)} of {len(outcome.results)}"
-    return [_as_code(profile.traits), passed, _as_code(failed), result.verdict.value, _as_code(codes)]
+    return [_as_code(profile.traits), passed, result.verdict.value, _as_code(codes)]
 
 
 def _as_code(names: Iterable[str]) -> str:
-    return ", ".join(f"`{name}`" for name in names)
+    return ", ".join(f"`{name}`" for name in names) or "none"
 
 
-def profiled_section(folder: Path) -> str:
-    """Measures kine on both of its databases, and returns that section of the page."""
-    kine = next(store for store in STORES if store.name == "kine")
-    on_sqlite = kine.target.format(program=program(kine))
-    with postgresql() as url:
-        on_postgresql = re.sub(r"sqlite://\S+", f"{url}/kine{{port}}?sslmode=disable", on_sqlite)
-        targets = {"SQLite": on_sqlite, "PostgreSQL": on_postgresql}
-        rows = [[database, *under_its_profile(target, folder)] for database, target in targets.items()]
-    lines = [
-        PROFILED,
-        f"{kine.title} gets the profile that `--profile kubernetes --draft` writes, and then a run of"
-        f" {PROFILED_SECONDS:g} seconds with concurrent writers and kills. No code is suppressed."
-        " [Findings](findings.md#in-other-stores) has the causes.",
-        "",
-        "| database | traits | cases that pass | cases that fail | run | codes |",
-        "|---|---|---|---|---|---|",
-        *(f"| {' | '.join(row)} |" for row in rows),
-    ]
-    return "\n".join(lines) + "\n"
+def profiled_rows(store: Store, target: str, folder: Path) -> list[list[str]]:
+    """Measures a partial store under its profile. kine gets a second row, for PostgreSQL."""
+    rows = [[store.title, *under_its_profile(target, folder)]]
+    if store.name == "kine":
+        with postgresql() as url:
+            on_postgresql = re.sub(r"sqlite://\S+", f"{url}/kine{{port}}?sslmode=disable", target)
+            rows.append([f"{store.title} on PostgreSQL", *under_its_profile(on_postgresql, folder)])
+    return rows
 
 
 def main(wanted: Sequence[str]) -> int:
     chosen = [each for each in STORES if not wanted or any(word in each.title.lower() for word in wanted)]
     folder = Path(tempfile.gettempdir(), "gauntlet-matrix")
     folder.mkdir(exist_ok=True)
-    if list(wanted) == ["profiled"]:
-        others = PAGE.read_text(encoding="utf-8").partition(PROFILED)[0]
-        PAGE.write_text(others + profiled_section(folder), encoding="utf-8")
-        return 0
     rows = {store: measure(store, folder) for store in chosen}
     if wanted:
         print(page(rows))
         return 0
-    PAGE.write_text(page(rows) + profiled_section(folder), encoding="utf-8")
+    PAGE.write_text(page(rows), encoding="utf-8")
     for store in chosen:  # or the next time would tell the same, whatever has changed
         (folder / f"{store.title}.json").unlink()
     return 0

@@ -4,7 +4,7 @@
 
 Builds porcupine from its Go module in a temporary folder, judges the same histories with it and with our
 kernels (the native one where it is installed) and prints times, ratios, machine and versions: first of whole
-processes, from file to verdict, and then of the search alone. The kernels take turns for some rounds.
+processes, from file to verdict, and then the growth of the search with the length of a history.
 `--page` writes the results between the page's two marks.
 """
 
@@ -16,25 +16,20 @@ import json
 import math
 import os
 import platform
-import statistics
 import sys
 import tempfile
 import time
-from collections.abc import Callable
-from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 
 import from_files
 import theirs
 import tracks
-from common import GIVE_UP, child, peak, resident, shown
+from common import child, peak, resident, shown
 from gauntlet.harness.report.chart import Panel, draw
-from porcupine import Budget, KernelError, Result, check
-from porcupine.kernel import Kernel, choose
+from porcupine import Budget, KernelError, check
+from porcupine.kernel import choose
 from porcupine.models import by_name
 
-ENOUGH = 2.0  # seconds of repeats for one history in one round
 SIZES = (1_000, 3_000, 10_000, 30_000, 100_000, 300_000)
 GROWTH_SECONDS = {"go": 5.0, "python": 30.0, "native": 30.0}  # the next size is left out after so long
 GROWTH_GIVE_UP = 120.0
@@ -42,153 +37,28 @@ LOST = ", 1 % unknown"  # of a kernel's name: the growth with so many operations
 GO_MOST = 30_000  # its bitsets grow with the square: 100,000 operations are over a gigabyte
 BEGIN, END = "<!-- results: begin -->", "<!-- results: end -->"
 
-GO, NATIVE, FULL, PYTHON = "Go", "native", "native, check()", "pure Python"
-
-
-@dataclass
-class Timing:
-    """Best seconds of each history, by who judged it."""
-
-    track: tracks.Track
-    seconds: dict[str, dict[str, float]] = field(default_factory=dict)
-
-    def note(self, who: str, case: str, seconds: float) -> None:
-        best = self.seconds.setdefault(who, {})
-        best[case] = min(seconds, best.get(case, math.inf))
-
-    def best(self, who: str, case: str) -> float | None:
-        return self.seconds.get(who, {}).get(case)
-
-    def total(self, who: str) -> float:
-        return sum(self.seconds[who].values())
-
-    def mean(self, who: str) -> float:
-        return statistics.geometric_mean(self.seconds[who].values())
-
-
-def judge(case: tracks.Case, kernel: str, seconds: float = GIVE_UP) -> Result:
-    budget = Budget(seconds=seconds)
-    model = by_name(case.model)
-    return check(
-        case.history,
-        model,
-        budget=budget,
-        clock=time.monotonic,
-        explained=False,
-        first_failure=True,
-        kernel=kernel,
-    )
-
-
-def verdict_only(native: Kernel, case: tracks.Case) -> str:
-    columns = native.columns(case.history)
-    deadline = time.monotonic() + GIVE_UP
-    judged = native.native.check(
-        columns, case.model, threads=0, clock=time.monotonic, deadline=deadline, verdict_only=True
-    )
-    return str(judged.verdict)
-
-
-def timed(run: Callable[[], str], wanted: str, repeats: int, name: str) -> float:
-    best, begun = math.inf, time.perf_counter()
-    gc.collect()
-    gc.disable()
-    try:
-        for repeat in range(repeats):
-            if repeat and time.perf_counter() - begun > ENOUGH:
-                break
-            started = time.perf_counter()
-            verdict = run()
-            best = min(best, time.perf_counter() - started)
-            if verdict == "unknown":
-                return math.inf
-            if verdict != wanted:
-                raise SystemExit(f"{name}: {verdict}, but it is {wanted}")
-    finally:
-        gc.enable()
-    return best
-
-
-def measure(every: list[tracks.Track], program: Path, rounds: int, native: Kernel | None) -> list[Timing]:
-    timings = [Timing(track) for track in every]
-    gc.freeze()  # the histories need not be looked at before every measurement
-    for number in range(rounds):
-        for timing in timings:
-            track = timing.track
-            print(f"round {number + 1}: {track.name}", file=sys.stderr, flush=True)
-            for who, run in _ours(native):
-                for case in track.cases:
-                    seconds = timed(partial(run, case), case.verdict, track.repeats, case.name)
-                    timing.note(who, case.name, seconds)
-            again = [case for case in track.cases if timing.best(GO, case.name) != math.inf]
-            for answer in theirs.run(program, [_for_go(case, track.repeats) for case in again]):
-                case = next(each for each in track.cases if each.name == answer["name"])
-                given_up = answer["verdict"] == "unknown"
-                if not given_up and answer["verdict"] != case.verdict:
-                    raise SystemExit(f"Go, {case.name}: {answer['verdict']}, but it is {case.verdict}")
-                timing.note(GO, case.name, math.inf if given_up else answer["seconds"])
-    return timings
-
-
-def _ours(native: Kernel | None) -> list[tuple[str, Callable[[tracks.Case], str]]]:
-    runs: list[tuple[str, Callable[[tracks.Case], str]]] = []
-    if native is not None:
-        runs.append((NATIVE, partial(verdict_only, native)))
-        runs.append((FULL, lambda case: judge(case, "native").verdict.value))
-    runs.append((PYTHON, lambda case: judge(case, "python").verdict.value))
-    return runs
-
-
-def _for_go(case: tracks.Case, repeats: int) -> dict[str, object]:
-    calls = theirs.neutral(case.history)
-    limits = {"repeats": repeats, "enough": ENOUGH, "seconds": GIVE_UP}
-    return {"name": case.name, "model": case.model, **limits, "calls": calls}
-
-
-def table(timings: list[Timing]) -> list[str]:
-    whos = [who for who in (GO, NATIVE, FULL, PYTHON) if who in timings[0].seconds]
-    head = [
-        "track",
-        *(f"{who}" if who == GO else f"{who} (times faster than Go)" for who in whos),
-    ]
-    rows = [head, ["---"] * len(head)]
-    for timing in timings:
-        if len(timing.track.cases) > 1:
-            rows.append(_row(timing.track.name + ", geometric mean", timing.mean, whos))
-            rows.append(_row(timing.track.name + ", in all", timing.total, whos))
-        else:
-            rows.append(_row(timing.track.name, timing.total, whos))
-    return ["| " + " | ".join(row) + " |" for row in rows]
-
-
-def _row(name: str, value: Callable[[str], float], whos: list[str]) -> list[str]:
-    cells = [name]
-    go = value(GO)
-    for who in whos:
-        own = value(who)
-        if who == GO:
-            cells.append(shown(own))
-        else:
-            ratio = "more" if math.isinf(go) else f"{go / own:.1f}x"
-            cells.append(f"{shown(own)} ({ratio})")
-    return cells
-
 
 def one_size(who: str, size: int, program: str) -> dict[str, float]:
     """Judge a simulated history of that size; run in a process of its own, for its memory."""
     who, lost, _ = who.partition(LOST)
     history = tracks.simulate(7, size, unknown=0.01 if lost else 0)
-    case = tracks.Case(str(size), "cas-register", history, "valid")
     if who == "go":
-        answer = theirs.run(Path(program), [_for_go(case, 1)])[0]
-        seconds = math.inf if answer["verdict"] == "unknown" else answer["seconds"]
+        answer = theirs.run(Path(program), history, GROWTH_GIVE_UP)
+        seconds = answer["seconds"] if answer["valid"] else math.inf
         return {"seconds": seconds, "bytes": float(answer["bytes"])}
     if who == "native":
         choose("native").columns(history)
     gc.collect()
     before = resident()
     started = time.perf_counter()
-    result = judge(case, who, GROWTH_GIVE_UP)
+    result = check(
+        history,
+        by_name("cas-register"),
+        budget=Budget(seconds=GROWTH_GIVE_UP),
+        clock=time.monotonic,
+        explained=False,
+        kernel=who,
+    )
     took = time.perf_counter() - started
     if result.verdict != "valid":
         took = math.inf
@@ -263,28 +133,18 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as folder:
         try:
             program = theirs.build(Path(folder))
-            every = tracks.recorded(theirs.module()) + tracks.unknown_half()
         except theirs.MissingError as error:
             raise SystemExit(str(error)) from error
         ours = ["python"] + (["native"] if native is not None else [])
         whole = from_files.table(program, theirs.module(), ours, 1 if chosen.quick else 2 * chosen.rounds - 1)
-        timings = measure(every, program, 1 if chosen.quick else chosen.rounds, native)
         kernels = f"porcupine-py {native.name if native else 'without the native kernel'}"
         lines = [f"{machine()}; {theirs.version()}; {kernels}.", "", "### From file to verdict", "", *whole]
-        lines += [
-            "",
-            "### The search alone",
-            "",
-            "No user gets these ratios: they leave out starting and reading.",
-            "",
-            *table(timings),
-        ]
         if not chosen.no_growth:
             whos = ["go", *ours, *(who + LOST for who in ours)]
             curves = growth(program, whos, 10_000 if chosen.quick else SIZES[-1])
             lines += [
                 "",
-                "A valid compare-and-swap register, 10 clients, five values, all answered or 1 % unknown:",
+                "### Growth with the length of a history",
                 "",
                 *growth_table(curves),
             ]

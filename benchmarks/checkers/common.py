@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import json
-import math
 import resource
 import subprocess
 import sys
 from pathlib import Path
-
-GIVE_UP = 20.0  # seconds for one history
 
 
 def peak() -> int:
@@ -35,8 +32,6 @@ def child(who: str, size: int, program: str) -> dict[str, float]:
 
 
 def shown(seconds: float) -> str:
-    if math.isinf(seconds):
-        return f"gave up after {GIVE_UP:.0f} s"
     if seconds < 1e-3:
         return f"{seconds * 1e6:.1f} us"
     return f"{seconds * 1e3:.2f} ms" if seconds < 1 else f"{seconds:.2f} s"

@@ -1,5 +1,5 @@
 // Times the Go checker porcupine on histories that our readers wrote: one JSON object a line on standard input,
-// one answer a line on standard output. Only the check is timed, the best of some repeats counts.
+// one answer a line on standard output. Only the check is timed.
 package main
 
 import (
@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"hash/maphash"
-	"maps"
 	"math"
 	"os"
 	"runtime"
@@ -29,17 +28,12 @@ type call struct {
 }
 
 type history struct {
-	Name    string  `json:"name"`
-	Model   string  `json:"model"`
-	Repeats int     `json:"repeats"`
-	Enough  float64 `json:"enough"`  // no other repeat after so many seconds
 	Seconds float64 `json:"seconds"` // give up after so long
 	Calls   []call  `json:"calls"`
 }
 
 type answer struct {
-	Name    string  `json:"name"`
-	Verdict string  `json:"verdict"`
+	Valid   bool    `json:"valid"`
 	Seconds float64 `json:"seconds"`
 	Bytes   uint64  `json:"bytes"`
 }
@@ -104,34 +98,7 @@ func kv() porcupine.Model {
 	}
 }
 
-func whole() porcupine.Model {
-	return porcupine.Model{
-		Init: func() interface{} { return map[string]string{} },
-		Step: func(state, input, output interface{}) (bool, interface{}) {
-			now, asked := state.(map[string]string), input.(*call)
-			ok, after := step(now[asked.Key], asked, output.(bool))
-			if !ok || after == now[asked.Key] {
-				return ok, now
-			}
-			changed := maps.Clone(now)
-			changed[asked.Key] = after
-			return true, changed
-		},
-		Equal: func(one, other interface{}) bool {
-			return maps.Equal(one.(map[string]string), other.(map[string]string))
-		},
-		Hash: func(state interface{}) uint64 {
-			var all uint64
-			for key, text := range state.(map[string]string) {
-				all ^= maphash.String(seed, key) * maphash.String(seed, text)
-			}
-			return all
-		},
-	}
-}
-
 func run(one history) answer {
-	model := map[string]func() porcupine.Model{"cas-register": register, "kv": kv, "kv-whole": whole}[one.Model]()
 	operations := make([]porcupine.Operation, len(one.Calls))
 	for at := range one.Calls {
 		each := &one.Calls[at]
@@ -142,24 +109,14 @@ func run(one history) answer {
 		operations[at] = porcupine.Operation{ClientId: each.Client, Input: each, Call: each.Start, Output: unknown, Return: end}
 	}
 	limit := time.Duration(one.Seconds * float64(time.Second))
-	enough := time.Duration(one.Enough * float64(time.Second))
-	best := answer{Name: one.Name, Seconds: math.Inf(1)}
 	runtime.GC()
-	begun := time.Now()
-	for repeat := 0; repeat < one.Repeats && (repeat == 0 || time.Since(begun) < enough); repeat++ {
-		var before, after runtime.MemStats
-		runtime.ReadMemStats(&before)
-		started := time.Now()
-		result := porcupine.CheckOperationsTimeout(model, operations, limit)
-		took := time.Since(started).Seconds()
-		runtime.ReadMemStats(&after)
-		best.Seconds = min(best.Seconds, took)
-		best.Bytes = after.TotalAlloc - before.TotalAlloc
-		best.Verdict = map[porcupine.CheckResult]string{
-			porcupine.Ok: "valid", porcupine.Illegal: "invalid", porcupine.Unknown: "unknown",
-		}[result]
-	}
-	return best
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	started := time.Now()
+	result := porcupine.CheckOperationsTimeout(register(), operations, limit)
+	took := time.Since(started).Seconds()
+	runtime.ReadMemStats(&after)
+	return answer{Valid: result == porcupine.Ok, Seconds: took, Bytes: after.TotalAlloc - before.TotalAlloc}
 }
 
 func main() {

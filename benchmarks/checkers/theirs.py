@@ -6,7 +6,6 @@ import json
 import re
 import shutil
 import subprocess
-from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -71,10 +70,7 @@ def neutral(history: History) -> list[dict[str, Any]]:
             "end": operation.return_time_ns if operation.is_ok else None,
             "op": name,
         }
-        if name in ("get", "put", "append"):
-            call["key"] = arguments[0]
-            call["text"] = (operation.response or "") if name == "get" else arguments[1]
-        elif name == "read":
+        if name == "read":
             call["value"] = number(operation.response)
         else:
             call["value"] = number(arguments[-1])
@@ -84,8 +80,9 @@ def neutral(history: History) -> list[dict[str, Any]]:
     return calls
 
 
-def run(program: Path, histories: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
-    """The answers, in the order of the histories."""
-    lines = "\n".join(json.dumps(each) for each in histories)
-    done = subprocess.run([str(program)], input=lines, capture_output=True, text=True, check=True)
-    return [json.loads(line) for line in done.stdout.splitlines()]
+def run(program: Path, history: History, seconds: float) -> dict[str, Any]:
+    """Checks the history of a register for at most `seconds`. Returns `valid`, `seconds` and `bytes`."""
+    request = json.dumps({"seconds": seconds, "calls": neutral(history)})
+    done = subprocess.run([str(program)], input=request, capture_output=True, text=True, check=True)
+    result: dict[str, Any] = json.loads(done.stdout)
+    return result
