@@ -94,7 +94,7 @@ INSTEAD: dict[str, tuple[str, str]] = {
     "gauntlet tools install toxiproxy": ("", NEEDS_GO),
     "gauntlet bench --target reference --target etcd:3.7.4": (
         "gauntlet bench --target reference --load put --in-flight 1 --rates none --rounds 1",
-        f"{NEEDS_GO}; tox -e nightly runs the README's benchmark as it is",
+        f"{NEEDS_GO}; tox -e nightly runs the README's benchmark",
     ),
     "gauntlet recheck DIR": (f"gauntlet recheck {NEWEST}", "DIR is any run"),
     "gauntlet check FILE...": (
