@@ -1,4 +1,4 @@
-"""Ways in which a store may differ from etcd. Each changes the model for one field or call, and no other.
+"""Ways in which a store may differ from etcd. Each relaxes the checks of one field or call, and no other.
 
 A trait is applied to the history: what the store leaves open becomes a field that was not recorded, which
 agrees with anything.

@@ -104,6 +104,13 @@ def test_a_stale_read_is_invalid_and_explained(write_run: WriteRun, operation: O
     assert results["explanation"]["text"]
 
 
+def test_a_check_that_does_not_count_is_not_the_reason_for_unknown(write_run, operation):
+    path = write_run(good_history(operation), {"hashes": None}, workload="register,lock")
+    results = judge(RunDirectory.open(path))
+    assert checks_of(results)["lock"] == "unknown"
+    assert results["undecided"]["reason"] == "not compared"
+
+
 def test_invalid_outranks_unknown(write_run: WriteRun, operation: Operation) -> None:
     history = good_history(operation)
     history[-1]["response"] = history[-3]["response"]

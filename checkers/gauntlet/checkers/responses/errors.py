@@ -234,7 +234,7 @@ def _transient(conditions: Conditions, failure: Failure, text: str) -> _Explaine
     if elected and text in ("leader changed", "no leader", "not leader"):
         return _Explained()
     cause = conditions.interrupted(failure.member, failure.called, failure.back)
-    return _Explained(excuse=cause or "a slow machine")
+    return _Explained(excuse=cause or "an error that may come at any time")
 
 
 def _ruled_out(cause: Cause, conditions: Conditions, failure: Failure) -> str:

@@ -239,8 +239,7 @@ def judge(
     required = {*judged.subjects} | {*plan.checks, *always} - {"logs", "liveness"}
     counting = required | _of_an_application(plan)
     verdict = overall(found, counting)
-    has_other_clients = plan.relayed or plan.scripted
-    reasons = [each for each in found if not has_other_clients or each.exercised or each.name in counting]
+    reasons = [each for each in found if each.exercised or each.name in counting]
     undecided = why_undecided(reasons, plan, facts, cluster, unused) if verdict is Verdict.UNKNOWN else None
     spoiling = (bug for each in found for bug in each.known_bugs if bug in SPOILS_THE_RUN)
     if verdict is Verdict.VALID and (bug := next(spoiling, None)):
