@@ -49,7 +49,7 @@ KINDS = {
     "machine": "To the machines under them: `--faults machine`",
     "admin": "By administrators: `--faults admin`",
     "disaster": "Of the whole cluster: `--faults disaster`, not in `all`",
-    APPLICATION: "To a [wrapped command](applications.md): `--faults app`, not in `all`",
+    APPLICATION: "To [your service](applications.md): `--faults app`, not in `all`",
     TRAFFIC: "Triggered by a command's traffic: `--faults traffic`",
 }
 

@@ -260,7 +260,7 @@ class LostDisk(Replacing):
 
 
 class SlowDisk(Fault):
-    """One member's disk delays every write."""
+    """One member's disk delays its writes."""
 
     causes = (Effect.STALL,)
     kind = "machine"
