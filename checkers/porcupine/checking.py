@@ -93,7 +93,7 @@ def check(
     kernel: str | None = None,
     executor: Executor | None = None,
 ) -> Result:
-    """Is there, for every partition, an order of the operations that the model accepts and real time allows?
+    """Checks whether a history is linearizable under a model, one partition at a time.
 
     `clock` returns seconds (`time.monotonic`); without one, budgets of seconds are refused and none is
     read. A valid part has been verified by `porcupine.verify`, against `Model.plain`; an invalid one is

@@ -51,7 +51,8 @@ S = TypeVar("S", bound=Hashable)
 
 
 class Rejected:
-    """The operation cannot come next. Says why, and what was expected against what was answered."""
+    """Returned by a model for an operation that is impossible in the current state. Says why, and what was
+    expected against what was answered."""
 
     __slots__ = ("expected", "got", "reason")
 

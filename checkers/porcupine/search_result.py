@@ -25,7 +25,8 @@ class Verdict(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Budget:
-    """Where to give up and answer unknown. `seconds` needs a clock; None means no bound."""
+    """The limits at which a search gives up with the verdict UNKNOWN. `seconds` needs a clock; None means no
+    bound."""
 
     configurations: int | None = None
     seconds: float | None = None

@@ -41,7 +41,8 @@ class Guarantee(NamedTuple):
 
 @dataclass(slots=True)
 class Finding:
-    """A broken guarantee: `records` are the two or three that contradict each other, as JSON objects.
+    """One violation of a guarantee. `records` are the two or three that contradict each other, as JSON
+    objects.
 
     `operations` are ids of the history's operations among them; `at_ns` is when it was plain to see;
     `revision` is the store's that it is about, where it is about one.

@@ -89,7 +89,7 @@ class Load(NamedTuple):
 
 @dataclass(slots=True)
 class Run:
-    """Everything a check may look at. Times are ns since the run began.
+    """The records of a run, which a check reads. Times are ns since the run began.
 
     `history`: the calls on an etcd, by the time of the call. `objects`: operations that clients composed of
     them. `headers`: of all answers, in the order in which they came. `leader_changes`: when etcd elected

@@ -212,7 +212,8 @@ class Connection:
 
 
 class EtcdClient(Connection):
-    """etcd's operations by name. What is not here is reached through `call` and `stream`.
+    """A client with a method for each common etcd call. What is not here is reached through `call` and
+    `stream`.
 
     Every method makes one attempt; `timeout` is in seconds, None for the client's own.
     """

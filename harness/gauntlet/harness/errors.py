@@ -8,7 +8,7 @@ from gauntlet.harness.text.redaction import redact
 
 
 class HarnessError(Exception):
-    """The harness could not do its work, so there is no verdict.
+    """Raised when the harness cannot do its work, so that there is no verdict.
 
     The message says why, in one line for people. `detail`: the end of a log, where one may help.
     """
@@ -26,11 +26,11 @@ class HarnessError(Exception):
 
 
 class ScenarioError(HarnessError):
-    """A step of a scenario could not be taken: a fault was refused, or a wait was in vain."""
+    """Raised when a step of a scenario fails, because a fault was refused or a wait timed out."""
 
 
 class RunFailed(AssertionError):
-    """The verdict of a run is not valid; the message says why, in its first line, and how to repeat it."""
+    """Raised for an invalid or unknown verdict, with the reason first and then how to repeat the run."""
 
     why = ""
     """The message without the run's target, report and command, if it has those."""

@@ -37,11 +37,11 @@ AWAITED_SECONDS = 600.0  # how long such a run lasts at most, if its command tur
 
 
 class PlanError(HarnessError, ValueError):
-    """A value no run can have, said in one line."""
+    """Raised for an invalid option of a run, with the reason in one line."""
 
 
 class NotPossible(PlanError):
-    """What this target does not allow; another one may."""
+    """Raised when a run asks for something that its target does not support."""
 
 
 class FaultUnavailable(NotPossible):
@@ -50,7 +50,7 @@ class FaultUnavailable(NotPossible):
 
 @dataclass(frozen=True, slots=True)
 class Plan(Options):
-    """Everything that decides a run. Its fields are the options of `gauntlet run`.
+    """The options and the seed of a run. Its fields are the options of `gauntlet run`.
 
     Raises PlanError for a value that no run can have, or that the target excludes.
     """

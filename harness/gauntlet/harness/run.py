@@ -50,7 +50,7 @@ LAST_WORDS = 5  # lines of the log of a member that ended by itself
 
 @dataclass(frozen=True)
 class RunResult(Watched):
-    """A judged run; `results` is the content of results.json."""
+    """The result of a checked run; `results` is the content of results.json."""
 
     directory: RunDirectory
     results: Mapping[str, Any]

@@ -130,7 +130,7 @@ def _import_name(kind: type) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The plan of every run, before a run says otherwise. Where no seed is fixed each run draws its own."""
+    """The default plan, which each run can override. Where no seed is fixed each run draws its own."""
 
     plan: Plan = field(default_factory=lambda: Plan(duration=DURATION))
     draws_seed: bool = False
@@ -165,7 +165,7 @@ class Settings:
 
 
 def run_once(settings: Settings, parent: Path) -> RunResult:
-    """A whole run on a cluster of its own, in a new directory below `parent`, judged."""
+    """Makes and checks one run on its own cluster, and saves it in a new directory below `parent`."""
     plan = settings.changed({})
     work = record(plan, _directory_for(settings.owner, plan, parent), _TestObserver())
     with closing(Runner(not plan.spec.features.virtual_time)) as runner:
@@ -204,7 +204,7 @@ def _play(plan: Plan, work: Coroutine[Any, Any, RunDirectory], runner: Runner) -
 
 
 class ClusterUnderTest:
-    """A cluster that stands from `with` to the end of it, for any number of runs.
+    """A cluster that stays up throughout a `with` block, for any number of runs.
 
     endpoints: member -> HOST:PORT through the links that faults break.
     direct_endpoints: the same members past them.
@@ -537,7 +537,7 @@ class _ScenarioHost:
 
 
 class SharedCluster:
-    """One cluster for run after run, each with a plan of its own.
+    """Reuses one cluster for successive runs, each with its own plan.
 
     A run gets the cluster that stands when it was started as this run wants it. There is a new one after a
     run that was not valid, because what that left behind could be held against the next; and for workloads

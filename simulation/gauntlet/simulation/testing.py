@@ -33,8 +33,8 @@ FAULT = "test"  # who holds what the test does to links
 
 
 class SimulatedCluster:
-    """What a test does with the cluster. Members are `m1`, `m2` ...; what is broken stays so until it is
-    mended."""
+    """A simulated cluster, with methods that break and repair it. Members are `m1`, `m2` ...; what is broken
+    stays so until it is mended."""
 
     def __init__(self, target: SimulatedTarget, clients: contextlib.AsyncExitStack) -> None:
         self._target = target

@@ -87,7 +87,7 @@ ADMINISTRATION: Final = ("Auth/", "Cluster/", "Maintenance/")
 
 
 class Api(Workload):
-    """Any request at all, with any values: drawn field by field from the description of etcd's API."""
+    """Requests of every kind with random values, generated from etcd's protobuf definitions."""
 
     checks = ("etcd", "watch", "cluster", "lease", "auth")
     needs = ("KV/Put",)

@@ -43,8 +43,8 @@ def signed(swarm: Swarm) -> bool:
 
 
 class Auth(Workload):
-    """Users, roles and permissions change while clients with different rights read, write, watch, use
-    leases and administer, with simple or signed tokens."""
+    """Users, roles and permissions change while those users read, write, watch, use leases and make
+    administrative calls, with simple tokens or JWTs."""
 
     checks = ("auth", "etcd", "watch")
     needs = ("Auth/RoleGrantPermission", "KV/Put")

@@ -124,7 +124,8 @@ class Avoided(Exception):
 
 
 class Client:
-    """One client of one member. `number` is its name in the history, where each has one call at a time."""
+    """A client of one member, which records its calls. `number` is its name in the history, where each has
+    one call at a time."""
 
     def __init__(
         self,
@@ -539,7 +540,7 @@ class Composed:
 
 
 class Stream:
-    """A streaming call, each of its messages a line of the history."""
+    """A streaming call, whose messages are recorded in the history."""
 
     def __init__(self, client: Client, rpc: str, history: History) -> None:
         self._client = client
@@ -691,6 +692,6 @@ def txn(
     success: Iterable[pb.RequestOp] = (),
     failure: Iterable[pb.RequestOp] = (),
 ) -> pb.RequestOp:
-    """A txn inside a txn."""
+    """A nested transaction for a branch of a transaction."""
     request = pb.TxnRequest(compare=compare, success=success, failure=failure)
     return pb.RequestOp(request_txn=request)

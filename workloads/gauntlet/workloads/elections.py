@@ -11,8 +11,8 @@ from gauntlet.workloads.workload import Workload, beside, step
 
 
 class Election(Workload):
-    """Clients campaign, proclaim and write as leaders, and resign, by the election service or as etcd's Go
-    client does, while others ask who leads and observe."""
+    """Clients campaign, proclaim, write and resign through the Election service or the Go client's recipe,
+    while others query and observe the leader."""
 
     checks = ("election", "lease", "etcd", "watch")
     needs = ("Election/Campaign",)

@@ -36,8 +36,8 @@ async def _stream(etcd: Client, place: Place, read: pb.RequestOp) -> None:
 
 
 class Kubernetes(Workload):
-    """Objects are created, updated and deleted by revision, listed in pages, and watched from a list's
-    revision."""
+    """Like an API server, clients write objects in transactions that compare revisions, list them in pages,
+    and watch from a list's revision."""
 
     checks = ("etcd", "watch", "lease")
     needs = ("KV/Put", "KV/Range", "Watch/Watch")

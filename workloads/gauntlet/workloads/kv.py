@@ -31,7 +31,7 @@ def range_options(of: Workload, revision: int) -> dict[str, Any]:
 
 
 class KV(Workload):
-    """Reads with every option, puts, deletes of keys and ranges, stale reads, and compactions."""
+    """Reads with every option, puts, deletes of keys and ranges, serializable reads, and compactions."""
 
     checks = ("etcd", "watch")
     needs = ("KV/Put", "KV/Range")

@@ -10,8 +10,8 @@ from gauntlet.workloads.workload import Workload, step
 
 
 class Lock(Workload):
-    """Clients take locks in turn, by the lock service or as etcd's Go client does, and write what the lock
-    guards, with fencing and without."""
+    """Clients take locks through the Lock service or the Go client's recipe, and write while they hold them,
+    with and without fencing."""
 
     checks = ("lock", "lease", "etcd", "watch")
     needs = ("Lock/Lock",)

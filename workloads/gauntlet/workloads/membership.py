@@ -31,7 +31,7 @@ def changing_members(swarm: Swarm) -> Sequence[str]:
 
 class Membership(Workload):
     """Members are added, started, promoted, updated, removed and replaced, while clients read and write
-    through the old and the new."""
+    through both old and new members."""
 
     checks = ("cluster", "etcd", "watch")
     needs = ("Cluster/MemberAdd", "KV/Put")

@@ -11,7 +11,7 @@ from gauntlet.workloads.workload import Workload, step
 
 
 class Txn(Workload):
-    """Transactions on many keys: nested, with every comparison, with reads of the past, empty ones."""
+    """Transactions on many keys, including nested and empty ones, all comparisons and reads of the past."""
 
     checks = ("etcd", "watch")
     needs = ("KV/Txn", "KV/Put")

@@ -44,7 +44,7 @@ class NothingToDo(Exception):
 
 
 def step(weight: float) -> Callable[[Step], Step]:
-    """Marks a method as something that clients do; how often, beside the other steps."""
+    """Marks a method as a step that clients take, with a weight relative to the other steps."""
     given: object = weight
     if callable(given):
         raise TypeError("@step needs a weight, as in @step(1)")
@@ -57,8 +57,8 @@ def step(weight: float) -> Callable[[Step], Step]:
 
 
 def beside(method: Callable[[Any, Client], Awaitable[object]]) -> Callable[[Any, Client], Awaitable[object]]:
-    """Marks a method that runs from the beginning to the end beside the steps, with a client of its own. When
-    it returns or fails, it starts again."""
+    """Marks a method that runs in the background throughout the load, with a client of its own. When it
+    returns or fails, it starts again."""
     method.beside = True  # type: ignore[attr-defined]  # likewise
     return method
 

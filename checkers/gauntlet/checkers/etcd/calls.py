@@ -1,4 +1,4 @@
-"""What clients ask of an etcd, and what it answers, as plain hashable values.
+"""etcd's requests and responses, as plain hashable values.
 
 Keys and values are bytes. In an answer, None is a field that the record does not carry: it agrees with
 anything. In `KV`, likewise. Names and meanings are those of etcd's own messages.

@@ -37,7 +37,7 @@ _FIELD: Final = re.compile(r"\{(member|host|port)\}")
 
 
 class Command(Fault):
-    """A command of the user's own does something to members, and another one undoes it.
+    """A fault that one shell command of yours injects, and another one undoes.
 
     Each is run by `sh` on this machine, once for each member that is hit, with {member}, {host} and {port}
     filled in. `undo` follows a `do` that failed, too. It is tried again until it succeeds or the run ends,

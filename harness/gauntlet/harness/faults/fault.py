@@ -52,7 +52,7 @@ Params = Mapping[str, Any]  # JSON values only; drawn by the plan, recorded as t
 
 
 class Refused(Exception):
-    """The fault cannot be done here, and why, in one line."""
+    """Raised by a fault that cannot be injected, with the reason in one line."""
 
 
 def as_meant(fault: T) -> T:
@@ -86,7 +86,7 @@ def _going_on() -> asyncio.Event:
 
 @dataclass(frozen=True, slots=True)
 class FaultContext:
-    """What a fault may touch."""
+    """Gives a fault access to the cluster and its clients."""
 
     target: Target
     leader: Callable[[], str | None] = _nobody
@@ -122,7 +122,8 @@ class FaultContext:
 
 
 class Fault(ABC):
-    """One fault of one run. `id` is unique in the run and names its toxics."""
+    """The base class of faults; an instance is one fault of one run. `id` is unique in the run and names its
+    toxics."""
 
     kind: ClassVar[str]
     """Its category, such as `network`, `client`, `process`, `machine` or `admin`."""

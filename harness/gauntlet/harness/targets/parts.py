@@ -105,7 +105,7 @@ class InspectableProcess(Process):
 
 @dataclass(frozen=True, slots=True)
 class DiskCounts:
-    """How many writes and syncs of a member faults have refused, slowed and held so far."""
+    """Counts a member's writes and syncs that faults have failed, delayed or blocked."""
 
     refused: int = 0
     slowed: int = 0
