@@ -111,6 +111,17 @@ def test_a_check_that_does_not_count_is_not_the_reason_for_unknown(write_run, op
     assert results["undecided"]["reason"] == "not compared"
 
 
+@pytest.mark.parametrize("code", ["DEADLINE_EXCEEDED", "UNAVAILABLE"])
+def test_a_longer_timeout_is_advised_only_if_most_calls_timed_out(write_run, operation, code):
+    history = good_history(operation)
+    for number in range(100, 200):
+        read = operation(number, "KV/Range", 10 * number, 10 * number + 1, {})
+        history.append({**read, "error": {"code": code, "message": "no response"}})
+    results = judge(RunDirectory.open(write_run(history, timeout=0.001)))
+    assert results["undecided"]["reason"].startswith("only 40 of 140")
+    assert ("--timeout 1.5" in str(results["undecided"])) == (code == "DEADLINE_EXCEEDED")
+
+
 def test_invalid_outranks_unknown(write_run: WriteRun, operation: Operation) -> None:
     history = good_history(operation)
     history[-1]["response"] = history[-3]["response"]

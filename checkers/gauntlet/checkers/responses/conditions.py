@@ -64,6 +64,8 @@ class Conditions:
         cause = windows({Effect.RESTART}, member).cause(call, back)
         cause = cause or windows({Effect.UNDECLARED}).cause(call - SETTLE, back)
         if not cause and self._removed(member, back):
+            if not began_new(self.run):
+                return "what may have been done to that member outside the run"
             return "the removal of that member"
         return cause
 

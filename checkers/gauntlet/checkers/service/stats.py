@@ -243,8 +243,8 @@ def _judge(outside: Mapping[str, Any], inside: Mapping[str, Any], faults: bool) 
         return Verdict.UNKNOWN, "no operation was recorded"
     if ok + seen + inside["ok"] == 0:
         return Verdict.UNKNOWN, "no operation succeeded"
-    if total and (ok + seen) / total < LEAST_SUCCESS:
-        return Verdict.UNKNOWN, f"only {ok + seen} of {total} operations outside faults succeeded"
-    during = f"{inside['ok']} of {inside['operations']} during faults" if faults else "no faults"
     late = f", {seen} of them without a response" if seen else ""
+    if total and (ok + seen) / total < LEAST_SUCCESS:
+        return Verdict.UNKNOWN, f"only {ok + seen} of {total} operations outside faults succeeded{late}"
+    during = f"{inside['ok']} of {inside['operations']} during faults" if faults else "no faults"
     return Verdict.VALID, f"{ok + seen} of {total} operations outside faults succeeded{late}; {during}"

@@ -11,6 +11,7 @@ from gauntlet.harness.analysis.cluster import Cluster
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.plan import NO_WORKLOAD, Plan
 from gauntlet.harness.records.schema import Undecided
+from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.terms import DISPOSABLE
 from porcupine.search import Verdict
 
@@ -90,8 +91,18 @@ def why_undecided(
         busy = f"its load average was {seen.load[0]:.1f} on {seen.cores} cores"
         advice.insert(0, f"a quieter machine: {busy}")
     if cluster.members.workload and cluster.members.workload.missing:
-        advice = [f"another cluster, because {need}" for need in cluster.unmet_needs] + advice
+        advice += [f"another cluster, because {need}" for need in cluster.unmet_needs]
+    if first == "stats" and _most_calls_timed_out(unknown[first]):
+        longer = max(2 * plan.timeout, Options().timeout)
+        advice.insert(0, f"a longer timeout, because most calls timed out: --timeout {longer:g}")
     return Undecided(reason, advice)
+
+
+def _most_calls_timed_out(stats: CheckResult) -> bool:
+    errors: dict[str, int] = stats.details.get("errors", {})
+    operations: int = stats.details.get("operations", 0)
+    timed_out = sum(count for error, count in errors.items() if error.startswith("DEADLINE_EXCEEDED"))
+    return timed_out > operations / 2
 
 
 def _of_a_scenario(name: str, check: CheckResult, plan: Plan, cluster: Cluster) -> Undecided:

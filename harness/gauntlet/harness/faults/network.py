@@ -346,7 +346,7 @@ class Bandwidth(LinkFault):
         self._rate = max(1, round(carried * self.params["percent"] / 100))
         self._effects = list(self.effects())
         await super().apply()
-        self.proof = [f"its busiest link carried {carried:.0f} KB/s before, and may carry {self._rate}"]
+        self.proof = [f"its busiest link carried {carried:.0f} KB/s before the limit of {self._rate} KB/s"]
 
     async def _look(self) -> bool:
         return False
@@ -354,7 +354,7 @@ class Bandwidth(LinkFault):
     async def took_effect(self) -> bool:
         """Was there more to carry than the limit lets through?"""
         carried = await self._measure()
-        self.proof.append(f"it carried {carried:.1f} KB/s then")
+        self.proof.append(f"it carried {carried:.1f} KB/s under the limit")
         return carried >= self._rate / 2
 
     async def _measure(self) -> float:
