@@ -6,7 +6,7 @@ import threading
 from contextlib import contextmanager
 
 import pytest
-from support import tiers
+from support import tiers, wait_until
 from support.hosts import NEEDS, Hosts, reference
 
 pytestmark = [pytest.mark.nightly, pytest.mark.needs(*NEEDS, "etcd")]
@@ -84,7 +84,14 @@ def test_stale_reads_are_invalid_under_pauses(tmp_path, validate):
 
 
 def test_a_restart_from_outside_is_recorded(hosts, validate):
-    killer = threading.Timer(5, lambda: os.kill(hosts.pid(2), signal.SIGKILL))
+    def is_under_load():
+        return any(path.read_bytes().count(b"\n") > 200 for path in hosts.folder.glob("run-*/history.jsonl"))
+
+    def kill():
+        wait_until(is_under_load, "the load")
+        os.kill(hosts.pid(2), signal.SIGKILL)
+
+    killer = threading.Thread(target=kill)
     killer.start()
     run = validate(hosts, "--faults=none", "--duration=8", "--workload=mixed")
     killer.join()
