@@ -1,6 +1,7 @@
 """What the checks of an epoch need to know of the history before it, beside the store.
 
-- Calls that may still take effect, and revocations, which a late response can overtake.
+- Calls that may still take effect, and revocations, which a late response can overtake. A revocation is left
+  out if its ID was granted again, since the checks would take the new lease for the revoked one.
 - Of each lease, the renewal that keeps it longest, and the last call that may have renewed it.
 - The streams that are open, with the position of each watcher; an application's that have just ended too.
 
@@ -45,6 +46,7 @@ class Carry:
         self._calls: list[Line] = []
         self._renewals: dict[int, _Renewal] = {}  # by lease
         self._attempts: dict[int, _Attempt] = {}
+        self._granted: dict[int, int] = {}  # by lease: when its last grant returned
         self._streams: dict[int, OpenStream] = {}
         self._broken: list[tuple[OpenStream, Line]] = []  # an application's watches, which it may resume
         self._members_changed = -LINGER  # when; that may renew all leases, or bring back old ones
@@ -64,6 +66,7 @@ class Carry:
             self._calls.append(line)
         if rpc == _GRANT and outcome == "ok":
             self._renew(line["response"], line["call_ns"], line["return_ns"], line)
+            self._granted[line["response"].get("ID", 0)] = line["return_ns"]
         elif rpc in CHANGES:
             self._members_changed = _back(line)
         elif rpc.startswith(("Lock/", "Election/")):
@@ -104,6 +107,8 @@ class Carry:
                 self._renewals.pop(line["request"].get("ID", 0), None)
         horizon = calm - LINGER
         self._calls = [line for line in self._calls if _back(line) >= horizon]
+        oldest = min([horizon, *(line["call_ns"] for line in self._calls)])
+        self._granted = {lease: back for lease, back in self._granted.items() if back >= oldest}
         self._renewals = {
             lease: each
             for lease, each in self._renewals.items()
@@ -119,8 +124,15 @@ class Carry:
             stream.forget(horizon)
         return min([horizon, *(each.called - LINGER for each in self._renewals.values())])
 
+    def _revokes_an_earlier_lease(self, line: Line) -> bool:
+        """Returns whether the line is a successful revocation that a grant of its ID may have followed."""
+        if line["rpc"] != _REVOKE or line["outcome"] != "ok":
+            return False
+        granted = self._granted.get(line["request"].get("ID", 0))
+        return granted is not None and granted > line["call_ns"]
+
     def lines(self) -> Iterator[Line]:
-        yield from self._calls
+        yield from (line for line in self._calls if not self._revokes_an_earlier_lease(line))
         for renewal in self._renewals.values():  # a keep-alive gets a stream of its own
             own = {"stream": self._new_id()} if len(renewal.lines) > 1 else {}
             yield from ({**line, **own} for line in renewal.lines)
