@@ -99,6 +99,8 @@ func (s *service) announce() error {
 	for range responses {
 	}
 	if s.mistake == "exits" {
+		// The client may give the lease up before it has expired. This call returns when the fault is over.
+		s.TimeToLive(s.Ctx(), granted.ID)
 		os.Exit(9)
 	}
 	return err
