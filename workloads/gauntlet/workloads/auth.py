@@ -42,6 +42,21 @@ def signed(swarm: Swarm) -> bool:
     return bool(swarm.share("signed tokens", (0.0, 0.0, 1.0)))
 
 
+async def _try_a_forbidden_lease(root: Client, user: Client, key: str, value: str) -> None:
+    """Has a user without rights ask for a lease's keys, and revoke it. Both must be denied.
+
+    The steps of a short run seldom bring a lease, a forbidden key and such a request together.
+    """
+    lease = await root.grant(600)
+    await root.put(key, value, lease=lease)
+    user.be(RETRYING, RETRYING)
+    with suppress(RpcError):
+        await user.time_to_live(lease, keys=True)
+    with suppress(RpcError):
+        await user.revoke(lease)
+    await root.revoke(lease)
+
+
 class Auth(Workload):
     """Users, roles and permissions change while those users read, write, watch, use leases and make
     administrative calls, with simple tokens or JWTs."""
@@ -72,6 +87,8 @@ class Auth(Workload):
             for user in (*USERS, FORGETFUL, RETRYING):
                 await self.make("UserAdd", pb.AuthUserAddRequest(name=user, password=user))
             self.place.shared["ready"] = True
+            with suppress(RpcError):
+                await _try_a_forbidden_lease(self.etcd, retrying, f"{self.prefix}-secret", self.fresh())
         else:
             self.pick(*(USERS if self.place.shared.get("ready") else ()))
             name = USERS[self.place.number % len(USERS)]
