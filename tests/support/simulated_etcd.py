@@ -443,7 +443,8 @@ class Simulation:
             )
             return None
         if error is not None:
-            self.write(line | {"outcome": "failed", "error": {"code": "UNKNOWN", "message": error}})
+            outcome = "unknown" if token else "failed"  # a call that has put its key has had an effect
+            self.write(line | {"outcome": outcome, "error": {"code": "UNKNOWN", "message": error}})
             return None
         self.write(line | {"outcome": "ok", "response": answer})
         return token
