@@ -136,7 +136,8 @@ class Newcomer(_Change):
 
     async def remove(self) -> None:
         """However far it has come. NotServing when the others do not agree to it in time."""
-        await self._admin.until_done(self._remove, f"{self.member.name} cannot be removed")
+        otherwise = f"{self.member.name} cannot be removed, because the cluster does not serve the change"
+        await self._admin.until_done(self._remove, otherwise)
         await self.member.leave()
 
     async def _listed(self) -> Any:
