@@ -91,7 +91,7 @@ def why_undecided(
         busy = f"its load average was {seen.load[0]:.1f} on {seen.cores} cores"
         advice.insert(0, f"a quieter machine: {busy}")
     if cluster.members.workload and cluster.members.workload.missing:
-        advice += [f"another cluster, because {need}" for need in cluster.unmet_needs]
+        advice = [f"another cluster, because {need}" for need in cluster.unmet_needs] + advice
     if first == "stats" and _most_calls_timed_out(unknown[first]):
         longer = max(2 * plan.timeout, Options().timeout)
         advice.insert(0, f"a longer timeout, because most calls timed out: --timeout {longer:g}")
