@@ -14,6 +14,7 @@ from unittest.mock import Mock
 import pytest
 from gauntlet.harness.engine.prepare import prepare, standing_target
 from gauntlet.harness.faults import make_plan, parse_faults
+from gauntlet.harness.faults.administrator import SECONDS, NotYet
 from gauntlet.harness.faults.machine import TornFile
 from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.faults.process import until_it_serves
@@ -109,6 +110,20 @@ def test_a_newcomer_has_to_serve_until_it_is_removed(
     result = simulate(tmp_path, [{"name": "grow", "newcomers": 1}], nodes=nodes, rate=2.0)
     assert result.verdict is Verdict.UNKNOWN
     assert said in result.reasons[0]
+
+
+def test_only_the_first_try_to_remove_a_newcomer_waits_long(tmp_path, monkeypatch):
+    tried_at = []
+
+    async def never_removed(newcomer):
+        tried_at.append(asyncio.get_running_loop().time())
+        raise NotYet("no response")
+
+    monkeypatch.setattr(Newcomer, "_remove", never_removed)
+    result = simulate(tmp_path, [{"name": "grow", "newcomers": 1}], nodes=1, rate=2.0)
+    assert result.verdict is Verdict.UNKNOWN
+    assert "m2 cannot be removed" in result.reasons[0]
+    assert SECONDS < tried_at[-1] - tried_at[0] < 2 * SECONDS
 
 
 def test_a_newcomer_is_compared_although_clients_were_cut_off(tmp_path: Path) -> None:

@@ -28,6 +28,19 @@ class _Change:
         self._target = context.target
         self._hasty = hasty
         self._admin = Administrator(context, without=member, hasty=hasty)
+        self._seconds = SECONDS
+
+    async def _until_done(self, step: Callable[[], Awaitable[None]], change: str) -> None:
+        """Repeats the step until it succeeds, or raises NotServing. `change` is "replaced" or "removed".
+
+        Healing is tried several times and cannot be cancelled, so only the first failure takes long.
+        """
+        otherwise = f"{self.member.name} cannot be {change}, because the cluster does not serve the change"
+        try:
+            await self._admin.until_done(step, otherwise, self._seconds)
+        except NotServing:
+            self._seconds = AGAIN_SECONDS
+            raise
 
     async def _members(self, through: str = "") -> Any:
         return (await self._admin.ask("Cluster/MemberList", through, linearizable=True)).members
@@ -66,30 +79,20 @@ class Replacement(_Change):
     removed = 0  # its ID, once it is no member any more
     _asked = 0  # its ID, once it may be removed
     _has_tried_to_add = False
-    _seconds = SECONDS
 
     async def remove(self) -> None:
         """NotServing when the others do not agree to it in time."""
-        await self._until_done(self._remove)
+        await self._until_done(self._remove, "replaced")
 
     async def add(self) -> None:
         """Starts it: as a new member, or with its data if it was not removed. Others may change the members
         meanwhile: then it is turned away, and starts with the new list."""
         for _ in range(JOINS):
-            await self._until_done(self._add)
+            await self._until_done(self._add, "replaced")
             await until_it_serves(self.member, self._seconds)
             if not self.member.turned_away:
                 return
         raise NotServing(f"{self.member.name} was rejected {JOINS} times")
-
-    async def _until_done(self, step: Callable[[], Awaitable[None]]) -> None:
-        """Healing is tried several times and cannot be cancelled, so only the first failure takes long."""
-        otherwise = f"{self.member.name} cannot be replaced, because the cluster does not serve the change"
-        try:
-            await self._admin.until_done(step, otherwise, self._seconds)
-        except NotServing:
-            self._seconds = AGAIN_SECONDS
-            raise
 
     async def _remove(self) -> None:
         if listed := await self._listed():
@@ -136,8 +139,7 @@ class Newcomer(_Change):
 
     async def remove(self) -> None:
         """However far it has come. NotServing when the others do not agree to it in time."""
-        otherwise = f"{self.member.name} cannot be removed, because the cluster does not serve the change"
-        await self._admin.until_done(self._remove, otherwise)
+        await self._until_done(self._remove, "removed")
         await self.member.leave()
 
     async def _listed(self) -> Any:
