@@ -17,6 +17,7 @@ from gauntlet.checkers.service.stats import check_stats
 from gauntlet.harness.records.rundir import RunDirectoryError
 from gauntlet.harness.report import write_report
 from gauntlet.harness.report.data import load_run, points
+from gauntlet.harness.report.tables import _latencies
 from gauntlet.harness.report.timeline import timeline
 
 Record = dict[str, Any]
@@ -451,6 +452,8 @@ def test_records_without_a_duration_are_counted_but_have_no_latency() -> None:
     calls, messages = operations(5), observer_messages(5, 600)
     timed, mixed = stats(calls), stats(calls + messages)
     assert mixed["counts"]["Election/Observe"]["ok"] == 600
+    assert _latencies(mixed) == _latencies(timed) != ""
+    assert set(mixed["latency_ms"].pop("Election/Observe").values()) == {0}  # programs index it by name
     assert mixed["latency_ms"] == timed["latency_ms"]
     assert mixed["service"]["p99_ms"] == timed["service"]["p99_ms"] > 0
     assert stats(messages)["service"]["p99_ms"] == 0

@@ -50,6 +50,12 @@ def _latency(operation: Operation) -> int:
     return (operation.return_time_ns or operation.call_time_ns) - operation.call_time_ns
 
 
+def _latency_quantiles(latencies_ns: Sequence[int]) -> dict[str, float]:
+    """Returns the quantiles of the records that have a duration, or zeros if none has one."""
+    timed = [latency for latency in latencies_ns if latency]
+    return quantiles(timed or [0])
+
+
 def _service(operations: Sequence[Operation], begin: int = 0) -> dict[str, float]:
     """What clients got of the whole run: successes a second, the latency that 99 % kept to, and the seconds
     of all outages together. While nobody asks there is none."""
@@ -57,7 +63,7 @@ def _service(operations: Sequence[Operation], begin: int = 0) -> dict[str, float
     ends = sorted(each.return_time_ns or each.call_time_ns for each in succeeded)
     if not ends:
         return {}
-    latencies = [latency for latency in map(_latency, succeeded) if latency]
+    latencies = [_latency(each) for each in succeeded]
     silences = [gap for gap in pairwise([begin, *ends]) if gap[1] - gap[0] >= OUTAGE_NS]
     asked = Windows(
         Span(each.call_time_ns, (each.return_time_ns or each.call_time_ns) + REST_NS)
@@ -66,7 +72,7 @@ def _service(operations: Sequence[Operation], begin: int = 0) -> dict[str, float
     gaps = [asked.within(*gap) for gap in silences]
     return {
         "ok_per_second": round(len(ends) / max((ends[-1] - begin) / 1e9, 1e-9), 1),
-        "p99_ms": round(quantiles(latencies).get("p99", 0.0), 3),
+        "p99_ms": round(_latency_quantiles(latencies)["p99"], 3),
         "outage_seconds": round(sum(gap for gap in gaps if gap >= OUTAGE_NS) / 1e9, 3),
     }
 
@@ -112,8 +118,8 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
             (inside if windows.touches(operation.call_time_ns, end) else outside).append(operation)
         name = _name(operation)
         counts[name][operation.outcome] += 1
-        if operation.is_ok and (latency := _latency(operation)):
-            latencies[name].append(latency)
+        if operation.is_ok:
+            latencies[name].append(_latency(operation))
         if error := error_of(operation):
             text = f"{error.get('code')}: {error.get('message')}"
             errors[text] = errors.get(text, 0) + 1
@@ -131,7 +137,7 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
             name: {outcome.value: count for outcome, count in by_outcome.items()}
             for name, by_outcome in sorted(counts.items())
         },
-        "latency_ms": {name: quantiles(values) for name, values in sorted(latencies.items())},
+        "latency_ms": {name: _latency_quantiles(values) for name, values in sorted(latencies.items())},
         "service": _service(history, run.begin_ns),
         "elections": _elections(run),
         "outside_faults": clear,

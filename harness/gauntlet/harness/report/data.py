@@ -237,8 +237,8 @@ def _cells(run: RunFiles) -> Record:
     """All ok operations, counted by the time of their call and, in steps of equal ratio, their latency."""
     log, width = run.history, run.span_ns // CELL_COLUMNS + 1
     counts: dict[tuple[int, int], int] = {}
-    for outcome, call, end in zip(log.outcome, log.call, log.end, strict=True):
-        if outcome == 0 and end - call >= LEAST_DURATION_NS:
+    for index, (outcome, call, end) in enumerate(zip(log.outcome, log.call, log.end, strict=True)):
+        if outcome == 0 and log.has_duration(index):
             cell = call // width, int(math.log10(max(1, (end - call) // 1000)) * CELLS_PER_DECADE)
             counts[cell] = counts.get(cell, 0) + 1
     return {

@@ -130,7 +130,8 @@ def _counts(run: RunFiles) -> str:
 
 
 def _latencies(stats: Mapping[str, Any]) -> str:
-    latencies = stats.get("latency_ms") or {}
+    recorded = stats.get("latency_ms") or {}
+    latencies = {op: row for op, row in recorded.items() if any(row.values())}  # messages have only zeros
     if not latencies:
         return ""
     quantiles = list(dict.fromkeys(name for row in latencies.values() for name in row))
