@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from gauntlet.harness.hunt.findings import Findings
     from gauntlet.harness.plugin.attempt import Attempt
     from gauntlet.harness.plugin.module_cluster import ModuleCluster
+    from gauntlet.harness.plugin.summary import Listed
     from gauntlet.harness.run import RunResult
     from gauntlet.harness.testing import ClusterUnderTest, Settings, SharedCluster
 
@@ -474,9 +475,9 @@ def _take_report(item: pytest.Item, call: pytest.CallInfo[None], report: pytest.
             vars(item.getparent(pytest.Module))[_PASSED] = False
         if call.when == "teardown":
             _note_ignored(item, attempt.notes)
-            vars(report)[_LISTED] = attempt.finish()
+            vars(item)[_LISTED] = [*vars(item).get(_LISTED, ()), attempt.finish()]
             del vars(item)[_ATTEMPT]
-    for name in vars(item).keys() & {_IGNORED, _CAMPAIGN} if call.when == "teardown" else ():
+    for name in vars(item).keys() & {_IGNORED, _CAMPAIGN, _LISTED} if call.when == "teardown" else ():
         vars(report)[name] = vars(item)[name]
 
 
@@ -485,13 +486,27 @@ def _note_ignored(item: pytest.Item, sentences: list[str]) -> None:
     vars(item)[_IGNORED] = list(dict.fromkeys([*vars(item).get(_IGNORED, ()), *sentences]))
 
 
+def _attempts_in(reports: list[pytest.TestReport]) -> list[tuple[str, Listed]]:
+    """Returns each attempt once, with the name of its test.
+
+    The report of a teardown also has the test's earlier attempts, because older releases of
+    pytest-rerunfailures drop that report when they rerun the test.
+    """
+    attempts: list[tuple[str, Listed]] = []
+    for report in reports:
+        for listed in getattr(report, _LISTED, ()):
+            if (report.nodeid, listed) not in attempts:
+                attempts.append((report.nodeid, listed))
+    return attempts
+
+
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
 def pytest_terminal_summary(
     terminalreporter: pytest.TerminalReporter, config: pytest.Config
 ) -> Iterator[None]:
     """A line for every run; and a page that links the reports, where they are kept together."""
     reports = [report for found in terminalreporter.stats.values() for report in found]
-    attempts = [(report.nodeid, vars(report)[_LISTED]) for report in reports if hasattr(report, _LISTED)]
+    attempts = _attempts_in(reports)
     campaigns = [
         (report.nodeid, *vars(report)[_CAMPAIGN]) for report in reports if hasattr(report, _CAMPAIGN)
     ]
