@@ -195,7 +195,7 @@ def check_mutant(name: str, seed: int, directory: Path, tries: int = TRIES) -> N
 
 def said_by(check: str, command: list[str | Path], out: Path) -> dict[str, Any]:
     """The result of this check in that run."""
-    done = subprocess.run([*command, "--out", out], capture_output=True, text=True, timeout=300, check=False)
+    done = subprocess.run([*command, "--out", out], capture_output=True, text=True, timeout=180, check=False)
     print(done.stdout[-4000:], done.stderr[-2000:], sep="\n")
     assert done.returncode in (0, 1, 2)
     assert not STALE_PATCH.search(done.stdout + done.stderr)
