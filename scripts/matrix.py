@@ -27,6 +27,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from document_reference import table
 from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import PROFILES, REGISTRY, Case
 from gauntlet.harness.conformance.draft import drafted
@@ -175,10 +176,6 @@ def share(lines: Iterable[Sequence[str]], areas: Sequence[str]) -> str:
     return f"{counts[Status.PASS]}, {failed}, {counts.total() - counts[Status.PASS] - failed}"
 
 
-def table(heads: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    return "\n".join(f"| {' | '.join(row)} |" for row in (heads, ["---"] * len(heads), *rows))
-
-
 def conformance_table(rows: Mapping[Store, dict[str, Any]]) -> str:
     """Returns the counts of each store for each API as a whole, and then for each area of etcd's API."""
     groups = {f"**{api}**": areas for api, areas in PROFILES.items()}
@@ -210,10 +207,11 @@ def page(rows: Mapping[Store, dict[str, Any]]) -> str:
         "kine, T4 and antietcd do not claim all of etcd's API. A failure says that a client would notice the"
         " difference, not that the store has a bug. kine runs on SQLite, unless a row says otherwise.",
         "## Conformance",
-        "Each cell counts the [conformance cases](../reference/conformance.md) that **pass, fail, and are not"
-        " offered**. A case is not offered if the store says that it has no such call, or its version lacks"
-        " the feature. A case that fails gets a second try. Known bugs of a release count as failed, and no"
-        " profile applies. To see why cases fail, run `gauntlet conformance` with `--target` and `--area`.",
+        "Each cell counts the [conformance cases](../reference/conformance.md) that **pass, fail, and do not"
+        " run**. A case does not run if the store or its version lacks the feature, or if Gauntlet cannot"
+        " start the store as the case needs, for example as a cluster. A case that fails gets a second try."
+        " Known bugs of a release count as failed, and no profile applies. To see why cases fail, run"
+        " `gauntlet conformance` with `--target` and `--area`.",
         conformance_table(rows),
         "## Stores with the whole API",
         f"Each [workload](../reference/workloads.md) runs for {SECONDS:g} seconds, without faults, and once"
