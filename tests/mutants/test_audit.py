@@ -1,10 +1,14 @@
 """What only the audit shows, because it uses a member's state. In simulated time."""
 
+import asyncio
 import json
+from unittest.mock import AsyncMock
 
 import pytest
 from gauntlet.api import errors
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.engine.audit import Audit
+from gauntlet.harness.engine.harmless import HARMLESS
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.apply import StateMachine
 from gauntlet.reference.auth.store import AuthStore
@@ -185,3 +189,18 @@ def test_a_scenario_may_leave_anything_behind_and_the_next_finds_it(gauntlet_clu
         assert etcd.call("Maintenance/Alarm", action="DEACTIVATE", memberID=1, alarm="NOSPACE").alarms
         etcd.call("Auth/UserGrantRole", user="ann", role="reader")
         etcd.put("k", "2")
+
+
+@pytest.mark.parametrize(
+    ("listed", "sent"),
+    [
+        (["", "http://a:1"], ["http://a:1"]),
+        (["http://a:1", "no URL", "https://b:2"], ["http://a:1", "https://b:2"]),
+        (["http://[::1]:2380"], ["http://[::1]:2380"]),
+    ],
+)
+def test_the_audit_does_not_repeat_an_invalid_url_that_a_member_was_given(listed, sent):
+    etcd = AsyncMock()
+    etcd.call.side_effect = [pb.MemberListResponse(members=[{"peerURLs": listed}]), errors.PEER_URL_EXIST]
+    asyncio.run(HARMLESS["Cluster/MemberAdd"].ask("Cluster/MemberAdd", etcd))
+    etcd.call.assert_awaited_with("Cluster/MemberAdd", pb.MemberAddRequest(peerURLs=sent, isLearner=True))

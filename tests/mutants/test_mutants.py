@@ -318,7 +318,7 @@ def test_every_check_of_members_finds_its_mutants(check: str, name: str, tmp_pat
     ],
 )
 def test_the_simulator_finds_a_mutant(name: str, options: tuple[str, ...], tmp_path: Path) -> None:
-    """By trying one seed after the other. docs/evidence/detection.md says how many it takes."""
+    """By trying one seed after the other."""
     shipped = ("-m", "gauntlet.harness", "simulate", "--mutant", name)
     command = [
         sys.executable,

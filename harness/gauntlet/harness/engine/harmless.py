@@ -14,6 +14,7 @@ from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.known_bugs.asks import are_peer_urls
 from gauntlet.workloads.client import Client
 from google.protobuf.message import Message
 
@@ -45,7 +46,9 @@ async def expect(etcd: Client, rpc: str, request: Message, *refusals: RpcError) 
 async def _add_an_existing_member(rpc: str, etcd: Client) -> None:
     members = (await etcd.call("Cluster/MemberList", pb.MemberListRequest(linearizable=True))).members
     first = min(members, key=lambda member: (member.isLearner, not member.name))
-    request = pb.MemberAddRequest(peerURLs=first.peerURLs, isLearner=True)
+    # etcd 3.5 lets MemberUpdate store invalid URLs, which MemberAdd refuses. One URL that is taken is enough.
+    plain_urls = [url for url in first.peerURLs if are_peer_urls([url])]
+    request = pb.MemberAddRequest(peerURLs=plain_urls or first.peerURLs, isLearner=True)
     await expect(etcd, rpc, request, errors.PEER_URL_EXIST, errors.TOO_MANY_LEARNERS)
 
 
