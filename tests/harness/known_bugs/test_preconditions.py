@@ -724,6 +724,14 @@ def test_without_any_part_of_its_precondition_the_symptom_is_invalid(reference: 
         assert not (bug.url and any(bug.url in hint for hint in hints))
 
 
+def test_a_change_without_a_login_under_no_space_stays_invalid_and_names_the_bug(tmp_path):
+    bug = BY_REFERENCE["etcd#22386"]
+    result, hints = judged(bug, "auth", [*ANN, ENABLE, RAISED, ANN_PUTS | {"token": 0}], tmp_path)
+    assert result.verdict is Verdict.INVALID
+    assert "without a login" in result.summary
+    assert any(bug.url in hint for hint in hints)
+
+
 @pytest.mark.parametrize(
     ("rpc", "leader", "bugs"),
     [("MemberPromote", "m2", ["etcd#20757"]), ("MemberPromote", "m1", []), ("MemberRemove", "m2", [])],

@@ -644,7 +644,7 @@ KNOWN_BUGS: Final = (
         "etcd#22386",
         "under NOSPACE, any user can delete keys, revoke leases, and change users and roles",
         "3.4-3.5.36",
-        shows.codes(Code.SERVED_WITHOUT_PERMISSION),
+        shows.codes(Code.SERVED_WITHOUT_PERMISSION, Code.SERVED_WITHOUT_LOGIN),
         preconditions.all_of(
             preconditions.ends_with(sent.change), preconditions.after(sent.raising_no_space)
         ),
