@@ -726,7 +726,11 @@ def test_without_any_part_of_its_precondition_the_symptom_is_invalid(reference: 
 
 def test_a_change_without_a_login_under_no_space_stays_invalid_and_names_the_bug(tmp_path):
     bug = BY_REFERENCE["etcd#22386"]
-    result, hints = judged(bug, "auth", [*ANN, ENABLE, RAISED, ANN_PUTS | {"token": 0}], tmp_path)
+    root = [
+        call("Auth/UserAdd", 0, {"name": "root", "password": "one"}, answer(1), took=0.01),
+        call("Auth/UserGrantRole", 0.04, {"user": "root", "role": "root"}, answer(1), took=0.01),
+    ]
+    result, hints = judged(bug, "auth", [*root, ENABLE, RAISED, PLAIN_PUT], tmp_path)
     assert result.verdict is Verdict.INVALID
     assert "without a login" in result.summary
     assert any(bug.url in hint for hint in hints)
