@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 import subprocess
 import time
 import tracemalloc
 from collections import Counter
 from collections.abc import Callable, Coroutine
+from concurrent import futures
 from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
@@ -18,6 +21,7 @@ import support
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import POWER
+from gauntlet.harness.targets.clock import Clock
 from gauntlet.harness.targets.data import cut_short, flip_bit
 from gauntlet.harness.targets.trace import Files
 from gauntlet.harness.targets.unsynced import FATES, File
@@ -173,3 +177,35 @@ def test_a_replaced_file_does_not_get_the_old_ones_content(tmp_path, replacement
             rf'{opening(database)}1 pwrite64(3<{hexed(database)}>, "\x61", 1, 3) = 1', Random(1)
         )
     assert (database.read_bytes()[:3], fates.total()) == ((b"new", 0) if replacements else (b"old", 1))
+
+
+@pytest.mark.integration
+def test_a_change_of_the_clock_does_not_wake_a_member_whose_files_are_being_read(tmp_path, run, monkeypatch):
+    target = create_target("reference", TargetOptions(tmp_path, nodes=1, proxied=False, start_timeout=200.0))
+    need("strace")
+
+    async def only_continue(clock, pid, paused):
+        """Stands in for the patch, which some kernels forbid."""
+        os.kill(pid, signal.SIGCONT)
+
+    monkeypatch.setattr(Clock, "show", only_continue)
+    read_files, changes, has_waited = Files.of, [], []
+
+    async def lose_power():
+        loop = asyncio.get_running_loop()
+
+        def change_the_clock_and_read(pid, paths):
+            changes.append(
+                asyncio.run_coroutine_threadsafe(target.members["m1"].clock.set_clock(10, 1), loop)
+            )
+            finished, _ = futures.wait(changes, timeout=0.3)
+            has_waited.append(not finished)
+            return read_files(pid, paths)
+
+        monkeypatch.setattr(Files, "of", change_the_clock_and_read)
+        async with target:
+            await target.members["m1"].lose_power(0)
+            await asyncio.wrap_future(changes[0])
+
+    run(lose_power())
+    assert has_waited == [True]

@@ -128,6 +128,9 @@ class LocalProcess(JoiningProcess, UpgradableProcess, FailpointProcess, Inspecta
     def __init__(self, member: LocalMember, cluster: Cluster, log: Path) -> None:
         self.died: str | None = None  # how it ended by itself, if it did
         self.excused = False  # from ending by itself, since its disk failed
+        # A power loss and a change of the clock both stop the process to work on it, and then continue it.
+        # They take this lock, so that neither continues it while the other needs it stopped.
+        self.suspension = asyncio.Lock()
         self._member = member
         self._cluster = cluster
         self._log = log
@@ -316,7 +319,11 @@ class LocalDisk(VolatileDisk, StallingDisk, HostDisk, RestorableDisk):
 
     async def lose_power(self, syncs: int) -> str:
         child = self._process.expect_end()
-        return await shielded(self._tracer.lose_power(child, syncs, self._random))
+        return await shielded(self._cut_power(child, syncs))
+
+    async def _cut_power(self, child: Child, syncs: int) -> str:
+        async with self._process.suspension:
+            return await self._tracer.lose_power(child, syncs, self._random)
 
     async def flip_bit(self) -> str:
         spare_lengths = avoids_bug(self._member, DAMAGED_LENGTH_BUG)
@@ -424,7 +431,9 @@ class LocalClock(Clock):
         """Patches the process, unless it ends meanwhile."""
         await child.begun()
         try:
-            await self._clock.show(child.pid, lambda: self._process.paused)
+            async with self._process.suspension:
+                if child.returncode is None:
+                    await self._clock.show(child.pid, lambda: self._process.paused)
         except TargetError:
             if child.returncode is None:
                 raise
