@@ -27,13 +27,16 @@ from typing import Any
 
 # Their `__all__` only passes names between internal modules.
 INTERNAL = ("gauntlet.reference", "gauntlet.api.wire", "gauntlet.ctl", "gauntlet.harness.cli")
-# Shown in module docstrings, or needed to call an exported function.
+# Shown in module docstrings or the text of a guide, or needed to call an exported function.
 ALSO_PUBLIC = {
     "gauntlet.checkers.records": "Run load",
     "gauntlet.checkers.etcd.records": "read decode decode_call decode_answer encode_call encode_answer",
     "gauntlet.harness.plan": "Plan PlanError",
+    "gauntlet.harness.records.rundir": "RunDirectory",
     "gauntlet.harness.run": "RunFailed RunResult run record conclude",
-    "gauntlet.harness.testing": "ClusterUnderTest Settings SharedCluster run_once",
+    "gauntlet.harness.testing": "ClusterUnderTest Settings SharedCluster UnmetNeedWarning run_once",
+    "gauntlet.harness.transport.tls": "Tls",
+    "gauntlet.workloads.workload": "Place",
 }
 PAGES = ("/health", "/livez", "/readyz", "/metrics", "/version", "/debug/vars")
 

@@ -4,9 +4,10 @@ test_old_commands.py.
     python scripts/record_saved_files.py CHECKOUT tests/compat/releases/COMMIT/files
 
 CHECKOUT is the release, unpacked; its dependencies must be importable (00ec67c needs typer). `files.tar.xz`
-gets a valid and an invalid run, small histories, and, where the release has them, certificates, a hunt and a
-bench baseline. `expected.json` gets each command that checked them, with its exit code and JSON fields, and
-the public names of porcupine. Paths and the name of the platform are removed from every file.
+gets a valid and an invalid run, small histories, and, where the release has them, certificates, a hunt, a
+bench baseline and the record of a test. `expected.json` gets each command that checked them, with its exit
+code and JSON fields, and the public names of porcupine. Paths and the name of the platform are removed from
+every file.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 ROOTS = ("api", "checkers", "harness", "reference", "simulation", "tools", "workloads")
-MODULES = {"gauntlet": "gauntlet.harness", "porcupine": "porcupine"}
+MODULES = {"gauntlet": "gauntlet.harness", "porcupine": "porcupine", "pytest": "pytest"}
 LOAD = "--workload register --clients 3 --keys 2 --rate 20 --toxiproxy embedded"
 FAILED = 3  # the exit code of a command that gave no verdict
 # model -> a write and a read in Jepsen's words, then a right and a wrong value for the read
@@ -37,6 +38,14 @@ JEPSEN = {
     "queue": ("enqueue :value 1", "dequeue", "1", "2"),
     "txn": ("txn :value [[:append 1 1]]", "txn", "[[:r 1 [1]]]", "[[:r 1 [1 1]]]"),
 }
+_FAILING_TEST = """
+import pytest
+
+@pytest.mark.gauntlet(target="simulated", workload="register", faults="none", duration=2, rate=20, clients=2)
+def test_fails_after_a_valid_run(gauntlet_run):
+    gauntlet_run.check()
+    raise AssertionError("its own assertion")
+"""
 _LIST_NAMES = """
 import importlib, json, pkgutil, porcupine
 names = {}
@@ -109,6 +118,9 @@ def _run_clusters(release: _Release) -> None:
     if release.call("gauntlet bench --help").returncode == 0:
         sizes = "--nodes 1 --in-flight 1 --rates none --rounds 1 --seconds 0.5"
         release.call(f"gauntlet bench --target reference --load put {sizes} --save baseline.json", 0)
+    if (release.checkout / "harness/gauntlet/harness/records/tests.py").exists():
+        (release.folder / "test_saved.py").write_text(_FAILING_TEST, encoding="utf-8")
+        release.call("pytest test_saved.py -p no:cacheprovider --gauntlet-seed 1 --gauntlet-out tests", 1)
 
 
 def _commands(folder: Path) -> Iterator[str]:

@@ -54,7 +54,7 @@ def write(path: Path, records: list[dict[str, Any]]) -> Path:
 def recorded_commands():
     """The first tier has the commands of one release, so that it does not grow with each."""
     for commit in EXPECTED:
-        marks = [] if commit == "b9f4a6c" else [pytest.mark.integration]
+        marks = [] if commit == "e84eb54" else [pytest.mark.integration]
         for command in EXPECTED[commit]["commands"]:
             yield pytest.param(commit, command, marks=marks)
 

@@ -8,6 +8,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from gauntlet.checkers.history import read
 from gauntlet.checkers.registry import judge_one
@@ -15,6 +16,7 @@ from gauntlet.harness.bench.results import Results
 from gauntlet.harness.cli import call
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.judge import judge, read_run
+from gauntlet.harness.records.tests import RecordedTest
 from gauntlet.harness.rundir import RunDirectory
 from porcupine import HistoryError
 
@@ -59,6 +61,17 @@ def test_a_run_opens_whole(files: Path, verdict: str, capsys: Capture) -> None:
     assert verdicts[0] <= verdicts[1]
     del before[run.results_file]
     assert before.items() <= contents(run.path).items()
+
+
+@pytest.mark.parametrize("files", ["e84eb54"], indirect=True)
+def test_the_record_of_a_test_opens_whole(files: Path, capsys: Capture) -> None:
+    assert call(["runs", "tests"]) == 0
+    listed = " ".join(capsys.readouterr().out.split())
+    assert "test_fails_after_a_valid_run" in listed
+    assert "its own assertion" in listed
+    stored = json.loads(next(files.rglob("pytest.json")).read_text())
+    assert stored.pop("format_version") == 1
+    assert stored.items() <= msgspec.to_builtins(msgspec.convert(stored, RecordedTest)).items()
 
 
 @pytest.mark.parametrize("files", ["00ec67c"], indirect=True)
