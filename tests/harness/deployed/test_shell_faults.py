@@ -218,11 +218,18 @@ def test_the_last_quorum_is_taken_only_on_request(hosts, validate, by_command):
 
 
 @pytest.mark.nightly
-def test_a_healthy_member_that_is_not_listed_counts_for_the_quorum(hosts, validate):
-    plan = write_plan(hosts, "isolate", ["m2"], 1)
-    run = validate(hosts, *SHELL, *plan, "--duration", "1", target=hosts.target.rpartition(",")[0])
-    assert run.code == 0, run.output
-    assert run.last.endswith("not examined: cp3")
+@pytest.mark.parametrize("is_frozen", [False, True])
+def test_a_member_that_is_not_listed_does_not_count_for_the_quorum(hosts, validate, is_frozen):
+    if is_frozen:
+        os.kill(hosts.pid(3), signal.SIGSTOP)
+    try:
+        hosts.wait_until_serving(1, 2)
+        plan = write_plan(hosts, "pause", ["m2"], 1)
+        run = validate(hosts, *SHELL, *plan, "--duration", "1", target=hosts.target.rpartition(",")[0])
+    finally:
+        os.kill(hosts.pid(3), signal.SIGCONT)
+    assert run.code == 2, run.output
+    assert "it would take the quorum, because cp3 " in run.last
 
 
 SCENARIO = """

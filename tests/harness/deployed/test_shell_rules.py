@@ -4,6 +4,8 @@ import asyncio
 import itertools
 from ipaddress import ip_address
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
@@ -18,7 +20,7 @@ from gauntlet.harness.faults.shell.faults import ShellFault
 from gauntlet.harness.faults.shell.machine import Wanted, peer_urls, read_survey
 from gauntlet.harness.hunt.draw import commanded, drawn
 from gauntlet.harness.plan import NotPossible, Plan
-from gauntlet.harness.records.examination import ListedMember
+from gauntlet.harness.records.examination import Examination, ListedMember
 from gauntlet.harness.targets import TargetError
 from gauntlet.workloads.suites import test_suites
 
@@ -217,3 +219,28 @@ def test_a_fault_is_refused_exactly_if_only_a_missing_member_costs_the_quorum(si
             assert await is_refused(taken, down) == (has_quorum(taken) and not has_quorum(taken | down))
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("by_command", [False, True])
+@pytest.mark.parametrize("metric", ["connected", "disconnected", "absent"])
+@pytest.mark.parametrize(("size", "listed"), [(3, 1), (3, 2), (3, 3), (5, 3), (5, 4)])
+def test_a_voter_without_an_endpoint_never_counts_as_up(size, listed, metric, by_command, monkeypatch):
+    voters = [ListedMember(id, f"m{id}") for id in range(1, size + 1)]
+    seen = {voter.name: Mock(header=pb.ResponseHeader(member_id=voter.id)) for voter in voters[:listed]}
+    peers = {"connected": set(range(size + 1)), "disconnected": set(range(listed + 1)), "absent": None}
+    lookout = AsyncMock(by_endpoint=seen, list_members=AsyncMock(return_value=voters))
+    monkeypatch.setattr(quorum, "PATIENCE_SECONDS", 0)
+    monkeypatch.setattr(quorum, "Lookout", lambda _target: lookout)
+    monkeypatch.setattr(quorum, "examination_of", lambda _target: Examination())
+    monkeypatch.setattr(quorum, "look_at_all", AsyncMock(return_value=seen))
+    monkeypatch.setattr(quorum, "connected_peers", AsyncMock(return_value=peers[metric]))
+    fault = SimpleNamespace(id="f1", target=Mock(), context=FaultContext(None), words=lambda: "m1 paused")
+    protecting = quorum.protect_quorum(fault, ["m1"], trust_unseen=by_command)
+
+    depends_on_others = listed - 1 <= size // 2
+    if depends_on_others and (metric == "disconnected" or not by_command):
+        with pytest.raises(Refused, match="is missing" if metric == "disconnected" else "cannot be seen"):
+            asyncio.run(protecting)
+    else:
+        asyncio.run(protecting)
+        assert fault.target.options.say.called == depends_on_others

@@ -3,8 +3,8 @@
 A fault is refused if a quorum would be left with all voters up, and is not left with those that are up now.
 One that takes a majority by itself, or with other faults of the run, is what the user has asked for.
 
-Gauntlet connects only to the endpoints. Any other voter counts as up if one of those has a connection to it,
-by the metric `etcd_network_active_peers`.
+Gauntlet connects only to the endpoints. Any other voter is unseen, and never counts as up: its peers stay
+connected to it while it is frozen. It is known to be down if no endpoint has a connection to it.
 """
 
 from __future__ import annotations
@@ -77,11 +77,17 @@ async def protect_quorum(fault: Fault, taken: Sequence[str], trust_unseen: bool)
                 )
             return roll
         if now() >= deadline or missing <= roll.unseen:
-            state = "cannot be seen from these endpoints" if missing <= roll.unseen else "is missing"
-            raise Refused(
-                f"it would take the quorum, because {roll.names(missing)} {state}; {ALLOW} permits it"
-            )
+            raise Refused(f"{_why_refused(roll, missing)}; {ALLOW} permits it")
         await asyncio.sleep(_PAUSE)
+
+
+def _why_refused(roll: Roll, missing: set[int]) -> str:
+    reasons = []
+    if down := missing - roll.unseen:
+        reasons.append(f"{roll.names(down)} is missing")
+    if unseen := missing & roll.unseen:
+        reasons.append(f"{roll.names(unseen)} cannot be seen from these endpoints (list every voter's)")
+    return f"it would take the quorum, because {' and '.join(reasons)}"
 
 
 async def call_roll(target: Target) -> Roll:
@@ -104,4 +110,4 @@ async def call_roll(target: Target) -> Roll:
     connected = await connected_peers(target, serving)
     if connected is None:
         return Roll(members, ids, responding, up, elsewhere)
-    return Roll(members, ids, responding, up | (elsewhere & connected), set())
+    return Roll(members, ids, responding, up, elsewhere & connected)
