@@ -23,6 +23,11 @@ _LISTS: Final = ("log-outputs", "cipher-suites")
 # These are texts even where they look like numbers.
 _TEXTS: Final = ("name", "-retention", "-token", "-dir", "-file", "-id", "-whitelist", "cors")
 _DURATIONS: Final = ("-interval", "-time", "-timeout", "-duration")
+# Only this setting has a key that is not the name of its flag. Its experimental key has one more hyphen.
+CATCH_UP: Final = "snapshot-catchup-entries"
+_OLD_CATCH_UP_KEY: Final = "experimental-snapshot-catch-up-entries"
+# These have no key. They are also the only flags that etcd obeys beside a file.
+WITHOUT_A_KEY: Final = ("raft-read-timeout", "raft-write-timeout")
 
 
 def read_config(name: str, directory: Path) -> tuple[dict[str, Any], list[str]]:
@@ -73,8 +78,22 @@ def merged_config(entries: Mapping[str, Any], flags: Sequence[str], env: Mapping
         elif setting != "config-file":
             merged.pop(setting, None)  # etcd 3.6 refuses to have both spellings.
             merged.pop(f"experimental-{setting}", None)
-            merged[words[0].lstrip("-").partition("=")[0]] = _typed(setting, text)
+            key = words[0].lstrip("-").partition("=")[0]
+            if setting == CATCH_UP:
+                merged.pop(_OLD_CATCH_UP_KEY, None)
+                key = CATCH_UP if key == CATCH_UP else _OLD_CATCH_UP_KEY
+            merged[key] = _typed(setting, text)
     return yaml.safe_dump(merged)
+
+
+def catch_up_entries(entries: Mapping[str, Any], release: tuple[int, int] | None) -> str | None:
+    """Returns the file's value for `CATCH_UP`, or None if it has no key that this release reads."""
+    keys = []
+    if release is None or release >= (3, 6):
+        keys.append(CATCH_UP)
+    if release is None or release <= (3, 6):
+        keys.append(_OLD_CATCH_UP_KEY)
+    return next((str(entries[key]) for key in keys if entries.get(key) is not None), None)
 
 
 def _typed(setting: str, text: str) -> object:

@@ -25,7 +25,14 @@ from gauntlet.harness.settings.member_settings import (
     variable_of,
 )
 from gauntlet.harness.targets.base import TargetOptions
-from gauntlet.harness.targets.config_file import OF_THE_DEPLOYMENT, merged_config, read_config
+from gauntlet.harness.targets.config_file import (
+    CATCH_UP,
+    OF_THE_DEPLOYMENT,
+    WITHOUT_A_KEY,
+    catch_up_entries,
+    merged_config,
+    read_config,
+)
 from gauntlet.harness.targets.errors import TargetSpecError
 from gauntlet.harness.targets.programs import MemberPlan, Program, as_spelled, release
 from gauntlet.harness.targets.short_log import short_log
@@ -107,6 +114,9 @@ class Launcher:
             if setting in replaced or self._is_shared(setting, plan, program):
                 env.pop(variable_of(setting), None)
                 flags.append(f"--{setting}={self._side_url(setting, plan, new_address)}")
+        for setting in WITHOUT_A_KEY if config_file else ():
+            if value := env.pop(variable_of(setting), ""):
+                flags.insert(0, f"--{setting}={value}")
         for setting in ("data-dir", "wal-dir"):
             if self._is_shared(setting, plan, program):
                 raise TargetSpecError(f"members cannot share one --{setting}: leave it out")
@@ -114,7 +124,12 @@ class Launcher:
         check_addresses(_beside_config_file(explicit, env), plan.etcd_flags(), len(self._names))
 
         settings = read_settings(flags, env, command=program.line, directory=self._options.directory)
-        values = {**settings.values, **_beside_config_file(explicit, env).values}
+        values = dict(settings.values)
+        if config_file:
+            values.pop(CATCH_UP, None)
+            if (kept := catch_up_entries(entries, program.release)) is not None:
+                values[CATCH_UP] = kept
+        values |= _beside_config_file(explicit, env).values
         launch = self._with_short_log(Launch(flags, env, replace(settings, values=values)), program.version)
         if not config_file:
             return launch
