@@ -769,3 +769,54 @@ def test_a_grave_bug_takes_only_its_own_crash_of_a_run():
     assert [known(finding, []) for finding in crashes] == [None, None]
     reported = [finding.to_json() for finding in crashes]
     assert known.fitting(reported, Diagnosis(reported[0])) == {listed: "etcd#14429"}
+
+
+def not_found(at):
+    return call("Lease/LeaseTimeToLive", at, {"ID": 7}, answer(1, ID=7, TTL=-1))
+
+
+@pytest.mark.parametrize("reference", ["etcd#13932", "etcd#14758"])
+@pytest.mark.parametrize(
+    ("between", "is_a_lag"),
+    [
+        ([on("m2", gone(1.3))], True),
+        ([gone(1.3)], False),
+        ([renew(1.3, 0)], False),
+        ([not_found(1.3)], False),
+        ([on("m3", renew(1.3, 0))], False),
+        ([on("m3", not_found(1.3))], False),
+        ([call("KV/Put", 1.3, {"key": "a", "lease": 7}, error=c.LEASE_NOT_FOUND.message)], False),
+        ([not_found(1.3), on("m2", gone(1.6))], False),
+        ([not_found(1.95)], True),
+    ],
+)
+def test_a_leader_that_has_shown_the_end_of_a_lease_does_not_lag(reference, between, is_a_lag, tmp_path):
+    parts = [M1_LEADS, grant(0), on("m2", revoke(1)), *between, renew(2)]
+    result, _ = judged(BY_REFERENCE[reference], "lease", parts, tmp_path)
+    assert result.verdict is (Verdict.VALID if is_a_lag else Verdict.INVALID)
+    assert (reference in result.known_bugs) == is_a_lag
+
+
+@pytest.mark.parametrize(
+    ("responses", "verdict"),
+    [
+        ([renew(0.2, 0), renew(0.5)], Verdict.VALID),
+        ([remaining(0.2, 4), renew(0.5, 0)], Verdict.INVALID),
+        ([on("m3", remaining(0.2, 4)), not_found(0.5)], Verdict.INVALID),
+    ],
+)
+def test_an_old_leader_lags_behind_a_grant_only_until_it_has_shown_the_lease(responses, verdict, tmp_path):
+    parts = [M1_LEADS, on("m2", grant(0)), *responses]
+    assert judged(BY_REFERENCE["etcd#13932"], "lease", parts, tmp_path)[0].verdict is verdict
+
+
+@pytest.mark.parametrize("version", ["3.4.26", "3.4.27", "3.5.9", "3.5.10", "3.7.4"])
+@pytest.mark.parametrize("revision", [-1, 0, 2, 3, 4])
+def test_a_hash_is_refused_as_compacted_only_below_the_compaction(version, revision):
+    refused = call("Maintenance/HashKV", 2, message(revision=revision), error=c.COMPACTED.message)
+    run = run_of(read(0, 1), *TWO_PUTS, put(0.3, "a", "3", 4), compact(1, 3, 4), refused)
+    run.known = recognise(affecting([version]), run)
+    result = applied(find("responses"), run)
+    is_the_bug = revision == 3 and version in ("3.4.26", "3.5.9")
+    assert ("etcd#14325" in result.known_bugs) == is_the_bug
+    assert bool(result.findings) == (revision != 2 and not is_the_bug)

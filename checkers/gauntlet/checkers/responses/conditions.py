@@ -120,6 +120,9 @@ class Conditions:
         call = failure.call
         if failure.rpc in ("KV/RangeStream", "Maintenance/HashKV") and error in _OF_REVISIONS:
             revision: int = failure.request.get("revision", 0)
+            if error == c.COMPACTED and failure.rpc == "Maintenance/HashKV":
+                # etcd's `hashByRev` serves the compacted revision itself, and the current one always.
+                return 0 < revision < known_store(self.run).compactions.at_most(failure.back)
             if error == c.COMPACTED and (revision <= 0 or isinstance(call, c.Other)):
                 # It fixes the current revision first, and a compaction can overtake it.
                 return known_store(self.run).compactions.at_most(failure.back) >= revision

@@ -66,10 +66,10 @@ class Audit:
     async def use(self, member: str) -> None:
         """Follows `look`. `member` is the one that was under test, whose history is watched again."""
         services = await self._connected()
-        await self._steps.compare(services)
+        await self._take(services, await self._steps.compare(services))
         await self._take(services, self._steps.uses(services, replayed=[member]))
         await self._take(services, self._steps.repeats(services))
-        await self._steps.compare(services)
+        await self._take(services, await self._steps.compare(services))
 
     def after_phase(self, faults: Collection[Mapping[str, Any]]) -> None:
         """Has an audit made beside the load, if these faults restarted a member or sent it a snapshot."""

@@ -16,7 +16,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.engine.clients import ClientPool
 from gauntlet.harness.engine.epochs import has_own_classes
-from gauntlet.harness.engine.harmless import HARMLESS, NO_MEMBER, expect
+from gauntlet.harness.engine.harmless import HARMLESS, NO_MEMBER, SCAN_SECONDS, expect
 from gauntlet.harness.engine.load import Load
 from gauntlet.harness.engine.observed import Observed
 from gauntlet.harness.engine.prepare import PreparedRun
@@ -169,15 +169,10 @@ class Steps:
         for lease in [lease for lease in self._observed.leases if lease in listed][-ASKED_LEASES:]:
             await etcd.time_to_live(lease, keys=True)
 
-    async def compare(self, services: Services) -> None:
-        async def state(etcd: Client, revision: int) -> tuple[int, int]:
-            response = await etcd.call(
-                "Maintenance/HashKV", pb.HashKVRequest(revision=revision), timeout=seconds
-            )
-            return response.compact_revision, response.hash
-
+    async def compare(self, services: Services) -> list[Service]:
+        """Compares the members' hashes. Returns a step for each member that gave none, which asks again."""
         if not self._is_whole or self._run.plan.confined:
-            return
+            return []
         acknowledged, seconds = self._observed.revision, self._run.plan.timeout
         clients = services.at.values()
         request = pb.RangeRequest(key=self._key.encode())
@@ -188,10 +183,38 @@ class Steps:
         self.are_out_of_step |= any(read.header.revision < acknowledged for read in seen)
         self.are_out_of_step |= len({kv.mod_revision for read in seen for kv in read.kvs}) > 1
         revision = min((read.header.revision for read in seen), default=0)
-        states = await asyncio.gather(*(state(etcd, revision) for etcd in clients), return_exceptions=True)
-        hashes = {found for found in states if isinstance(found, tuple)}
-        self.are_out_of_step |= len(hashes) > len(dict(hashes))
-        self._oldest = max([self._oldest, *dict(hashes)])
+        hashes: dict[tuple[int, int], int] = {}  # by the revision and the compacted revision
+
+        async def ask_for_the_hash(etcd: Client, timeout: float | None = None) -> None:
+            hashed, response = await _hash_at(etcd, revision, timeout)
+            first = hashes.setdefault((hashed, response.compact_revision), response.hash)
+            self.are_out_of_step |= response.hash != first
+            self._oldest = max(self._oldest, response.compact_revision)
+
+        failures = await asyncio.gather(
+            *(ask_for_the_hash(etcd, seconds) for etcd in clients), return_exceptions=True
+        )
+        again = self._optional(services, "hash of the store", ask_for_the_hash, SCAN_SECONDS)
+        return [
+            again._replace(member=member)
+            for member, failure in zip(services.at, failures, strict=True)
+            if failure is not None
+        ]
+
+
+async def _hash_at(etcd: Client, revision: int, timeout: float | None) -> tuple[int, pb.HashKVResponse]:
+    """Returns a hash with its revision: this one, or the member's newest if it refuses this one.
+
+    The check `responses` judges whether it was right to refuse.
+    """
+    ask = partial(etcd.call, "Maintenance/HashKV", timeout=timeout)
+    try:
+        response = await ask(pb.HashKVRequest(revision=revision))
+    except RpcError as error:
+        if error not in (errors.COMPACTED, errors.FUTURE_REV):
+            raise
+        revision, response = 0, await ask(pb.HashKVRequest())
+    return revision or response.hash_revision or response.header.revision, response
 
 
 def _step(services: Services, name: str, ask: Callable[[Client], Awaitable[None]]) -> Service:

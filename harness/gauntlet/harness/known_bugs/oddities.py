@@ -12,6 +12,8 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.lease.check import bounds_of
+from gauntlet.checkers.timeline.known import known_store
+from gauntlet.harness.known_bugs import shows
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
 from gauntlet.harness.known_bugs.preconditions import got_a_snapshot
 from porcupine.history import Operation
@@ -65,6 +67,17 @@ def _peer_request_failed(occasion: Occasion) -> bool:
     return any(environment(occasion.run).of({Effect.RESTART, Effect.PARTITION, Effect.UNDECLARED}))
 
 
+def _hash_of_the_compacted_revision(occasion: Occasion) -> bool:
+    """The finding is about a HashKV that was refused as compacted, at exactly the compacted revision."""
+    run = occasion.run
+    return any(
+        0 < failure.request.get("revision", 0) == known_store(run).compactions.at_most(failure.back)
+        for failure in run.failures
+        if failure.id in occasion.finding.operations
+        and (failure.rpc, failure.message) == ("Maintenance/HashKV", c.COMPACTED.message)
+    )
+
+
 ODDITIES: Final[tuple[KnownBug, ...]] = (
     KnownBug(
         "etcd#17642",
@@ -94,5 +107,12 @@ ODDITIES: Final[tuple[KnownBug, ...]] = (
         "3.4-",
         _keeps_saying_unhealthy,
         _peer_request_failed,
+    ),
+    KnownBug(
+        "etcd#14325",
+        "HashKV refuses the revision at which the store was compacted",
+        "3.4-3.4.27 3.5-3.5.10 3.6-3.6.0-rc.0",
+        shows.codes(Code.ERROR_WITHOUT_CAUSE),
+        _hash_of_the_compacted_revision,
     ),
 )

@@ -11,7 +11,6 @@ from gauntlet.checkers.cluster.refusals import URLS_TAKEN
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.description import SECOND, environment
 from gauntlet.checkers.environment.effects import ANY, NEVER, Effect
-from gauntlet.checkers.environment.leadership import NOTICED
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import puts
 from gauntlet.checkers.etcd.watches import Watcher
@@ -442,31 +441,6 @@ def of_a_hash(occasion: Occasion) -> bool:
     """The revision that went back is in the response to `Hash`."""
     last = _last_operation(occasion)
     return last is not None and sent.hash_of_the_database(last)
-
-
-def leader_lagged(occasion: Occasion) -> bool:
-    """The second call came before the leader had had the time to apply the first."""
-    first, second = occasion.operations
-    if _leader_had_applied(occasion.run, first, second):
-        return False
-    delays = environment(occasion.run).leader_delays
-    return second.call_time_ns < delays.after(first.return_time_ns or 0, LAG)
-
-
-def _leader_had_applied(run: Run, change: Operation, question: Operation) -> bool:
-    """A leader cannot lag behind a grant or a revocation that it has acknowledged itself. Soon after a fault
-    or an election, the terms must show that no other leader can have got the question."""
-    if not (run.knows_members and change.is_ok and isinstance(change.call, c.Grant | c.Revoke)):
-        return False
-    around, member = environment(run), change.tags.get("member")
-    begin, until = change.call_time_ns, question.return_time_ns or NEVER
-    if [leader for at, leader in run.leaders if at <= until][-1:] != [member]:
-        return False
-    since = begin - AFTERMATH
-    if not (around.leadership.changes.touches(since, until) or around.windows(Effect).touches(since, until)):
-        return True
-    has_stayed = all(leader == member for at, leader in run.leaders if until < at <= until + NOTICED)
-    return has_stayed and around.leadership.is_current(str(question.tags.get("member")), begin, until)
 
 
 def leader_stood_still(occasion: Occasion) -> bool:

@@ -12,7 +12,7 @@ from typing import Final
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
-from gauntlet.harness.known_bugs import asks, preconditions, sent, shows
+from gauntlet.harness.known_bugs import asks, lagging_leader, preconditions, sent, shows
 from gauntlet.harness.known_bugs.entry import KnownBug as KnownBug
 from gauntlet.harness.known_bugs.oddities import ODDITIES
 from gauntlet.harness.known_bugs.of_disks import DAMAGED_LENGTH_BUG, LOST_RENAME_BUG
@@ -170,7 +170,7 @@ KNOWN_BUGS: Final = (
         "a lagging leader reports a newly granted lease as expired",
         "3.4-3.4.20 3.5-3.5.3",
         shows.before_the_leader_knew,
-        preconditions.leader_lagged,
+        lagging_leader.behind_a_grant_or_an_end,
     ),
     KnownBug(
         "etcd#15247",
@@ -234,7 +234,7 @@ KNOWN_BUGS: Final = (
         "a lagging leader renews a revoked lease",
         "3.7-",
         shows.renewed_too_late,
-        preconditions.leader_lagged,
+        lagging_leader.behind_an_end,
     ),
     KnownBug(
         "etcd#22209",
