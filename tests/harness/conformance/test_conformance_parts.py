@@ -225,6 +225,22 @@ def test_an_undecided_sequence_beside_other_cases_is_counted_and_fails_nothing()
     assert text.endswith("PASSED: 1 case in 1.5 s, seed 7; 1 sequence undecided")
 
 
+@pytest.mark.parametrize(
+    "results",
+    [
+        [Result(made(), Status.NOT_POSSIBLE)],
+        [Result(made(), Status.NOT_OFFERED)],
+        [Result(made(), Status.PASS), Result(made(), Status.NOT_POSSIBLE, is_unrecovered=True)],
+    ],
+)
+def test_without_a_case_or_without_a_recovery_nothing_has_passed(results):
+    found = Outcome("reference", "3.7.1", None, "", 7, results, 1.5)
+    assert as_text(found).splitlines()[-1].startswith("UNKNOWN: ")
+    assert json.loads(as_json(found))["ok"] is False
+    found.results = [*results, Result(made(), Status.FAIL)]
+    assert as_text(found).splitlines()[-1].startswith("FAILED: ")
+
+
 def test_json_report() -> None:
     data = json.loads(as_json(outcome()))
     assert data["counts"]["fail"] == 1

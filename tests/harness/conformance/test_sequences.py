@@ -24,6 +24,7 @@ from gauntlet.harness.conformance.sequences.steps import (
     LEARNER,
     NOW,
     VACANT,
+    Audit,
     Call,
     Entry,
     Restart,
@@ -38,8 +39,10 @@ from gauntlet.harness.settings.profile import Profile
 from gauntlet.reference import backend
 from gauntlet.reference.apply import Applied, StateMachine
 from gauntlet.reference.mutants import mutated
+from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.server import database, storage
 from gauntlet.reference.services.maintenance import MaintenanceService
+from gauntlet.simulation.member import SimulatedProcess
 from gauntlet.simulation.target import SimulatedTarget
 from gauntlet.workloads.client import get, txn
 from porcupine.search import Verdict
@@ -348,3 +351,45 @@ def test_a_request_that_is_lost_when_the_log_is_applied_again_is_found(lost, rec
 def test_every_sequence_passes(target):
     outcome = asyncio.run(run_suite(target, REGISTRY.select([SEQUENCES]), seed=SEED))
     assert [result.detail for result in outcome.results if result.status.bad or not result.status.ran] == []
+
+
+@pytest.mark.integration
+def test_a_command_that_could_run_no_case_exits_with_2(monkeypatch, capsys):
+    monkeypatch.setattr(Search, "obstacle", lambda _self: "it takes no flags")
+    assert cli.call(["conformance", "--target", "simulated", "--area", "sequences"]) == 2
+    assert capsys.readouterr().out.splitlines()[-1].startswith("UNKNOWN: 0 cases")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("chosen", [("--case", "*_before_a_commit"), ("--random", "400")])
+def test_one_member_that_does_not_serve_again_is_no_pass(chosen, monkeypatch, capsys):
+    restart = SimulatedProcess.restart
+
+    async def hang_once(process):
+        monkeypatch.setattr(SimulatedProcess, "restart", restart)
+        await restart(process)
+        process.simulated.life.loop.pause()
+
+    monkeypatch.setattr(SimulatedProcess, "restart", hang_once)
+    assert cli.call(["conformance", "--target", "simulated", *chosen, "--seed", "1"]) == 2
+    assert "does not serve after 30 s" in capsys.readouterr().out
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("error", "finding"),
+    [(None, ""), (errors.COMPACTED, "it names no compacted revision"), (errors.TIMEOUT, "hash of the store")],
+)
+def test_the_audit_does_not_pass_over_a_refused_hash(error, finding, monkeypatch):
+    hash_kv = Store.hash_kv
+
+    def refuse_the_compacted_revision(store, at=0):
+        if error and at == 2:
+            raise error
+        return (yield from hash_kv(store, at))
+
+    monkeypatch.setattr(Store, "hash_kv", refuse_the_compacted_revision)
+    steps = [call("KV/Put", key=b"a"), call("KV/Compact", revision=2), Audit()]
+    judgement = judge(Script([Entry(step, 0, 0) for step in steps], seed=SEED))
+    assert bool(judgement.failure) == bool(error)
+    assert finding in judgement.failure

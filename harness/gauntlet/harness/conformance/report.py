@@ -68,6 +68,8 @@ def extent(outcome: Outcome) -> str:
     text = f"{counted(outcome.ran, 'case')} in {outcome.seconds:.1f} s, seed {outcome.seed}"
     if outcome.undecided:
         text += f"; {counted(outcome.undecided, 'sequence')} undecided"
+    if any(result.is_unrecovered for result in outcome.results):
+        text += "; a member did not serve again"
     decided = Counter(result.status for result in outcome.results if not result.is_undecided)
     skipped = {status: decided[status] for status in _COLUMNS if not status.ran and decided[status]}
     if skipped:

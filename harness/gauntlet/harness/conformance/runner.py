@@ -73,6 +73,7 @@ class Result:
     bug: str = ""  # the known bug with which `detail` begins, where a comparison adds to it
     difference: str = ""  # what a comparison found, with the two responses below each other
     is_undecided: bool = False  # a sequence was taken, and its checks came to no verdict
+    is_unrecovered: bool = False  # it is undecided because a member did not serve again
 
 
 @dataclass(slots=True)
@@ -98,13 +99,19 @@ class Outcome:
 
     @property
     def is_inconclusive(self) -> bool:
-        """Whether nothing failed, only sequences were judged, and one of those is undecided.
+        """Whether nothing failed, but the evidence for a pass is missing.
 
-        Beside other cases an undecided sequence is only reported, because scripts that were written before
-        there were sequences rely on the exit code of those cases.
+        That is so if no case ran, if a member did not serve again after a sequence, or if only sequences were
+        judged and one of those is undecided. Beside other cases, a sequence that is undecided for another
+        reason is only reported, because scripts that were written before there were sequences rely on the
+        exit code of those cases.
         """
+        if not self.ok:
+            return False
+        if not self.ran or any(result.is_unrecovered for result in self.results):
+            return True
         has_other_cases = any(result.status.ran and not result.case.draw for result in self.results)
-        return self.ok and self.undecided > 0 and not has_other_cases
+        return self.undecided > 0 and not has_other_cases
 
     @property
     def ran(self) -> int:
@@ -295,7 +302,8 @@ async def run_sequence(
         detail = await search.report(script, judgement, ["--case", case.name, "--seed", str(seed)])
     elif judgement.undecided:
         detail = redact(f"undecided: {judgement.undecided}")
-        return Result(case, Status.NOT_POSSIBLE, detail, time.monotonic() - started, is_undecided=True)
+        result = Result(case, Status.NOT_POSSIBLE, detail, time.monotonic() - started)
+        return replace(result, is_undecided=True, is_unrecovered=judgement.is_unrecovered)
     elif judgement.known_bugs:
         status, detail = Status.KNOWN, "; ".join(filter(None, [", ".join(judgement.known_bugs), detail]))
     return Result(case, status, redact(detail), time.monotonic() - started)

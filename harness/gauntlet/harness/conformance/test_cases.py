@@ -20,6 +20,7 @@ def test_case(case: Case, conformance_bench: Bench) -> None:
     if case.area not in PROFILES[api := conformance_bench.profile.api]:
         pytest.skip(f"not a part of the API {api}")
     result = conformance_bench.run(case)
+    assert not result.is_unrecovered, result.detail
     if result.status in (Status.NOT_OFFERED, Status.NOT_POSSIBLE):
         pytest.skip(f"{result.status.value}: {result.detail}")
     if result.status in (Status.KNOWN, Status.ACCEPTED):

@@ -101,8 +101,8 @@ def conformance(
 ) -> int:
     """Test a target's API against etcd's, case by case.
 
-    Exit codes: 0 every case passes (or is not offered by this version), 1 some do not, 2 only generated
-    sequences ran and one was inconclusive (with --random: most were), 3 the harness failed.
+    Exit codes: 0 every case passes (or is not offered by this version), 1 some do not, 2 inconclusive
+    (no case ran, a member did not serve again, or sequences were undecided), 3 the harness failed.
     """
     from gauntlet.harness.conformance.draft import drafted
     from gauntlet.harness.conformance.page import as_html

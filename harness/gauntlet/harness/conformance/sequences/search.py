@@ -39,6 +39,10 @@ class Judgement:
         return next((trial.why for trial in self.trials if trial.verdict is Verdict.UNKNOWN), "")
 
     @property
+    def is_unrecovered(self) -> bool:
+        return any(trial.is_unrecovered for trial in self.trials)
+
+    @property
     def known_bugs(self) -> list[str]:
         return list(dict.fromkeys(bug for trial in self.trials for bug in trial.known_bugs))
 
@@ -148,7 +152,7 @@ class Search:
 @dataclass(frozen=True, slots=True)
 class Found:
     """The end of `--random`. `same`: nothing failed or differed. `proves_little`: the checks came to no
-    verdict on most sequences."""
+    verdict on most sequences, or a member did not serve again after one."""
 
     same: bool
     text: str
@@ -161,6 +165,7 @@ async def run_random(search: Search, steps: int, seed: int) -> Found:
         if not TargetSpec.parse(target).features.managed:
             raise TargetSpecError(f"{target}: {_NEEDS_OUR_TARGET}")
     taken = sequences = undecided = 0
+    is_unrecovered = False
     obstacle = search.obstacle()
     notes: dict[str, None] = {f"left out: recoveries, because {obstacle}": None} if obstacle else {}
     for drawn in endless(seed, search.is_comparison, with_recoveries=not obstacle):
@@ -175,6 +180,7 @@ async def run_random(search: Search, steps: int, seed: int) -> Found:
         if judgement.undecided:
             notes[f"undecided: {judgement.undecided}"] = None
             undecided += 1
+            is_unrecovered |= judgement.is_unrecovered
         taken, sequences = taken + len(script.entries), sequences + 1
         if taken >= steps:
             break
@@ -185,4 +191,6 @@ async def run_random(search: Search, steps: int, seed: int) -> Found:
     summary = (
         f"{counted(taken, 'step')} in {counted(sequences, 'sequence')} on {names}: {result} (seed {seed})"
     )
-    return Found(True, "\n".join([summary, *notes]), proves_little=2 * undecided > sequences)
+    return Found(
+        True, "\n".join([summary, *notes]), proves_little=is_unrecovered or 2 * undecided > sequences
+    )

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from gauntlet.checkers.codes import Code
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.conformance.arena import NotPossible
 from gauntlet.harness.conformance.sequences.player import Player
@@ -19,6 +20,7 @@ from gauntlet.harness.plan import NO_WORKLOAD, Plan
 from gauntlet.harness.provision.cluster import lacks, provide
 from gauntlet.harness.provision.needs import Needs
 from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.run import RunResult
 from gauntlet.harness.runner.soak import Soak
 from gauntlet.harness.settings.spec import Version
@@ -36,7 +38,8 @@ _START_SECONDS: Final = 60.0
 @dataclass(frozen=True, slots=True)
 class Trial:
     """`why`: what the checks have found, unless the verdict is valid. `taken`: the number of steps up to the
-    one during which that showed. `player` has the responses."""
+    one during which that showed. `player` has the responses. `is_unrecovered`: a member did not serve again
+    in time, and no known bug explains that."""
 
     target: str
     version: str
@@ -45,6 +48,7 @@ class Trial:
     taken: int
     known_bugs: list[str]
     player: Player
+    is_unrecovered: bool = False
 
     @property
     def name(self) -> str:
@@ -83,8 +87,13 @@ async def try_script(script: Script, target: str, toxiproxy: str = "auto", as_et
             results = judge(directory)
         else:  # other sequences go on meanwhile
             results = await shielded(asyncio.to_thread(judge, directory))
+        broke_off = members_of(directory).faults_broke_off
     result = RunResult(directory, results)
     verdict, why = result.verdict, _why(result)
+    codes = {finding.get("code") for check in result.record.checks for finding in check.findings}
+    is_unrecovered = verdict is Verdict.UNKNOWN and Code.MEMBER_NOT_RECOVERED.id in codes
+    if is_unrecovered and broke_off:  # the run's own reason has only the short wait that followed
+        why = broke_off
     if player.complaint and verdict is not Verdict.INVALID:
         verdict, why = Verdict.INVALID, player.complaint
     at_ns = result.diagnosis and result.diagnosis.at_ns
@@ -96,6 +105,7 @@ async def try_script(script: Script, target: str, toxiproxy: str = "auto", as_et
         taken=bisect_right(player.began_ns, at_ns) if at_ns else len(player.began_ns),
         known_bugs=list(dict.fromkeys(bug for check in result.record.checks for bug in check.known_bugs)),
         player=player,
+        is_unrecovered=is_unrecovered,
     )
 
 
