@@ -97,9 +97,21 @@ class _TestObserver(Observer):
     def unmet_need(self, sentence: str, of_the_user: bool) -> None:
         """Built-in workloads draw their flags, so a warning would fail strict suites at random."""
         if of_the_user:
-            warnings.warn(UnmetNeedWarning(sentence), stacklevel=1)
+            _warn_of_unmet_need(sentence)
         else:
             logging.getLogger(__name__).warning(sentence)
+
+
+def _warn_of_unmet_need(sentence: str) -> None:
+    """Only a filter that names `UnmetNeedWarning` makes it an error. A suite in which all warnings are errors
+    may be older than this warning, and has to keep passing."""
+    try:
+        warnings.warn(UnmetNeedWarning(sentence), stacklevel=1)
+    except UnmetNeedWarning as warning:
+        for action, _, category, _, _ in warnings.filters:
+            if action == "error" and category is UnmetNeedWarning:
+                raise
+        warnings.showwarning(warning, UnmetNeedWarning, __file__, 0)
 
 
 def plan_values(given: Mapping[str, Any]) -> dict[str, Any]:

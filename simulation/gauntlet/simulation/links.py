@@ -86,7 +86,7 @@ class SimulatedLinks(Links):
                 link.opened, link.active, link.refused, link.bytes[UPSTREAM], link.bytes[DOWNSTREAM]
             )
             for link in self._network.links.values()
-            if link.dialer != "client"
+            if link.dialer != "client" and self._is_in_use(link.dialer, self._links[link.name].target)
         }
 
     async def _carry_out(self, job: Callable[[], R]) -> R:

@@ -30,6 +30,7 @@ from gauntlet.harness.targets.base import (
     TargetSpecError,
 )
 from gauntlet.harness.targets.launch import without_planned_variables
+from gauntlet.harness.targets.links import hide_spares
 from gauntlet.harness.targets.programs import REFERENCE
 from gauntlet.harness.text.redaction import redact_arguments
 from gauntlet.harness.transport.channel import Dial, wire_channel
@@ -98,6 +99,7 @@ class SimulatedTarget(Target):
         self._time = VirtualTime(cluster.world, cluster.clients)
         self._time.begin()
         self._links = SimulatedLinks(cluster.network)
+        hide_spares(self._links, self.spares)
         cluster.start()
         for name, member in self._simulated.items():
             if name in self.spare_names:

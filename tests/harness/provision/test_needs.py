@@ -1,6 +1,7 @@
 """What workloads and faults declare is provided, or named before the load."""
 
 import logging
+import warnings
 from pathlib import Path
 
 import pytest
@@ -13,7 +14,7 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.provision.cluster import lacks, provide
 from gauntlet.harness.provision.needs import Needs
 from gauntlet.harness.settings.options import Options
-from gauntlet.harness.testing import ClusterUnderTest, Settings, SharedCluster, run_once
+from gauntlet.harness.testing import ClusterUnderTest, Settings, SharedCluster, UnmetNeedWarning, run_once
 from gauntlet.workloads.register import Register
 from gauntlet.workloads.registry import BUILT_IN
 from support.bystander import Bystander, real_etcd
@@ -77,6 +78,19 @@ def test_a_users_flags_on_a_running_cluster_give_a_warning(tmp_path):
         result = cluster.run(workload=SmallQuota)
     result.check()
     assert QUOTA in result.describe()
+
+
+@pytest.mark.parametrize("category", [Warning, UserWarning])
+def test_that_warning_fails_no_suite_in_which_warnings_are_errors(category, tmp_path):
+    with ClusterUnderTest(Settings.of(SMALL), tmp_path) as cluster, pytest.warns(UserWarning, match=QUOTA):  # noqa: PT031
+        warnings.simplefilter("error", category)
+        cluster.run(workload=SmallQuota).check()
+
+
+@pytest.mark.filterwarnings("error::gauntlet.harness.testing.UnmetNeedWarning")
+def test_a_filter_that_names_that_warning_makes_it_an_error(tmp_path):
+    with ClusterUnderTest(Settings.of(SMALL), tmp_path) as cluster, pytest.raises(UnmetNeedWarning):
+        cluster.run(workload=SmallQuota)
 
 
 def test_the_flags_of_a_built_in_workload_are_only_logged(tmp_path, caplog):

@@ -132,3 +132,19 @@ def test_a_restore_that_loses_keys_fails(start, monkeypatch):
         monkeypatch.setattr(disk, "unpack", lambda _snapshot, *rest: unpack(old, *rest))
         with pytest.raises(RunFailed, match="m1 was restored to revision 2, not 3"):
             cluster.restore_snapshot(cluster.save_snapshot())
+
+
+@pytest.mark.parametrize("target", ["simulated", pytest.param("reference", marks=pytest.mark.nightly)])
+def test_a_spare_has_links_only_while_it_is_a_member(start, target):
+    running = start(target=target, faults="none")
+
+    def linked():
+        return {end for link in running.target.links.all() for end in (link.dialer, link.target)} - {"client"}
+
+    assert running.target.spares
+    assert linked() == {"m1", "m2", "m3"}
+    with running.scenario() as cluster:
+        added = cluster.add_member()
+        assert linked() == {"m1", "m2", "m3", added}
+        cluster.remove_member("m2")
+        assert linked() == {"m1", "m3", added}

@@ -53,7 +53,7 @@ from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.settings.terms import MIB, PREFIX, new_run_prefix
 from gauntlet.harness.targets import NETWORK, Member, Target, TargetSpecError
 from gauntlet.harness.targets.base import examination_of
-from gauntlet.harness.targets.links import CLIENT, Toxic
+from gauntlet.harness.targets.links import CLIENT, Toxic, with_spares
 from gauntlet.harness.targets.proc import process_tree
 from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
@@ -180,7 +180,7 @@ class Visit:
         self._cluster_stack.push_async_callback(self._kill_members)
         if plan.delay:
             slow = [Toxic("latency", way, {"latency": plan.delay}) for way in (UPSTREAM, DOWNSTREAM)]
-            await target.links.poison("delay", target.links.all(), slow)
+            await target.links.poison("delay", with_spares(target.links), slow)
         self.version = ", ".join(dict.fromkeys(target.versions.values()))
         self.examination = examination_of(target)
         warnings = self.examination.problems_of(Severity.WARNING)

@@ -31,7 +31,7 @@ from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.faults.process import until_it_responds, until_it_serves
 from gauntlet.harness.targets.base import LOCAL_FILES, RESTORED, NotServing
 from gauntlet.harness.targets.data import DATABASE
-from gauntlet.harness.targets.links import PEER
+from gauntlet.harness.targets.links import PEER, with_spares
 from gauntlet.harness.targets.programs import release
 from gauntlet.harness.targets.restoration import Restoration
 from gauntlet.harness.tools.tasks import shielded
@@ -126,7 +126,7 @@ class Disaster(Fault):
 
         await self._admin.until_done(ask, "no status", STEP_SECONDS)  # logs in, which takes a quorum
         if len(self.members) > 1:
-            await self.target.links.block(self.id, self.target.links.all(PEER))
+            await self.target.links.block(self.id, with_spares(self.target.links, PEER))
             await self._admin.until_done(settled, "the members did not settle", STEP_SECONDS)
         return self._local[
             max(self.members, key=lambda name: (self._before[name].raftIndex, name == preferred))

@@ -24,7 +24,14 @@ from gauntlet.harness.faults.fault import (
 )
 from gauntlet.harness.faults.process import wake
 from gauntlet.harness.targets.base import NETWORK, PEER_NETWORK
-from gauntlet.harness.targets.links import HELD_MS, PEER, SWALLOW_DOWN, SWALLOW_UP, Link, Toxic
+from gauntlet.harness.targets.links import (
+    HELD_MS,
+    SWALLOW_DOWN,
+    SWALLOW_UP,
+    Link,
+    Toxic,
+    peer_links_of,
+)
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 
@@ -120,8 +127,7 @@ class LinkFault(Fault):
 
     def around(self, members: Iterable[str]) -> list[Link]:
         """All member links that touch one of the members."""
-        names = set(members)
-        return [link for link in self.target.links.all(PEER) if link.dialer in names or link.target in names]
+        return peer_links_of(self.target.links, set(members))
 
     def between(self, some: Iterable[str], others: Sequence[str]) -> list[Link]:
         peer = self.target.links.peer

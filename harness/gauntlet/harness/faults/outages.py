@@ -13,7 +13,7 @@ from typing import Any, Final
 from gauntlet.checkers.environment.effects import UNNOTICED, Effect
 from gauntlet.harness.faults.fault import Refused
 from gauntlet.harness.faults.triggered import NEVER_AROSE, LaggingMember, Triggered, watches_with_events
-from gauntlet.harness.targets.links import PEER
+from gauntlet.harness.targets.links import peer_links_of
 
 
 class Outage(Triggered):
@@ -41,7 +41,7 @@ class IsolateWatched(Outage, LaggingMember):
         self.begin(own[0].copy)
         member = self._member = own[0].member
         watches = [watch for watch in own if watch.member == member]
-        links = [link for link in self.target.links.all(PEER) if member in (link.dialer, link.target)]
+        links = peer_links_of(self.target.links, [member])
         self.links = sorted(f"{link.dialer}>{link.target}" for link in links)
         await self.target.links.block(self.id, links)
         self._felt = (await self.target.links.probe(links[0]))["result"] == "refused"

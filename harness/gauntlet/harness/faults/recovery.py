@@ -16,7 +16,7 @@ from gauntlet.harness.faults.administrator import Administrator
 from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.process import wake
 from gauntlet.harness.targets.base import PATIENCE, PEER_NETWORK, Member
-from gauntlet.harness.targets.links import PEER
+from gauntlet.harness.targets.links import peer_links_of
 from gauntlet.harness.tools.tasks import ended
 
 if TYPE_CHECKING:
@@ -115,7 +115,7 @@ class SnapshotRecovery(Fault):
             await self.pause(member.name)
         # A paused member may find all that it has missed in its sockets, and then needs no snapshot.
         if self.params["by"] == "cut" or (self.params["by"] == "pause" and self.context.scripted):
-            around = [link for link in links.all(PEER) if member.name in (link.dialer, link.target)]
+            around = peer_links_of(links, [member.name])
             await links.block(self.id, around)
 
     async def __move_the_lead(self, others: Sequence[str]) -> None:

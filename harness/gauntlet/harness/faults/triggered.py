@@ -23,7 +23,7 @@ from gauntlet.harness.faults.administrator import Administrator
 from gauntlet.harness.faults.fault import APPLICATION, Causes, Fault, Refused
 from gauntlet.harness.targets.base import PEER_NETWORK
 from gauntlet.harness.targets.capabilities import Capabilities
-from gauntlet.harness.targets.links import PEER
+from gauntlet.harness.targets.links import peer_links_of
 
 if TYPE_CHECKING:
     from gauntlet.harness.application.gate import Gate
@@ -348,7 +348,7 @@ class LaggingMember(Triggered):
         used = [*habits.watches(), *habits.reads()]
         self.begin(self.least_tried(used, "no copy read or watched")[0].copy)
         behind = self.moments.random.choice([name for name in self.target.members if name != leader])
-        links = [link for link in self.target.links.all(PEER) if behind in (link.dialer, link.target)]
+        links = peer_links_of(self.target.links, [behind])
         self.links = sorted(f"{link.dialer}>{link.target}" for link in links)
         await self.target.links.block(self.id, links)
         with suppress(RpcError):

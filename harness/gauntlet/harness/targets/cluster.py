@@ -56,7 +56,7 @@ from gauntlet.harness.targets.hidden_settings import (
     collision_error,
 )
 from gauntlet.harness.targets.launch import Launch, Launcher, without_planned_variables
-from gauntlet.harness.targets.links import CLIENT, PEER, links_through
+from gauntlet.harness.targets.links import CLIENT, PEER, hide_spares, links_through, with_spares
 from gauntlet.harness.targets.local_member import (
     DELAYING,
     HOST,
@@ -330,6 +330,7 @@ class LocalCluster(Target):
         unlinked = self.options.unlinked
         self._switchboard = None if PEER in unlinked else SwitchboardClient(directory / "switchboard.log")
         links = self._links = links_through(server, self._switchboard, tls, self.options.say)
+        hide_spares(links, self.spares)
         reached, shared = dict(clients), dict(peers)
         for name in () if CLIENT in unlinked else names:
             link = await links.create(CLIENT, "client", name, clients[name], f"{HOST}:{ports.take()}")
@@ -338,7 +339,7 @@ class LocalCluster(Target):
             for name, dialer in permutations(names, 2):
                 await links.create(PEER, dialer, name, peers[name], f"{HOST}:{ports.take()}")
             listen = {name: (HOST, ports.take()) for name in names}
-            routes = {(link.dialer, link.target): link.listen for link in links.all(PEER)}
+            routes = {(link.dialer, link.target): link.listen for link in with_spares(links, PEER)}
             links.processes.append(await self._switchboard.start(listen, routes))
             shared = {name: f"{host}:{port}" for name, (host, port) in listen.items()}
         return reached, shared

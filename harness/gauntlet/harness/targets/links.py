@@ -28,10 +28,10 @@ import contextlib
 import functools
 import os
 import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
-from typing import Any, Concatenate, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.targets.switchboard_client import LinkCount, SwitchboardClient
@@ -48,6 +48,9 @@ from gauntlet.harness.toxiproxy.launch import ToxiproxyServer, restart_toxiproxy
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM, InvalidToxic
 from gauntlet.harness.transport import http
 from gauntlet.harness.transport.tls import Tls
+
+if TYPE_CHECKING:
+    from gauntlet.harness.targets.member import Member
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -142,6 +145,7 @@ class Links:
         self._switchboard = switchboard
         self._prefix = prefix
         self._links: dict[str, Link] = {}
+        self._spares: Mapping[str, Member] = {}
         self._upstreams: dict[str, str] = {}
         self._held: dict[str, dict[str, _Held]] = {}
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="toxiproxy")
@@ -201,8 +205,11 @@ class Links:
         return bool(self._held[link.name])
 
     def all(self, kind: str | None = None) -> list[Link]:
-        """Every link, or those of one kind: `client` or `peer`."""
-        return [link for link in self._links.values() if kind in (None, link.kind)]
+        """Every link, or those of one kind: `client` or `peer`. A spare has none until it has joined."""
+        return [link for link in with_spares(self, kind) if self._is_in_use(link.dialer, link.target)]
+
+    def _is_in_use(self, *ends: str) -> bool:
+        return not any(name in self._spares and self._spares[name].pid is None for name in ends)
 
     # What can be done to links.
 
@@ -347,7 +354,9 @@ class Links:
         except (HarnessError, OSError) as error:
             self._failure = f"{hang}; the server could not be replaced: {error}"
             raise ToxiproxyUnreachable(self._failure) from error
-        self.replacements.append(Replacement(hang.since, time.monotonic(), tuple(self.all()), str(hang)))
+        self.replacements.append(
+            Replacement(hang.since, time.monotonic(), tuple(with_spares(self)), str(hang))
+        )
 
     def _restore_links(self) -> None:
         for name, link in self._links.items():
@@ -388,7 +397,8 @@ class Links:
 
     async def counts(self) -> dict[tuple[str, str], LinkCount]:
         """What went through each member link; empty where there is no switchboard."""
-        return await self._switchboard.counts() if self._switchboard is not None else {}
+        counts = await self._switchboard.counts() if self._switchboard is not None else {}
+        return {ends: count for ends, count in counts.items() if self._is_in_use(*ends)}
 
     async def probe(self, link: Link, timeout: float = 0.5) -> dict[str, Any]:
         """One request through the link: answered, refused, closed or stalled; the ms it took, and the bytes
@@ -444,6 +454,21 @@ class Links:
             return False
         finally:
             writer.close()
+
+
+def hide_spares(links: Links, spares: Mapping[str, Member]) -> None:
+    """Keeps the links of those spares that are not running out of `Links.all`. The mapping may change."""
+    links._spares = spares
+
+
+def with_spares(links: Links, kind: str | None = None) -> list[Link]:
+    """Returns `Links.all` and the links of all spares. One that joins under a partition would bridge it."""
+    return [link for link in links._links.values() if kind in (None, link.kind)]
+
+
+def peer_links_of(links: Links, members: Collection[str]) -> list[Link]:
+    """Returns the links between one of these members and any other member or spare."""
+    return [link for link in with_spares(links, PEER) if link.dialer in members or link.target in members]
 
 
 def links_through(
