@@ -179,7 +179,9 @@ def test_no_plan_has_two_faults_change_the_members_at_once() -> None:
 
 
 def test_a_shared_cluster_serves_every_seed(tmp_path: Path) -> None:
-    plans = [replace(QUIET, target="reference", faults="grow,compact", seed=seed) for seed in range(1, 5)]
+    plans = [
+        replace(QUIET, target="reference", faults="admin", duration=12, seed=seed) for seed in range(1, 9)
+    ]
     standing = standing_target(plans[0], tmp_path)
     runs = [prepare(plan, standing) for plan in plans]
     assert {any(planned.fault.name() == "grow" for planned in run.faults.faults) for run in runs} == {

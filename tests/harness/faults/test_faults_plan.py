@@ -134,9 +134,12 @@ def test_every_plan_keeps_the_rules(seed: int, count: int, duration: float, chos
         assert len(down) == len(set(down))
         alone = sum(fault.fault.takes_down for fault in phase.faults) == 1
         assert alone or len(down) <= (count - 1) // 2
-    if len(plan.phases) > 2:
-        planned = sum(phase.quiet + max((f.end for f in phase.faults), default=0.0) for phase in plan.phases)
-        assert planned <= duration
+    assert {fault.name for fault in plan.faults} == usable
+    drawn = make_plan(list(parse_faults(",".join(sorted(chosen)))), members(count), str(seed), duration, ALL)
+    assert plan.faults[: len(drawn.faults)] == drawn.faults
+    assert len(plan.faults) - len(drawn.faults) == len(usable - {fault.name for fault in drawn.faults})
+    if len(drawn.phases) > 2:
+        assert sum(phase.seconds for phase in drawn.phases) <= duration
     if plan.phases:
         assert not plan.phases[-1].faults
 

@@ -15,13 +15,13 @@ from typing import Final
 from gauntlet.harness.engine.stimuli import check_episodes, faults_named
 from gauntlet.harness.faults import FaultPlan, Phase, make_plan, parse_faults
 from gauntlet.harness.faults.application import AppKill
-from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault
+from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault, as_meant
 from gauntlet.harness.faults.outages import OUTAGES
-from gauntlet.harness.faults.plan import LONG
+from gauntlet.harness.faults.plan import LONG, SERVES_AGAIN
 from gauntlet.harness.faults.plan_file import read_plan
-from gauntlet.harness.faults.registry import GROUPS
+from gauntlet.harness.faults.registry import ChosenFaults
 from gauntlet.harness.faults.rounds import with_rounds
-from gauntlet.harness.faults.shell.faults import BY_SHELL, ShellFault
+from gauntlet.harness.faults.shell.faults import BY_SHELL
 from gauntlet.harness.faults.triggered import Triggered
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan
 from gauntlet.harness.targets.base import CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED, Target
@@ -136,7 +136,32 @@ def _names(faults: str) -> list[str]:
 
 
 def named_faults(plan: Plan) -> list[str]:
-    return [name for word in plan.faults.split(",") if word.strip() not in GROUPS for name in _names(word)]
+    return parse_faults(plan.faults or "none").named
+
+
+def overtime_notice(plan: Plan, faults: FaultPlan) -> str:
+    """Returns a sentence if the first turns of the named faults outlast the duration, or an empty text."""
+    if plan.phases or plan.until or plan.unlimited:
+        return ""
+    waiting, seconds = set(named_faults(plan)), 0.0
+    late: list[str] = []
+    needed = 0.0
+    for phase in faults.phases:
+        if not (waiting and phase.faults):
+            break
+        seconds += phase.seconds + SERVES_AGAIN
+        if not plan.spec.features.virtual_time:
+            seconds += max(as_meant(planned.fault).overhead for planned in phase.faults)
+        first_turns = waiting & {planned.name for planned in phase.faults}
+        waiting -= first_turns
+        if first_turns and round(seconds) > faults.duration:
+            late, needed = [*late, *sorted(first_turns)], seconds
+    if not late:
+        return ""
+    return (
+        f"the load lasts about {needed:.0f} s instead of {faults.duration:g} s, so that each named fault"
+        f" gets a turn: {', '.join(late)} would not fit"
+    )
 
 
 def owed_faults(plan: Plan, faults: FaultPlan) -> list[str]:
@@ -163,11 +188,8 @@ def _draw(plan: Plan, target: Target, seed: str, decisive_first: bool = False) -
     seconds = ROUND_SECONDS if plan.unlimited else plan.duration / plan.fault_scale
     kinds, members, able = _kinds(plan), member_names(target), _capabilities(plan, target)
     triggered = [kind for kind in kinds if issubclass(kind, Triggered)]
-    timed = [kind for kind in kinds if kind not in triggered]
+    timed = ChosenFaults((kind for kind in kinds if kind not in triggered), named_faults(plan))
     drawn = make_plan(timed, members, seed, seconds, able, decisive_first)
-    for kind in kinds:
-        if issubclass(kind, ShellFault) and kind not in (planned.fault for planned in drawn.faults):
-            drawn = _followed_by(drawn, make_plan([kind], members, f"{seed}:{kind.name()}", 0.0, able))
     if plan.application:
         # A command that passes the group's other faults need not survive these, so they must be named.
         outages = (kind.name() for kind in triggered if kind in OUTAGES)
@@ -178,12 +200,3 @@ def _draw(plan: Plan, target: Target, seed: str, decisive_first: bool = False) -
         }
         drawn = replace(drawn, refused={**drawn.refused, **left_out})
     return with_rounds(drawn, triggered, members, able, AppKill in kinds).scaled(plan.fault_scale)
-
-
-def _followed_by(drawn: FaultPlan, single: FaultPlan) -> FaultPlan:
-    """Adds the one fault of `single`, if it has one. Faults through a shell seldom overlap, so a short run
-    would otherwise miss some of those that the user has named."""
-    if not single.faults:
-        return drawn
-    added = replace(single.phases[0], faults=(replace(single.faults[0], id=f"f{len(drawn.faults) + 1}"),))
-    return replace(drawn, phases=(*drawn.phases[:-1], added, drawn.phases[-1]))

@@ -14,7 +14,7 @@ from gauntlet.checkers.registry import find as find_check
 from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG_REVISION, forbidden
 from gauntlet.harness.application.readiness import Readiness
 from gauntlet.harness.engine.epochs import count_epochs, has_own_classes, needs_new_clusters, plan_of
-from gauntlet.harness.engine.fault_choice import choose, possible
+from gauntlet.harness.engine.fault_choice import choose, named_faults, overtime_notice, possible
 from gauntlet.harness.engine.needs import GROWN, UnmetNeed, needs_of_fault, needs_of_run, unmet_needs
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.engine.stimuli import faults_named
@@ -71,6 +71,11 @@ class PreparedRun:
     def has_faults(self) -> bool:
         """Whether faults are planned, or a scenario may inject some."""
         return bool(self.faults.faults) or self.plan.scripted
+
+    @property
+    def overtime(self) -> str:
+        """A sentence if the named faults make the load longer than was asked for, or an empty text."""
+        return overtime_notice(self.plan, self.faults)
 
     @property
     def prefix(self) -> str:
@@ -140,7 +145,8 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
         needs = needs_of_run(plan, all_workloads, kinds)
         for kind in possible(plan, faults, more=True):  # a schedule is extended until a fault takes effect
             needs |= Needs(links=needs_of_fault(kind).links)
-        if faults.decisive:
+        named = [kind for kind in kinds if plan.phases or kind.name() in named_faults(plan)]
+        if faults.decisive or any(needs_of_fault(kind).short_log for kind in named):
             needs = _with_a_certain_short_log(plan, needs)
         target = _provide_for(plan, needs, where, observer or Observer())
     unmet = list(unmet_needs(plan, target, all_workloads, kinds))

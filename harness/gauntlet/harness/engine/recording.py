@@ -48,6 +48,8 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
         begun["traits"] = traits
     if prepared.unmet:
         begun["unmet_needs"] = [need.sentence for need in prepared.unmet]
+    if overtime := prepared.overtime:
+        begun["overtime"] = overtime
     if prepared.has_long_lived:
         begun["also_checked"] = LongLived.checks
     directory.write_plan({**plan.redacted().to_json(), **begun})

@@ -13,6 +13,8 @@ Rules:
 6. A plan may begin with the decisive faults (decisive.py), each in a phase of its own. Other faults join
    those phases if they neither prolong nor weaken them.
 7. Some procedures are hasty (haste.py). That is drawn apart, so it changes nothing else in a seed's plan.
+8. A fault that was named, and that the draw has left out, gets a phase of its own after the drawn ones. The
+   plan is then longer than its duration.
 """
 
 from __future__ import annotations
@@ -29,11 +31,12 @@ from gauntlet.harness.faults.decisive import LAG_SECONDS, DecisiveFault, decisiv
 from gauntlet.harness.faults.fault import Fault, as_meant
 from gauntlet.harness.faults.haste import sometimes_hasty
 from gauntlet.harness.faults.legacy import ALIASES, for_cluster_of
+from gauntlet.harness.faults.registry import ChosenFaults
 from gauntlet.harness.targets.capabilities import Capabilities
 
 _BURSTS = (1, 2, 3, 3, 4)
 _TRIES = 12  # draws until a fault fits the phase
-_SERVES_AGAIN = 1.0  # seconds that it takes a cluster, about
+SERVES_AGAIN = 1.0  # seconds that it takes a cluster, about
 _IN_FORCE = 0.2  # seconds until a fault of the links has taken hold
 _DECISIVE_PHASE = 3.0  # seconds in which the faults beside a shorter decisive one have to end
 
@@ -145,7 +148,8 @@ def make_plan(
     decisive_first: bool = False,
 ) -> FaultPlan:
     """duration in seconds. Faults that the target cannot do are left out and named in `refused`. With
-    `decisive_first` it has the decisive faults, however short the duration is."""
+    `decisive_first` it has the decisive faults, however short the duration is. If `kinds` is a result of
+    `parse_faults`, the same holds for each fault that was named there, and not only part of a group."""
     wanted = [kind.build if isinstance(kind, FaultKind) else kind for kind in kinds]
     allowed = Capabilities.of(capabilities if capabilities is not None else [kind.needs for kind in wanted])
     # Any other list has a schedule without these variants, and its seed must keep repeating that one.
@@ -168,7 +172,24 @@ def make_plan(
         ]
     haste = Random(f"{seed}:haste")
     phases = [_with_haste(phase, haste) for phase in phases]
+    if isinstance(kinds, ChosenFaults):
+        named = [kind for kind in usable if kind.name() in kinds.named]
+        phases = _with_a_turn_for_each(named, phases, members, seed)
     return FaultPlan(tuple(phases), refused, seed, duration, tuple(first.fault.name() for first in decisive))
+
+
+def _with_a_turn_for_each(
+    kinds: Sequence[type[Fault]], drawn: Sequence[Phase], members: Sequence[str], seed: str
+) -> list[Phase]:
+    """Adds a phase for each of these faults that the drawn phases lack. The drawn faults keep their IDs."""
+    *phases, last = drawn
+    present = [planned.fault for phase in phases for planned in phase.faults]
+    missing = [kind for kind in kinds if kind not in present]
+    for number, kind in enumerate(missing, len(present) + 1):
+        random = Random(f"{seed}:{kind.name()}:faults")
+        phase = _with_haste(_Drawing([kind], members, random).draw(0.0)[0], random)
+        phases.append(replace(phase, faults=(replace(phase.faults[0], id=f"f{number}"),)))
+    return [*phases, last]
 
 
 def _with_haste(phase: Phase, random: Random) -> Phase:
@@ -190,7 +211,7 @@ class _Drawing:
     def draw(self, duration: float, decisive: Sequence[DecisiveFault] = ()) -> list[Phase]:
         phases = self._decisive_phases(decisive) if decisive else []
         last = min(3.0, duration * 0.15)  # quiet at the end
-        left = duration - last - sum(phase.seconds + _SERVES_AGAIN for phase in phases)
+        left = duration - last - sum(phase.seconds + SERVES_AGAIN for phase in phases)
         while True:
             quiet = round(self._random.uniform(0.4, 1.6), 3)
             is_due = not phases or (len(phases) == len(decisive) and left > 0)
@@ -198,7 +219,7 @@ class _Drawing:
             if not burst:
                 return [*phases, Phase(last)]
             phases.append(Phase(quiet, tuple(burst)))
-            left -= quiet + max(fault.end for fault in burst) + _SERVES_AGAIN
+            left -= quiet + max(fault.end for fault in burst) + SERVES_AGAIN
 
     def _decisive_phases(self, decisive: Sequence[DecisiveFault]) -> list[Phase]:
         dealt = {first.fault for first in decisive}

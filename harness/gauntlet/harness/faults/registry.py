@@ -3,6 +3,7 @@ module."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import cache
 from importlib.metadata import entry_points
 
@@ -80,6 +81,14 @@ class FaultSpecError(ToolError):
     """What was asked for with --faults is not a list of faults."""
 
 
+class ChosenFaults(list[type[Fault]]):
+    """A list of faults. `named` has the names of those that were asked for one by one, and not by a group."""
+
+    def __init__(self, kinds: Iterable[type[Fault]] = (), named: Iterable[str] = ()) -> None:
+        super().__init__(kinds)
+        self.named = list(named)
+
+
 @cache
 def known_faults() -> dict[str, type[Fault]]:
     """All that can be named by one word."""
@@ -96,7 +105,7 @@ def group_of(fault: type[Fault]) -> str:
     return APPLICATION if fault.needs == APPLICATION else fault.kind
 
 
-def parse_faults(text: str) -> list[type[Fault]]:
+def parse_faults(text: str) -> ChosenFaults:
     """Names and groups, separated by commas; each fault once, in the order in which they are listed.
     `module:Class` names any."""
     words = [word.strip() for word in text.split(",")]
@@ -105,7 +114,9 @@ def parse_faults(text: str) -> list[type[Fault]]:
     known = known_faults()
     wanted = dict.fromkeys(each for word in words for each in _meant(word, known))
     listed = [*known.values()]
-    return [each for each in listed if each in wanted] + [each for each in wanted if each not in listed]
+    kinds = [each for each in listed if each in wanted] + [each for each in wanted if each not in listed]
+    named = (kind.name() for word in words if word not in GROUPS for kind in _meant(word, known))
+    return ChosenFaults(kinds, named)
 
 
 def _meant(word: str, known: dict[str, type[Fault]]) -> list[type[Fault]]:

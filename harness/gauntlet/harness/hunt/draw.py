@@ -340,7 +340,7 @@ def _duration(random: Random, there: Target, faults: str, seed: int) -> float:
     """Long enough for the severe faults to come."""
     if faults == "none":
         return random.choice((4.0, 6.0, 10.0))
-    kinds = parse_faults(faults)
+    kinds = list(parse_faults(faults))  # a plain list gets no turns beyond the duration
     for seconds in DURATIONS[random.randrange(2) :]:
         plan = make_plan(kinds, there.member_names, str(seed), seconds, there.capabilities)
         missing = {*kinds} - {each.fault for each in plan.faults}

@@ -150,6 +150,7 @@ class Attempt:
             warning and f"warning: {warning}",
             results.suppressed,
             left_out and f"faults left out: {left_out}",
+            plan.get("overtime", ""),
         ]
         self._lines.append(
             Line(

@@ -66,6 +66,8 @@ class Soak:
     async def run(self) -> None:
         for need in self._prepared.unmet:
             self._observer.unmet_need(need.sentence, need.of_the_user)
+        if overtime := self._prepared.overtime:
+            self._observer.say(overtime)
         checking = asyncio.create_task(self._check_in_turn(), name="checks of epochs")
         checking.add_done_callback(lambda _: self._enough.set())
         try:
