@@ -26,8 +26,8 @@ from gauntlet.harness.targets.parts import (
     JoiningProcess,
     NewCluster,
     RestorableDisk,
-    VolatileDisk,
 )
+from gauntlet.harness.targets.power import PowerFailure, SharedPowerDisk
 from gauntlet.harness.targets.unsynced import in_words
 from gauntlet.harness.transport import http
 from gauntlet.reference.server.release import VERSION
@@ -37,7 +37,7 @@ from gauntlet.simulation.process import Process
 
 MOST_MISSED = 100  # entries: a thousand cost five seconds of CPU
 AIM_SECONDS = 0.1
-POWER_TRIES = 20  # looks, 50 ms apart, at whether the power has failed by itself
+POWER_SECONDS = 1.0  # until a member without syncs loses its power
 
 
 class SimulatedMember(Member):
@@ -171,12 +171,12 @@ class SimulatedProcess(JoiningProcess):
         self._join(self.simulated.name, cluster)
 
 
-class SimulatedDisk(VolatileDisk, CorruptibleDisk, RestorableDisk):
+class SimulatedDisk(SharedPowerDisk, CorruptibleDisk, RestorableDisk):
     def __init__(self, process: SimulatedProcess) -> None:
         self.simulated = process.simulated
         self._process = process
 
-    async def lose_power(self, syncs: int) -> str:
+    async def lose_power_in(self, failure: PowerFailure, syncs: int) -> str:
         process = self.simulated
         if not process.running:
             raise TargetError(f"{process.name} is not running")
@@ -184,12 +184,11 @@ class SimulatedDisk(VolatileDisk, CorruptibleDisk, RestorableDisk):
         # A member that is just starting will catch up, and then its writes to the log are longest.
         weights = (1, 1, 4 if process.member is None else 1)
         [trigger] = self._process.random.choices((None, Trigger.RENAME, Trigger.LONG_WRITE), weights)
-        process.lose_power_after(syncs, trigger)
-        for _ in range(0 if self._process.in_episodes else POWER_TRIES):
-            if not process.running:
-                break
-            await asyncio.sleep(0.05)
-        else:
+        with failure.arming(lambda: not process.running):
+            process.lose_power_after(syncs, trigger)
+        if not self._process.in_episodes:
+            await failure.wait(POWER_SECONDS)
+        if process.running:
             process.lose_power()
         return in_words(process.files.fates - before)
 

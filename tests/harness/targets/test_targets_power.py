@@ -22,6 +22,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import POWER
 from gauntlet.harness.targets.clock import Clock
+from gauntlet.harness.targets.copies import Copy
 from gauntlet.harness.targets.data import cut_short, flip_bit
 from gauntlet.harness.targets.trace import Files
 from gauntlet.harness.targets.unsynced import FATES, File
@@ -209,3 +210,16 @@ def test_a_change_of_the_clock_does_not_wake_a_member_whose_files_are_being_read
 
     run(lose_power())
     assert has_waited == [True]
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_a_copy_has_all_that_was_written_between_holes(tmp_path, seed):
+    random, path, size = Random(seed), tmp_path / "log", 2**20
+    with path.open("wb") as file:
+        file.truncate(size)
+        for _ in range(seed):
+            os.pwrite(file.fileno(), random.randbytes(random.randrange(9000)), random.randrange(size))
+    copy = Copy(path)
+    copy.restore(tmp_path / "restored")
+    assert copy.equals(path)
+    assert (tmp_path / "restored").read_bytes() == path.read_bytes()

@@ -1,7 +1,8 @@
 """What a fault can do, to which member or link, and when.
 
 A fault's record has `effects`, which apply to its `targets`: members, or links such as `m1>m2` and
-`client>m1`. Its `spans` narrow the time for single members.
+`client>m1`. Its `spans` narrow the time for single members. Its `stops` say when the harness made a member
+stand still in order to inject the fault; each counts as a pause.
 
 With `"effects": null` the fault declared nothing, and may have done anything that its traits do not rule out.
 Records of earlier releases lack the field: a fault of links then did what its kind says, and any other counts
@@ -90,6 +91,8 @@ def causes_of(record: Mapping[str, Any]) -> Iterator[Cause]:
     for member in record.get("paused", ()):
         exact = whole.exact and kind not in ("recovery", "network")
         yield whole._replace(effect=Effect.PAUSE, member=member, exact=exact)
+    for stop in record.get("stops", ()):
+        yield Cause(Effect.PAUSE, stop["member"], stop["start_ns"], stop["end_ns"], end, whole.fault)
     if (declared := record.get("effects")) is not None:
         effects = [Effect(name) if name in tuple(Effect) else Effect.UNDECLARED for name in declared]
     elif "effects" not in record and kind in _OF_LINKS:

@@ -1,4 +1,4 @@
-"""What the verdict on an external cluster does not cover, and what was wrong there beside the history."""
+"""What a verdict does not cover, and what was wrong with an external cluster beside the history."""
 
 from __future__ import annotations
 
@@ -12,7 +12,13 @@ from gauntlet.harness.records.schema import FaultRecord, Hashes, Members
 
 
 def reservations(members: Members, faults: Sequence[FaultRecord]) -> list[str]:
-    """Returns the clauses that the line of the verdict needs. There are none for a cluster of ours."""
+    """Returns the clauses that the line of the verdict needs."""
+    said = list(members.workload.ignored) if members.workload else []
+    said += dict.fromkeys(fault.ignored for fault in faults if fault.ignored)
+    return [printable(clause) for clause in (*said, *_of_an_external_cluster(members, faults))]
+
+
+def _of_an_external_cluster(members: Members, faults: Sequence[FaultRecord]) -> list[str]:
     if (examination := members.examination) is None:
         return []
     said = [problem.cause for problem in examination.problems_of(Severity.WARNING)]
@@ -26,7 +32,7 @@ def reservations(members: Members, faults: Sequence[FaultRecord]) -> list[str]:
     if outside:
         counted = (words if times == 1 else f"{words} {times} times" for words, times in outside.items())
         said.append(f"faults from outside the run: {', '.join(counted)}")
-    return [printable(clause) for clause in said]
+    return said
 
 
 def _not_compared(examination: Examination, hashes: Hashes) -> Iterator[str]:

@@ -209,9 +209,20 @@ class Load:
         if any(client.answered for client in self._unanswered or ()):
             self._unanswered = None
         answered, hidden = self._unanswered is None, [*self.hidden]
+        ignored = list(dict.fromkeys(filter(None, map(_ignored_needs, self.workloads))))
         return Clients(
-            [*self._own], answered, self.probes + hidden, self._prompt, hidden, self.evidence.missing
+            [*self._own], answered, self.probes + hidden, self._prompt, hidden, self.evidence.missing, ignored
         )
+
+
+def _ignored_needs(workload: Workload) -> str:
+    """Returns a clause if the workload has a `needs` that declares nothing, as after a typo."""
+    kind = type(workload)
+    if "needs" in vars(workload):
+        return f"ignored `needs` of the workload {kind.name()}: it is set on an instance, not in the class"
+    if kind.needs and not declared_needs(kind):
+        return f"ignored `needs` of the workload {kind.name()}: it names no RPC such as KV/Txn"
+    return ""
 
 
 def _needs(kind: type[Workload]) -> tuple[str, ...]:

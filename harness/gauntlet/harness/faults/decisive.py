@@ -3,7 +3,7 @@
 1. A member falls behind, and installs a snapshot.
 2. The same member crashes, with a loss of power where the target allows that. It is a follower by then, so
    the leader knows what it has acknowledged, and it has to start from what the snapshot left on its disk. In
-   a third of the runs the other members crash after it.
+   a third of the runs the other members crash too.
 3. The leader is isolated until another one has been elected and has taken writes. Just before, the same
    member is isolated for a moment, so that the candidates' logs differ.
 """

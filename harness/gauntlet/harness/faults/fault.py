@@ -281,6 +281,15 @@ class Fault(ABC):
         return leader
 
 
+def ignored_causes(fault: Fault) -> str:
+    """Returns a clause if the fault has a `causes` that declares nothing, as after a typo."""
+    from porcupine.subclasses import is_users_own  # late, as in `as_meant`
+
+    if is_users_own(fault, "causes") and as_meant(fault).declared() is None:
+        return f"ignored `causes` of the fault {fault.name()}: it is not a tuple of Effect"
+    return ""
+
+
 def _why_no_leader(target: Target) -> str:
     examination = examination_of(target)
     if len(examination.given) < len(examination.voters):

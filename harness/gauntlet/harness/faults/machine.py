@@ -31,8 +31,10 @@ from gauntlet.harness.targets.base import (
     Member,
     TargetError,
 )
+from gauntlet.harness.targets.power import PowerFailure, lose_power_in
 from gauntlet.harness.tools.tasks import shielded
 
+AT_ONCE: Final = -1  # as the `syncs` of `power`: it waits for no sync
 DECIDED_SECONDS: Final = 15.0  # until a member with damaged files serves or has ended
 HURRIED_SECONDS: Final = 3.0  # the same for a last look, as in a run that is cancelled
 STALLED_KEY: Final = "/gauntlet/stalled"
@@ -45,20 +47,34 @@ class Power(Kill):
 
     It fails as the member syncs its files, after so many more times: then there is most to lose. What was not
     synced is lost, kept or torn. With `again` it fails once more, so many syncs after the restart.
+
+    Several members lose it together, when the first of them has reached that sync.
     """
 
     kind = "machine"
     needs = POWER
     whom = "one one minority all"
-    overhead = 6.0
+    overhead = 2.0
+    __failure: PowerFailure | None = None
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
         again = random.choice((-1, 1, 2, 3))  # as it catches up; -1: not again
         return {**super().draw(random, members), "syncs": random.randrange(4), "again": again}
 
+    async def _gauntlet_take_all_down(self) -> None:
+        from gauntlet.workloads.workload import together  # loads protobuf, which help must not wait for
+
+        self.__failure = PowerFailure(immediate=self.params["syncs"] == AT_ONCE)
+        try:
+            await together(map(self.take_down, self.members))
+        finally:
+            self.__failure = None
+
     async def take_down(self, name: str) -> None:
-        self.proof.append(await self.target.members[name].lose_power(int(self.params["syncs"])))
+        failure, syncs = self.__failure or PowerFailure(), max(0, int(self.params["syncs"]))
+        fates = await lose_power_in(failure, self.target.members[name], syncs)
+        self.proof.append(f"{name}: {fates}" if len(self.members) > 1 else fates)
 
     async def bring_back(self, name: str) -> None:
         await super().bring_back(name)

@@ -47,6 +47,9 @@ class ProcessFault(Fault):
         self.context.down.update(self.members)
         self._down = list(self.members)
         self._pids = {name: self.target.members[name].pid or 0 for name in self.members}
+        await self._gauntlet_take_all_down()
+
+    async def _gauntlet_take_all_down(self) -> None:
         for name in self.members:
             await self.take_down(name)
 

@@ -30,12 +30,13 @@ from typing import Any, Protocol
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.command import Command, not_undone
-from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
+from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant, ignored_causes
 from gauntlet.harness.faults.legacy import also_with_target
 from gauntlet.harness.faults.plan import FaultPlan, HeldFault, Phase, PlannedFault
 from gauntlet.harness.faults.replacements import Replacements
 from gauntlet.harness.faults.shell.faults import ShellFault
 from gauntlet.harness.targets.base import TargetError
+from gauntlet.harness.targets.power import stops_of
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.tasks import ended, shielded
 from gauntlet.harness.tools.watchdog import retry_pauses
@@ -148,7 +149,7 @@ class Schedule:
         quiet = phase.quiet
         if self.ends_with_a_fault and phase is self.plan.phases[-2]:
             quiet = max(min(quiet, left - max(fault.end for fault in phase.faults)), min(quiet, _LAST_QUIET))
-        owed = set(self.owed) - {record["name"] for record in self.records}
+        owed = set(self.owed) - {record["name"] for record in self.records if record["evidence"]["applied"]}
         faults = tuple(
             planned
             for planned in phase.faults
@@ -331,7 +332,7 @@ def _record(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> 
         return None if moment is None else end - round((asyncio.get_running_loop().time() - moment) * 1e9)
 
     meant = as_meant(fault)
-    return {
+    record = {
         "id": fault.id,
         "name": fault.name(),
         "kind": fault.kind,
@@ -353,6 +354,19 @@ def _record(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> 
         "params": dict(fault.params),
         "evidence": {**evidence, "proof": "; ".join(fault.proof)},
     }
+    held = fault.members if fault.takes_down else []
+    stops = [
+        {"member": name, "start_ns": ns(stopped), "end_ns": ns(continued)}
+        for name in held
+        if name in fault.target.members
+        for stopped, continued in stops_of(fault.target.members[name])
+        if (ns(continued) or 0) > start
+    ]
+    if stops:
+        record["stops"] = stops
+    if ignored := ignored_causes(fault):
+        record["ignored"] = ignored
+    return record
 
 
 def _outlasted(

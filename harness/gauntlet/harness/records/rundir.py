@@ -391,6 +391,8 @@ def _later(record: Mapping[str, Any], ns: int) -> dict[str, Any]:
     }
     if spans := record.get("spans"):
         moved["spans"] = {member: [at and at + ns for at in span] for member, span in spans.items()}
+    if stops := record.get("stops"):
+        moved["stops"] = [_later(stop, ns) for stop in stops]
     return {**record, **moved}
 
 

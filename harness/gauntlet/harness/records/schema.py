@@ -28,6 +28,14 @@ class Evidence(Struct):
     proof: str = ""
 
 
+class MemberStop(Struct):
+    """The harness made a member stand still, in order to inject a fault."""
+
+    member: str
+    start_ns: int
+    end_ns: int
+
+
 class FaultRecord(Struct):
     """A line of faults.jsonl, as far as the harness reads it. Checks get all of it, as `Run.faults`."""
 
@@ -50,6 +58,8 @@ class FaultRecord(Struct):
     carried: bool = False  # it counts in another epoch
     unplanned: bool = False  # it came from outside, or a hung Toxiproxy was replaced
     spans: dict[str, list[int | None]] = {}  # by member, where it hit that for only a part of its time
+    stops: list[MemberStop] = []
+    ignored: str = ""  # a clause, if its `causes` declared nothing
 
     def __post_init__(self) -> None:
         self.words = self.words or self.name
@@ -112,6 +122,7 @@ class Clients(Struct):
     prompt_readers: list[int] = []  # of `clients`, those known to read their streams without delay
     triers: list[int] = []  # of `probes`, those who made the trials, or work for the harness otherwise
     missing: list[tuple[str, str]] = []  # (workload, RPC) that had to succeed in its steps, and did not
+    ignored: list[str] = []  # a clause for each workload whose `needs` declared nothing
 
 
 # These are services of trials.
@@ -350,7 +361,7 @@ class Results(Struct):
     weakened: list[WeakenedRule] = []
     hints: list[str] = []  # what to declare, if a finding comes from something that Gauntlet cannot see
     absent: list[str] = []  # as in `Members`
-    reservations: list[str] = []  # of an external cluster: what was not examined, or was wrong besides
+    reservations: list[str] = []  # what was ignored or not examined, or was wrong besides
     diagnosis: dict[str, Any] | None = None  # the fields of `checkers.explain.diagnosis.Diagnosis`
     grave_bugs: dict[str, str] = {}  # by a finding's code or a crash's message: the listed bug that it fits
 

@@ -12,6 +12,7 @@ from gauntlet.harness.engine.needs import needs_of_fault
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.faults.fault import Fault, Refused
 from gauntlet.harness.faults.legacy import for_cluster_of
+from gauntlet.harness.faults.machine import AT_ONCE, Power
 from gauntlet.harness.faults.plan_file import kind_of, params_of
 from gauntlet.harness.faults.shell.faults import when_named
 from gauntlet.harness.faults.toxic import ClientToxic, PeerToxic
@@ -130,7 +131,10 @@ async def choose_fault(
     _require(session, kind)
     if members:
         given = {**given, "members": await session.resolve(*members)}
-    return kind, params_of(kind, given, names, random)
+    params = params_of(kind, given, names, random)
+    if kind is Power and "syncs" not in given and await session.controls.is_idle():
+        params["syncs"] = AT_ONCE  # waiting for a sync would only let the store save the test's last write
+    return kind, params
 
 
 async def choose_toxic(

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import os
+import sys
 import weakref
 from collections.abc import Iterator
 from contextlib import nullcontext
@@ -11,15 +13,36 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import BinaryIO
 
-_CHUNK = 1 << 20
+_CHUNK = 1 << 16
+_ZEROS = bytes(_CHUNK)
 
 
 def chunks(file: BinaryIO, end: int) -> Iterator[tuple[int, bytes]]:
     """What it holds before `end`, by offset. Zeros at the end of a chunk are left out: space that was only
     reserved yields nothing."""
-    for at in range(0, end, _CHUNK):
-        if data := os.pread(file.fileno(), min(_CHUNK, end - at), at).rstrip(b"\0"):
+    for at in range(0, min(end, _end_of_data(file, end)), _CHUNK):
+        data = os.pread(file.fileno(), min(_CHUNK, end - at), at)
+        if data != _ZEROS and (data := data.rstrip(b"\0")):  # comparing is a hundred times as fast
             yield at, data
+
+
+def _end_of_data(file: BinaryIO, size: int) -> int:
+    """Returns the offset from which Linux knows the file to be empty, or else its size.
+
+    Reading the space that etcd reserves for its log would take most of the time for which a member is stopped
+    before it loses power.
+    """
+    if sys.platform != "linux":
+        return size
+    descriptor, end = file.fileno(), 0
+    position = os.lseek(descriptor, 0, os.SEEK_CUR)
+    try:
+        while True:
+            end = os.lseek(descriptor, os.lseek(descriptor, end, os.SEEK_DATA), os.SEEK_HOLE)
+    except OSError as error:
+        return end if error.errno == errno.ENXIO else size  # ENXIO: there is no further data
+    finally:
+        os.lseek(descriptor, position, os.SEEK_SET)
 
 
 class Copy:

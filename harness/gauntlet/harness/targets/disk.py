@@ -13,13 +13,14 @@ import re
 import shutil
 import signal
 from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 from pathlib import Path
 from random import Random
 
 from gauntlet.harness.targets import trace
 from gauntlet.harness.targets.base import DiskCounts, TargetError
 from gauntlet.harness.targets.clock import of_threads, stands
+from gauntlet.harness.targets.power import PowerFailure
 from gauntlet.harness.targets.proc import missing_for_attaching, process_state
 from gauntlet.harness.targets.unsynced import in_words
 from gauntlet.harness.tools.spawn import Child, launching, spawn
@@ -44,6 +45,7 @@ class Disk:
     """Of one member. `data` is where its files are; `trace` is written by strace."""
 
     def __init__(self, data: Path, trace: Path) -> None:
+        self.stops: list[tuple[float, float]] = []  # as in `SharedPowerDisk`
         self._data = data
         self._trace = trace
         self._held = trace.with_suffix(".held")
@@ -91,29 +93,45 @@ class Disk:
         if strace is not None:
             await strace.stop(grace=5.0)
 
-    async def lose_power(self, child: Child, syncs: int, random: Random) -> str:
+    async def lose_power(
+        self, child: Child, syncs: int, random: Random, failure: PowerFailure | None = None
+    ) -> str:
         """Ends the process as it begins to sync a file, after so many more times, or soon if there are none.
-        Says what became of changes that were not synced."""
-        await self.undisturbed()
+        It ends earlier if another member of the failure does. Says what became of changes that were not
+        synced."""
+        failure = failure or PowerFailure()
+        if failure.immediate:
+            await self.undisturbed()
+            await self._kill(child)
+            return "no write was traced"
         record = self._trace.with_suffix(".power")
         record.unlink(missing_ok=True)
-        await child.begun()
-        child.signal(signal.SIGSTOP)
-        await _until(lambda: stands(child.pid), f"process {child.pid} is not paused")
-        kill = f"inject=fsync,fdatasync:signal=KILL:when={syncs + 1}+"
-        files = self._files()
-        # Of all its files: `sync` and `msync` name none.
-        await self._attach(child.pid, (), *trace.OPTIONS, "-e", kill, "-o", str(record))
-        with closing(await asyncio.to_thread(trace.Files.of, child.pid, files)) as written:
-            child.signal(signal.SIGCONT)
-            with suppress(TimeoutError):
-                await child.wait(_SOON)
-            child.signal(signal.SIGKILL)
-            await child.wait(_SECONDS)
+        now = asyncio.get_running_loop().time
+        with failure.arming(lambda: process_state(child.pid) in (None, "Z")):
             await self.undisturbed()
+            await child.begun()
+            stopped_at = now()
+            child.signal(signal.SIGSTOP)
+            await _until(lambda: stands(child.pid), f"process {child.pid} is not paused")
+            kill = f"inject=fsync,fdatasync:signal=KILL:when={syncs + 1}+"
+            files = self._files()
+            # Of all its files: `sync` and `msync` name none.
+            await self._attach(child.pid, (), *trace.OPTIONS, "-e", kill, "-o", str(record))
+            written = await asyncio.to_thread(trace.Files.of, child.pid, files)
+        with closing(written):
+            await failure.until_all_armed()
+            child.signal(signal.SIGCONT)
+            self.stops.append((stopped_at, now()))
+            await failure.wait(_SOON)
+            await self._kill(child)
             text = record.read_text(encoding="ascii")
             record.unlink()  # it has what was sent to clients, tokens too
             return in_words(await asyncio.to_thread(written.lose_power, text, random))
+
+    async def _kill(self, child: Child) -> None:
+        child.signal(signal.SIGKILL)
+        await child.wait(_SECONDS)
+        await self.undisturbed()
 
     def counts(self) -> DiskCounts:
         """Since the start. A call is refused once it has begun: if strace lets go in the middle of it, it

@@ -49,8 +49,8 @@ from gauntlet.harness.targets.parts import (
     RestorableDisk,
     StallingDisk,
     UpgradableProcess,
-    VolatileDisk,
 )
+from gauntlet.harness.targets.power import PowerFailure, SharedPowerDisk
 from gauntlet.harness.targets.proc import open_files, process_state
 from gauntlet.harness.targets.programs import (
     MemberPlan,
@@ -301,7 +301,7 @@ class LocalProcess(JoiningProcess, UpgradableProcess, FailpointProcess, Inspecta
             self.died = f"{self._member.name} (pid {child.pid}) died with {how}"
 
 
-class LocalDisk(VolatileDisk, StallingDisk, HostDisk, RestorableDisk):
+class LocalDisk(SharedPowerDisk, StallingDisk, HostDisk, RestorableDisk):
     """A data directory of this machine. strace makes the member's writes to it fail or wait."""
 
     def __init__(self, member: LocalMember, log: Path, seed: int) -> None:
@@ -310,6 +310,7 @@ class LocalDisk(VolatileDisk, StallingDisk, HostDisk, RestorableDisk):
         self._data = member.plan.data
         self._log = log
         self._tracer = DiskTracer(self._data, log.with_suffix(".strace"))
+        self.stops = self._tracer.stops
         self._random = Random(f"{seed}:{member.name}:disk")
         self._damage: Damage | None = None
 
@@ -317,13 +318,13 @@ class LocalDisk(VolatileDisk, StallingDisk, HostDisk, RestorableDisk):
         self._process.excused = True
         await self._tracer.fail(self._process.living().pid, error)
 
-    async def lose_power(self, syncs: int) -> str:
+    async def lose_power_in(self, failure: PowerFailure, syncs: int) -> str:
         child = self._process.expect_end()
-        return await shielded(self._cut_power(child, syncs))
+        return await shielded(self._cut_power(child, failure, syncs))
 
-    async def _cut_power(self, child: Child, syncs: int) -> str:
+    async def _cut_power(self, child: Child, failure: PowerFailure, syncs: int) -> str:
         async with self._process.suspension:
-            return await self._tracer.lose_power(child, syncs, self._random)
+            return await self._tracer.lose_power(child, syncs, self._random, failure)
 
     async def flip_bit(self) -> str:
         spare_lengths = avoids_bug(self._member, DAMAGED_LENGTH_BUG)
