@@ -24,7 +24,10 @@ OPTIONS = [
     *("--strict-config", "-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist"),
     *("--gauntlet-target=simulated", "--gauntlet-seed=6", "--gauntlet-rate=100"),
 ]
-NEEDS_PROCESSES = "test_a_write_survives_a_crash_of_all_members"  # it sends HTTP requests to the members
+NEEDS_PROCESSES = {  # by suite: a test that sends HTTP requests to the members
+    "local-etcd": "test_a_write_survives_a_crash_of_all_members",
+    "scenarios": "test_our_client_outlives_a_change_of_leader",
+}
 WITH_A_BUG = """
 import pytest
 
@@ -70,19 +73,20 @@ def test_example(program: Path) -> None:
 @pytest.mark.integration
 @pytest.mark.parametrize("suite", SUITES, ids=name)
 def test_a_suite_passes_on_the_simulator(suite, pytester):
-    code, reports = run_suite(pytester, suite, "-k", f"not {NEEDS_PROCESSES}")
+    code, reports = run_suite(pytester, suite, "-k", f"not ({' or '.join(NEEDS_PROCESSES.values())})")
     assert code == pytest.ExitCode.OK
     assert {report.outcome for report in reports.values()} == {"passed"}
-    functions = {test.partition("[")[0] for test in reports} | {NEEDS_PROCESSES}
+    functions = {test.partition("[")[0] for test in reports} | {*NEEDS_PROCESSES.values()}
     for path in suite.glob("test_*.py"):
         assert set(re.findall(r"^def (test_\w+)", path.read_text(), re.MULTILINE)) <= functions
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("suite", [suite for suite in SUITES if suite.name == "local-etcd"], ids=name)
+@pytest.mark.parametrize("suite", [suite for suite in SUITES if suite.name in NEEDS_PROCESSES], ids=name)
 def test_what_the_simulator_cannot_run_passes_on_processes(suite, tmp_path):
     shutil.copytree(suite, tmp_path, dirs_exist_ok=True)
-    assert " 1 passed, " in shell(f"pytest --gauntlet-target reference -k {NEEDS_PROCESSES}", tmp_path)
+    test = NEEDS_PROCESSES[suite.name]
+    assert " 1 passed, " in shell(f"pytest --gauntlet-target reference -k {test}", tmp_path)
 
 
 @pytest.mark.integration

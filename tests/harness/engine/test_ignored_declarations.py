@@ -25,7 +25,7 @@ def test_needs(needs, is_ignored, monkeypatch, tmp_path):
     monkeypatch.setattr(Writer, "needs", needs)
     result = run_once(Settings.of({**SMALL, "workload": Writer, "faults": "none"}), tmp_path)
     result.check()
-    assert result.describe().count("ignored `needs` of the workload writer") == is_ignored
+    assert result.describe().count(f"ignored `needs` of the workload writer: {needs!r}") == is_ignored
 
 
 @pytest.mark.parametrize(

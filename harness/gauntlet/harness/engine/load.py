@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import reprlib
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any
@@ -20,6 +21,7 @@ from gauntlet.harness.engine.usage import Usage
 from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.records.schema import Clients
 from gauntlet.harness.targets import PROCESS
+from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.long_lived import LongLived
@@ -221,7 +223,8 @@ def _ignored_needs(workload: Workload) -> str:
     if "needs" in vars(workload):
         return f"ignored `needs` of the workload {kind.name()}: it is set on an instance, not in the class"
     if kind.needs and not declared_needs(kind):
-        return f"ignored `needs` of the workload {kind.name()}: it names no RPC such as KV/Txn"
+        value = redact(reprlib.repr(kind.needs))
+        return f"ignored `needs` of the workload {kind.name()}: {value} names no RPC such as KV/Txn"
     return ""
 
 
