@@ -386,11 +386,13 @@ class _AfterTheTest:
         entries = [entry for ledger in ledgers for entry in ledger.entries]
         unused = _unused(item, attempt)
         crash = attempt.look_for_crash() if attempt else ""
-        if entries or unused or crash or expected_verdicts(item):
+        results = attempt.results if attempt else []
+        missed = [clause for result in results for clause in result.record.never_injected]
+        if entries or unused or missed or crash or expected_verdicts(item):
             from gauntlet.harness.plugin import strictness
 
             _note_ignored(item, unused)
-            strictness.after_call(item, entries, crash, unused)
+            strictness.after_call(item, entries, crash, [*unused, *missed])
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_runtest_makereport(

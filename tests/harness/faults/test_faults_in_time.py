@@ -44,13 +44,17 @@ def carried_out(*phases, **settings):
         Phase(quiet, (PlannedFault(f"f{number}", kind, 0.0, 2.0, params),))
         for number, (quiet, kind, params) in enumerate(phases, 1)
     )
+    return carry_out(FaultPlan((*planned, Phase(3.0)), duration=20.0), **settings)
+
+
+def carry_out(plan, **settings):
     target = SimpleNamespace(has_links=False, wait_healthy=lambda _: asyncio.sleep(0))
     lines = SimpleNamespace(write=lambda _: None, flush=lambda: None)
 
     async def run():
         world = World(1)
         VirtualTime(world, Network(world, Conditions()).add_machine("client", "10.0.1.1")).begin()
-        schedule = Schedule(FaultPlan((*planned, Phase(3.0)), duration=20.0), FaultContext(target), lines)
+        schedule = Schedule(plan, FaultContext(target), lines)
         vars(schedule).update({"punctual": True, **settings})
         await schedule.run(clock := RunClock(asyncio.get_running_loop().time))
         return [record["id"] for record in schedule.records], pytest.approx(clock.seconds(), abs=0.01)
@@ -90,3 +94,13 @@ def test_what_repeats_or_shrinks_a_run_keeps_all_its_faults():
     assert is_punctual(Plan(target="reference"))
     assert not is_punctual(Plan(target="reference", only="f1,f9"))
     assert not is_punctual(Plan(target="simulated"))
+
+
+@pytest.mark.parametrize(("named", "ids"), [((), ["f1", "f2"]), (("quick", "slow"), ["f1", "f2", "f1b"])])
+def test_a_named_fault_that_was_covered_comes_again_under_load(named, ids):
+    covered = PlannedFault("f1", Quick, 0.5, 1.0, {"works": False})
+    plan = FaultPlan((Phase(1, (covered, PlannedFault("f2", Slow, 0.0, 2.0, {}))), Phase(1)), named=named)
+    ended_the_load = []
+    assert carry_out(plan, before_last_heal=lambda: ended_the_load.append(True))[0] == ids
+    assert bool(ended_the_load) == (not named)
+    assert carry_out(FaultPlan((Phase(1, (covered,)), Phase(1)), named=named))[0] == ["f1"]

@@ -14,11 +14,16 @@ pytest_plugins = ["pytester"]
 OPTIONS_OF_PYTEST = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist", "-W", "error"]
 HEAD = """
 import pytest
+from gauntlet.harness.faults.process import Pause, Refused
 from gauntlet.harness.testing import RunFailed
 
 pytestmark = pytest.mark.gauntlet(target="simulated", nodes=1, seed=1)
 LOAD = dict(workload="register", faults="none", duration=1, rate=20, clients=2)
 unknown = pytest.mark.gauntlet(**LOAD, calls="Lease/LeaseLeases")
+
+class Shy(Pause):
+    async def start(self):
+        raise Refused("not today")
 
 def crash(cluster):
     async def end():
@@ -48,6 +53,11 @@ SILENT = {
     "a scenario without its block": (
         "def test_it(gauntlet_cluster): gauntlet_cluster.scenario()",
         "ignored a scenario",
+    ),
+    "a named fault that is always refused": (
+        "@pytest.mark.gauntlet(**LOAD | dict(faults=['kill', Shy]))\n"
+        "def test_it(gauntlet_run): gauntlet_run.check()",
+        "shy was never injected: not today",
     ),
     "no fixture": ("@pytest.mark.gauntlet(faults='kill')\ndef test_it(): pass", "uses no fixture"),
     "seeds without a campaign": ("@pytest.mark.gauntlet_seeds(3)\ndef test_it(): pass", "gauntlet_campaign"),

@@ -10,6 +10,7 @@ from gauntlet.checkers.application.check import HOLDERS
 from gauntlet.checkers.environment.outages import outage_words
 from gauntlet.checkers.registry import UnknownCheck
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
+from gauntlet.harness.analysis.account import account
 from gauntlet.harness.analysis.totals import added_up
 from gauntlet.harness.analysis.unexamined import reservations
 from gauntlet.harness.errors import counted
@@ -34,6 +35,7 @@ from gauntlet.harness.records.schema import (
     WeakenedRule,
     faults_of,
     members_of,
+    requested_faults_of,
     results_of,
 )
 from msgspec import to_builtins
@@ -92,6 +94,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         undecided = _unfinished(directory, [each for each in epochs if "load_seconds" in each.plan], state)
         verdict, number = (Verdict.UNKNOWN if undecided else verdict), 0
     faults = [fault for epoch in epochs for fault in epoch.faults]
+    requested = account(requested_faults_of(directory), faults)
     return Results(
         verdict,
         deciding.exit_code if verdict is Verdict.INVALID else EXIT_CODES[verdict],
@@ -114,7 +117,8 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         weakened=_weakened(every),
         hints=deciding.hints,
         diagnosis=deciding.diagnosis,
-        reservations=reservations(members, faults),
+        reservations=reservations(members, faults, requested),
+        requested_faults=requested,
     )
 
 

@@ -22,6 +22,7 @@ from gauntlet.checkers.timeline.misreported import correct_revisions
 from gauntlet.checkers.traits import apply_traits
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
 from gauntlet.harness.analysis import long_run
+from gauntlet.harness.analysis.account import account
 from gauntlet.harness.analysis.budget import limit
 from gauntlet.harness.analysis.cluster import Cluster
 from gauntlet.harness.analysis.diagnosis import add_diagnosis
@@ -59,6 +60,7 @@ from gauntlet.harness.records.schema import (
     facts_of,
     faults_of,
     members_of,
+    requested_faults_of,
     results_of,
 )
 from gauntlet.harness.records.versions import gauntlet_version
@@ -252,6 +254,7 @@ def judge(
         verdict, undecided = Verdict.UNKNOWN, Undecided(f"a known bug ({bug}) had spoiled the cluster")
     if missing := directory.missing_lines():  # which can hide a violation, or look like one
         verdict, undecided = Verdict.UNKNOWN, Undecided(missing, ["a whole copy of the run directory"])
+    requested = account(requested_faults_of(directory), cluster.faults)
     results = Results(
         verdict,
         EXIT_CODES[verdict],
@@ -271,7 +274,8 @@ def judge(
         weakened=weakened,
         hints=hints if verdict is Verdict.INVALID else [],
         absent=cluster.members.absent,
-        reservations=reservations(cluster.members, cluster.faults),
+        reservations=reservations(cluster.members, cluster.faults, requested),
+        requested_faults=requested,
     )
     if has_parts and not missing:
         results.parts = parts(found, required, cluster.members.exits)

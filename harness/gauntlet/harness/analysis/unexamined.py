@@ -8,17 +8,21 @@ from collections.abc import Iterator, Sequence
 from gauntlet.checkers.environment.effects import OUTSIDE
 from gauntlet.harness.errors import printable
 from gauntlet.harness.records.examination import Examination, Severity
-from gauntlet.harness.records.schema import FaultRecord, Hashes, Members
+from gauntlet.harness.records.schema import FaultRecord, Hashes, Members, RequestedFault
 
 
-def reservations(members: Members, faults: Sequence[FaultRecord]) -> list[str]:
-    """Returns the clauses that the line of the verdict needs."""
+def reservations(
+    members: Members, faults: Sequence[FaultRecord], requested: Sequence[RequestedFault] = ()
+) -> list[str]:
+    """Returns the clauses that the line of the verdict needs, beside those of the requested faults."""
     said = list(members.workload.ignored) if members.workload else []
     said += dict.fromkeys(fault.ignored for fault in faults if fault.ignored)
-    return [printable(clause) for clause in (*said, *_of_an_external_cluster(members, faults))]
+    return [printable(clause) for clause in (*said, *_of_an_external_cluster(members, faults, requested))]
 
 
-def _of_an_external_cluster(members: Members, faults: Sequence[FaultRecord]) -> list[str]:
+def _of_an_external_cluster(
+    members: Members, faults: Sequence[FaultRecord], requested: Sequence[RequestedFault]
+) -> list[str]:
     if (examination := members.examination) is None:
         return []
     said = [problem.cause for problem in examination.problems_of(Severity.WARNING)]
@@ -27,7 +31,8 @@ def _of_an_external_cluster(members: Members, faults: Sequence[FaultRecord]) -> 
     injected = {fault.name for fault in faults if not (fault.evidence.refused or fault.unplanned)}
     refused = {fault.name: fault.evidence.refused for fault in faults if fault.evidence.refused}
     if injected:  # else the verdict itself is about them
-        said += (f"{name} was refused: {why}" for name, why in refused.items() if name not in injected)
+        covered = injected | {request.name for request in requested}
+        said += (f"{name} was refused: {why}" for name, why in refused.items() if name not in covered)
     outside = Counter(fault.words for fault in faults if fault.kind == OUTSIDE and not fault.carried)
     if outside:
         counted = (words if times == 1 else f"{words} {times} times" for words, times in outside.items())

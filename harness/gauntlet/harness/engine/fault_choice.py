@@ -24,6 +24,7 @@ from gauntlet.harness.faults.rounds import with_rounds
 from gauntlet.harness.faults.shell.faults import BY_SHELL
 from gauntlet.harness.faults.triggered import Triggered
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan
+from gauntlet.harness.records.schema import RequestedFault
 from gauntlet.harness.targets.base import CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED, Target
 from gauntlet.harness.targets.capabilities import Capabilities
 from gauntlet.harness.targets.roster import member_names
@@ -137,6 +138,16 @@ def _names(faults: str) -> list[str]:
 
 def named_faults(plan: Plan) -> list[str]:
     return parse_faults(plan.faults or "none").named
+
+
+def requested_faults(plan: Plan, faults: FaultPlan) -> list[RequestedFault]:
+    """Returns what the user expects of this schedule: each fault of a file, or else each named one."""
+    if plan.until:  # which asks for only the beginning of it
+        return []
+    if plan.phases:
+        return [RequestedFault(planned.name, planned.id) for planned in faults.faults]
+    scheduled = {planned.name for planned in faults.faults}
+    return [RequestedFault(name) for name in dict.fromkeys(named_faults(plan)) if name in scheduled]
 
 
 def overtime_notice(plan: Plan, faults: FaultPlan) -> str:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
 
+from gauntlet.harness.engine.fault_choice import requested_faults
 from gauntlet.harness.engine.observer import Stopped
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.errors import HarnessError
@@ -27,6 +28,7 @@ from gauntlet.harness.records.versions import versions
 from gauntlet.harness.text.redaction import redact, redact_json, redact_logs
 from gauntlet.workloads.long_lived import LongLived
 from gauntlet.workloads.registry import judged_by
+from msgspec import to_builtins
 
 PHASES = 500  # of a schedule, that a plan lists
 
@@ -48,6 +50,8 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
         begun["traits"] = traits
     if prepared.unmet:
         begun["unmet_needs"] = [need.sentence for need in prepared.unmet]
+    if requested := requested_faults(plan, prepared.faults):
+        begun["requested_faults"] = to_builtins(requested)
     if overtime := prepared.overtime:
         begun["overtime"] = overtime
     if prepared.has_long_lived:

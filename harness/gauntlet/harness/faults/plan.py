@@ -42,6 +42,7 @@ _DECISIVE_PHASE = 3.0  # seconds in which the faults beside a shorter decisive o
 
 
 LONG = 120.0  # seconds; a run of more is a long one
+SECOND_TURN = "b"  # ends the ID of a fault that is tried again: f3b repeats f3
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +100,8 @@ class FaultPlan:
     """The seconds that it was drawn for; 0 for a written plan."""
     decisive: tuple[str, ...] = field(default=(), compare=False)
     """The names of the decisive faults with which its first phases begin."""
+    named: tuple[str, ...] = field(default=(), compare=False)
+    """The names of the faults that were asked for one by one. One that misses its turn gets a second."""
 
     @property
     def faults(self) -> list[PlannedFault]:
@@ -172,10 +175,16 @@ def make_plan(
         ]
     haste = Random(f"{seed}:haste")
     phases = [_with_haste(phase, haste) for phase in phases]
-    if isinstance(kinds, ChosenFaults):
-        named = [kind for kind in usable if kind.name() in kinds.named]
-        phases = _with_a_turn_for_each(named, phases, members, seed)
-    return FaultPlan(tuple(phases), refused, seed, duration, tuple(first.fault.name() for first in decisive))
+    named = [kind for kind in usable if kind.name() in kinds.named] if isinstance(kinds, ChosenFaults) else []
+    phases = _with_a_turn_for_each(named, phases, members, seed)
+    return FaultPlan(
+        tuple(phases),
+        refused,
+        seed,
+        duration,
+        tuple(first.fault.name() for first in decisive),
+        tuple(kind.name() for kind in named),
+    )
 
 
 def _with_a_turn_for_each(

@@ -18,6 +18,8 @@ Rules:
     to `keep_undoing`.
 11. The replacement of a hung Toxiproxy is recorded with the faults of its phase (replacements.py).
 12. A fault through a shell lasts as planned from when it is in force, because a login can take longer.
+13. A named fault that has not taken effect yet, and that was refused or overlapped others, gets one more turn
+    right after its phase, alone.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
+from dataclasses import replace
 from itertools import chain
 from typing import Any, Protocol
 
@@ -32,7 +35,7 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.command import Command, not_undone
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant, ignored_causes
 from gauntlet.harness.faults.legacy import also_with_target
-from gauntlet.harness.faults.plan import FaultPlan, HeldFault, Phase, PlannedFault
+from gauntlet.harness.faults.plan import SECOND_TURN, FaultPlan, HeldFault, Phase, PlannedFault
 from gauntlet.harness.faults.replacements import Replacements
 from gauntlet.harness.faults.shell.faults import ShellFault
 from gauntlet.harness.targets.base import TargetError
@@ -44,6 +47,7 @@ from gauntlet.harness.tools.watchdog import retry_pauses
 _HEALING = 2.0  # seconds that it may take
 _HEAL_TRIES = 3
 _LOOK_AGAIN = 0.05
+_BEFORE_A_SECOND_TURN = 0.5  # seconds of quiet
 _LAST_QUIET = 1.5  # seconds, of a drawn plan that has taken longer than its duration
 
 Inject = Callable[[PlannedFault, FaultContext], "asyncio.Task[None]"]
@@ -126,14 +130,42 @@ class Schedule:
                     phase = self._in_time(phase, left)
                 elif plan.duration and not phase.faults and left < 0:
                     phase = Phase(min(phase.quiet, _LAST_QUIET))
-                if not await self._wait(phase.quiet):
+                if not await self._quiet_and_faults(phase, clock):
                     return
-                if phase.faults:
-                    await self.may_begin.wait()
-                    async with self.around_phase(self.records):
-                        await self._phase(phase, clock)
+                for planned in self._second_turns(phase):
+                    if not await self._quiet_and_faults(Phase(_BEFORE_A_SECOND_TURN, (planned,)), clock):
+                        return
             if not endless and self._took_effect():
                 return
+
+    async def _quiet_and_faults(self, phase: Phase, clock: Clock) -> bool:
+        """Carries a phase out. Returns False if the schedule was over before its faults."""
+        if not await self._wait(phase.quiet):
+            return False
+        if phase.faults:
+            await self.may_begin.wait()
+            async with self.around_phase(self.records):
+                await self._phase(phase, clock)
+        return True
+
+    def _second_turns(self, phase: Phase) -> list[PlannedFault]:
+        """Returns the turns that rule 13 adds for those faults of the phase that have ended."""
+        turns: dict[str, PlannedFault] = {}
+        for planned in phase.faults:
+            if planned.name not in self.plan.named:
+                continue
+            tried = {
+                record["id"]: record["evidence"] for record in self.records if record["name"] == planned.name
+            }
+            if planned.id not in tried or any(id.endswith(SECOND_TURN) for id in tried):
+                continue
+            was_hindered = "refused" in tried[planned.id] or len(phase.faults) > 1
+            if was_hindered and not any(evidence["took_effect"] for evidence in tried.values()):
+                again = replace(
+                    planned, id=planned.id + SECOND_TURN, start=0.0, end=planned.end - planned.start
+                )
+                turns.setdefault(planned.name, again)
+        return list(turns.values())
 
     def _took_effect(self) -> bool:
         return any(record["evidence"]["took_effect"] for record in self.records)
@@ -252,7 +284,7 @@ class Schedule:
             evidence["took_effect"] = await fault.took_effect()
             final = next((each.faults for each in reversed(self.plan.phases) if each.faults), ())
             last = planned in final and sum(not task.done() for task in phase) == 1
-            if last and evidence["took_effect"]:
+            if last and evidence["took_effect"] and not self._second_turns(Phase(0.0, final)):
                 self.before_last_heal()
         except Refused as refusal:
             evidence["refused"] = str(refusal) or "it gave no reason"

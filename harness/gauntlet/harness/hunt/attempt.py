@@ -23,6 +23,7 @@ from gauntlet.harness.engine.blame import in_a_line
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Command
+from gauntlet.harness.faults.plan import SECOND_TURN
 from gauntlet.harness.hunt.symptoms import (
     COMMAND,
     DAMAGE,
@@ -162,7 +163,7 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
         result.verdict,
         shown,
         (*headline, *result.reasons),
-        faults=tuple(each.id for each in faults_of(played) if not (each.evidence.refused or each.unplanned)),
+        faults=_begun(played),
         calls=tuple(sorted(set(rpcs.values()))),
         seconds=told.get("seconds", 0.0),
         digest=told.get("digest", ""),
@@ -211,3 +212,9 @@ def outcome_of(plan: Plan, path: Path) -> Outcome:
 if __name__ == "__main__":
     end_with(os.getppid())
     print(json.dumps(outcome_of(Plan.from_json(json.loads(sys.argv[1])), Path(sys.argv[2])).to_json()))
+
+
+def _begun(run: RunDirectory) -> tuple[str, ...]:
+    """Returns the IDs of the faults that began, as `--only` takes them."""
+    begun = (fault for fault in faults_of(run) if not (fault.evidence.refused or fault.unplanned))
+    return tuple(dict.fromkeys(fault.id.removesuffix(SECOND_TURN) for fault in begun))

@@ -6,6 +6,7 @@
 | the same, if it was never read, or a rerun hid it | it fails            | `UnseenVerdictWarning` |
 | an undeclared crash of a member                   | it fails            | `SilentPassWarning`    |
 | an unused value of its own mark                   | it fails            | `SilentPassWarning`    |
+| a requested fault that was never injected         | it fails            | `SilentPassWarning`    |
 | another verdict than it has declared              | it fails            | it fails               |
 
 The mark gauntlet_expect declares verdicts, and a crash counts as invalid. Tests that were written for earlier

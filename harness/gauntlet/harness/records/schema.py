@@ -11,10 +11,10 @@ from typing import Any, TypeVar
 
 from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.verdict import CheckResult, Explanation
-from gauntlet.harness.errors import counted
+from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.records import earlier
 from gauntlet.harness.records.examination import Examination
-from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
+from gauntlet.harness.records.rundir import EPOCH_OF, RunDirectory, RunDirectoryError
 from msgspec import Struct, ValidationError, convert, field, to_builtins
 from porcupine.search import Verdict
 
@@ -63,6 +63,25 @@ class FaultRecord(Struct):
 
     def __post_init__(self) -> None:
         self.words = self.words or self.name
+
+
+class FaultOutcome(StrEnum):
+    TOOK_EFFECT = "took effect"
+    NO_EFFECT = "no effect"
+    REFUSED = "refused"
+    NOT_REACHED = "not reached"
+
+
+class RequestedFault(Struct, omit_defaults=True):
+    """A fault that the user asked for. One of a schedule file has an `id`; any turn does for a named one.
+
+    plan.json lists these, and results.json adds the outcome and its reason.
+    """
+
+    name: str
+    id: str = ""
+    outcome: FaultOutcome | None = None
+    reason: str = ""
 
 
 class Incident(Struct):
@@ -364,6 +383,7 @@ class Results(Struct):
     reservations: list[str] = []  # what was ignored or not examined, or was wrong besides
     diagnosis: dict[str, Any] | None = None  # the fields of `checkers.explain.diagnosis.Diagnosis`
     grave_bugs: dict[str, str] = {}  # by a finding's code or a crash's message: the listed bug that it fits
+    requested_faults: list[RequestedFault] = []
 
     @property
     def setup_notes(self) -> list[str]:
@@ -417,7 +437,19 @@ class Results(Struct):
             )
         if self.absent:
             caveats.append(f"down from the start, and so not examined: {', '.join(self.absent)}")
-        return caveats + self.reservations + self.not_undone
+        return caveats + self.never_injected + self.reservations + self.not_undone
+
+    @property
+    def never_injected(self) -> list[str]:
+        """A clause for each requested fault that a valid run has not had. Other verdicts promise nothing."""
+        if self.verdict is not Verdict.VALID:
+            return []
+        clauses = []
+        for request in self.requested_faults:
+            if request.outcome in (FaultOutcome.REFUSED, FaultOutcome.NOT_REACHED):
+                label = f"{request.name} ({request.id})" if request.id else request.name
+                clauses.append(printable(f"{label} was never injected: {request.reason}"))
+        return clauses
 
     @property
     def left_out(self) -> list[str]:
@@ -436,6 +468,14 @@ def members_of(run: RunDirectory) -> Members:
 
 def faults_of(run: RunDirectory) -> list[FaultRecord]:
     return _typed(run.faults(), list[FaultRecord], run.faults_file)
+
+
+def requested_faults_of(run: RunDirectory) -> list[RequestedFault]:
+    """Returns none for one epoch of a long run, because the faults were asked of the whole."""
+    stored = run.read_plan()
+    if EPOCH_OF in stored:
+        return []
+    return _typed(stored.get("requested_faults", []), list[RequestedFault], run.plan_file)
 
 
 def results_of(run: RunDirectory) -> Results | None:
