@@ -20,7 +20,7 @@ from gauntlet.checkers.registry import applied as applied
 from gauntlet.checkers.run import Load
 from gauntlet.checkers.timeline.misreported import correct_revisions
 from gauntlet.checkers.traits import apply_traits
-from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, first_explanation, overall
+from gauntlet.checkers.verdict import CheckResult, first_explanation
 from gauntlet.harness.analysis import long_run
 from gauntlet.harness.analysis.account import account
 from gauntlet.harness.analysis.budget import limit
@@ -34,9 +34,10 @@ from gauntlet.harness.analysis.member_logs import (
     skipped_a_lost_snapshot,
     took_damage_for_an_end,
 )
-from gauntlet.harness.analysis.parts import APPLICATION, COMMAND_FAILED, exit_hints, parts
+from gauntlet.harness.analysis.parts import APPLICATION, exit_hints, parts
 from gauntlet.harness.analysis.undecided import why_undecided
 from gauntlet.harness.analysis.unexamined import reservations
+from gauntlet.harness.analysis.verdict import decide
 from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
@@ -56,7 +57,6 @@ from gauntlet.harness.records.rundir import (
 from gauntlet.harness.records.schema import (
     FaultRecord,
     Results,
-    Undecided,
     facts_of,
     faults_of,
     members_of,
@@ -240,24 +240,16 @@ def judge(
     found = [each for each in checked.values() if each.exercised or each.name in (*asked, *always)]
     required = {*judged.subjects} | {*plan.checks, *always} - {"logs", "liveness"}
     counting = required | _of_an_application(plan)
-    verdict = overall(found, counting)
     reasons = [each for each in found if each.exercised or each.name in counting]
-    undecided = why_undecided(reasons, plan, facts, cluster, unused) if verdict is Verdict.UNKNOWN else None
-    spoiling = (bug for each in found for bug in each.known_bugs if bug in SPOILS_THE_RUN)
-    if verdict is Verdict.VALID and (bug := next(spoiling, None)):
-        reason = f'the known bug "{bug}" left members with wrong data, so the rest of the run proves nothing'
-        verdict, undecided = (
-            Verdict.UNKNOWN,
-            Undecided(reason, ["another seed", "--strict, to see its findings"]),
-        )
-    if bug := stored.get(SPOILED_BY):
-        verdict, undecided = Verdict.UNKNOWN, Undecided(f"a known bug ({bug}) had spoiled the cluster")
-    if missing := directory.missing_lines():  # which can hide a violation, or look like one
-        verdict, undecided = Verdict.UNKNOWN, Undecided(missing, ["a whole copy of the run directory"])
+    missing = directory.missing_lines()
+    by_part = parts(found, required, cluster.members.exits) if has_parts and not missing else None
+    verdict, exit_code, undecided = decide(found, counting, missing, by_part, stored.get(SPOILED_BY, ""))
+    if verdict is Verdict.UNKNOWN and undecided is None:
+        undecided = why_undecided(reasons, plan, facts, cluster, unused)
     requested = account(requested_faults_of(directory), cluster.faults)
     results = Results(
         verdict,
-        EXIT_CODES[verdict],
+        exit_code,
         undecided,
         None if missing else first_explanation(found),
         [CheckResult.from_json(each.to_json()) for each in found],  # without what subclasses add
@@ -271,20 +263,17 @@ def judge(
         judged_in_seconds=round(time.monotonic() - begin, 3),
         stopped_after=cluster.members.stopped_after,
         not_undone=cluster.members.not_undone,
+        parts=by_part,
         weakened=weakened,
         hints=hints if verdict is Verdict.INVALID else [],
         absent=cluster.members.absent,
         reservations=reservations(cluster.members, cluster.faults, requested),
         requested_faults=requested,
     )
-    if has_parts and not missing:
-        results.parts = parts(found, required, cluster.members.exits)
-        of_store = first_explanation(each for each in found if each.name != APPLICATION)
-        if results.parts.blamed == "store":
-            results.explanation = of_store
-        if results.failed_command:
-            results.verdict, results.exit_code, results.undecided = Verdict.INVALID, COMMAND_FAILED, None
-            results.hints = list(exit_hints(plan, cluster.members.exits, cluster.faults))
+    if by_part and by_part.blamed == "store":
+        results.explanation = first_explanation(each for each in found if each.name != APPLICATION)
+    if results.failed_command:
+        results.hints = list(exit_hints(plan, cluster.members.exits, cluster.faults))
     if suspect is not None and results.verdict is not Verdict.VALID and not missing:
         add_diagnosis(directory, results, suspect)
     directory.write_results(written := RUN_FORMAT.stamped(to_builtins(results)))

@@ -1,0 +1,50 @@
+"""Decides the verdict and the exit code of a run, or of one epoch, from the results of its checks."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from typing import NamedTuple
+
+from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, overall
+from gauntlet.harness.analysis.parts import COMMAND_FAILED
+from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
+from gauntlet.harness.records.schema import Parts, Undecided
+from porcupine.search import Verdict
+
+
+class Decision(NamedTuple):
+    """`undecided` says why the verdict is unknown, unless the checks themselves are the reason."""
+
+    verdict: Verdict
+    exit_code: int
+    undecided: Undecided | None = None
+
+
+def decide(
+    checks: Sequence[CheckResult],
+    required: Container[str],
+    missing_lines: str | None,
+    parts: Parts | None,
+    spoiled_by: str,
+) -> Decision:
+    """Applies the first rule that fits.
+
+    `required` names the checks that must have seen something. `missing_lines` says what the run's files lack.
+    `spoiled_by` names the known bugs that had damaged the cluster before this epoch.
+    """
+    if missing_lines:  # which can hide a violation, or look like one
+        return _unknown(missing_lines, "a whole copy of the run directory")
+    if parts is not None and parts.blamed == "command":
+        return Decision(Verdict.INVALID, COMMAND_FAILED)
+    if spoiled_by:
+        return _unknown(f"a known bug ({spoiled_by}) had spoiled the cluster")
+    verdict = overall(checks, required)
+    spoiling = (bug for check in checks for bug in check.known_bugs if bug in SPOILS_THE_RUN)
+    if verdict is Verdict.VALID and (bug := next(spoiling, None)):
+        reason = f'the known bug "{bug}" left members with wrong data, so the rest of the run proves nothing'
+        return _unknown(reason, "another seed", "--strict, to see its findings")
+    return Decision(verdict, EXIT_CODES[verdict])
+
+
+def _unknown(reason: str, *advice: str) -> Decision:
+    return Decision(Verdict.UNKNOWN, EXIT_CODES[Verdict.UNKNOWN], Undecided(reason, list(advice)))
