@@ -54,7 +54,7 @@ def run(pytester, fixture, body, *options, target="'fake:stale'", more=""):
     [
         ("gauntlet_run", "gauntlet_run.check"),
         ("gauntlet_run", "print(gauntlet_run, gauntlet_run.report, gauntlet_run.describe())"),
-        ("gauntlet_shared_run", "assert gauntlet_shared_run.results['stats']['operations']"),
+        ("gauntlet_shared_run", "assert gauntlet_shared_run.report"),
         ("gauntlet_cluster", "assert gauntlet_cluster.run()"),
         ("tmp_path", f"run_once(Settings(Plan('fake:stale', {LOAD})), tmp_path)"),
     ],
@@ -72,6 +72,7 @@ def test_a_verdict_that_is_never_read_gives_a_warning(pytester, fakes, fixture, 
         "assert gauntlet_run.results['exit_code'] == 1",
         "pytest.raises(RunFailed, gauntlet_run.check)",
         "assert gauntlet_run.reasons",
+        "assert gauntlet_run.results['stats']",
         "assert gauntlet_run.results.get('verdict') == 'invalid'",
         "results = gauntlet_run.results; assert results['checks']",
         "import copy; assert copy.deepcopy(gauntlet_run).exit_code == 1",
@@ -136,7 +137,7 @@ def test_the_result_of_a_users_fixture(pytester, fakes, scope, last):
     more = (
         f"import dataclasses\n@pytest.fixture(scope={scope!r})\ndef mine(tmp_path_factory): return {made}\n"
     )
-    more += "def test_first(mine): assert mine.results['stats']" * (scope == "module")
+    more += "def test_first(mine): assert mine.report" * (scope == "module")
     result = run(pytester, "mine", last, "--gauntlet-fail-unseen", more=more)
     assert result.ret == ("verdict" not in last)
 

@@ -130,7 +130,7 @@ class Findings(Watched):
     tested: str = ""  # the target, its version and any mutant
 
     def __iter__(self) -> Iterator[Finding]:
-        note_access(self, "found", sys._getframe(1))
+        note_access(self, sys._getframe(1))
         return iter(self.found.values())
 
     @property

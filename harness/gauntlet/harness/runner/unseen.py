@@ -8,7 +8,6 @@ count.
 
 from __future__ import annotations
 
-import dis
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -18,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakSet
 
 _VERDICTS: Final = frozenset(
-    {"verdict", "exit_code", "record", "checks", "reasons"}  # of a run, as attributes or in its `results`
+    {"verdict", "exit_code", "record", "checks", "reasons", "results"}  # of a run
     | {"counting", "new", "found", "undecided", "failed", "proves_little"}  # of a campaign
 )
 
@@ -72,8 +71,8 @@ class Watched:
     if not TYPE_CHECKING:  # or type checkers would accept any attribute
 
         def __getattribute__(self, name: str) -> Any:
-            if name in _VERDICTS or name == "results":
-                note_access(self, name, sys._getframe(1))
+            if name in _VERDICTS:
+                note_access(self, sys._getframe(1))
             return super().__getattribute__(name)
 
 
@@ -92,24 +91,10 @@ def note_seen(result: Watched) -> None:
             entry.seen = True
 
 
-def note_access(result: Watched, attribute: str, reader: FrameType) -> None:
-    """Calls `note_seen`, unless the code in this frame is the harness's own or learns no verdict."""
+def note_access(result: Watched, reader: FrameType) -> None:
+    """Calls `note_seen`, unless the code in this frame is the harness's own or only copies the result."""
     module = reader.f_globals.get("__name__", "")
     copies = module == "dataclasses" and reader.f_code.co_name in ("replace", "_replace")
     if not _entries or copies or module.startswith("gauntlet.harness."):
         return
-    if attribute == "results" and _key_taken_next(reader) not in (None, *_VERDICTS):
-        return
     note_seen(result)
-
-
-def _key_taken_next(frame: FrameType) -> object:
-    """Returns KEY if the frame is evaluating `x.attribute[KEY]` with a literal key, and else None.
-
-    `results` is a plain dict, which cannot report what is read from it. So any use of it counts as reading
-    the verdict, except one that visibly takes something else, such as `result.results["stats"]`.
-    """
-    following = (step for step in dis.get_instructions(frame.f_code) if step.offset > frame.f_lasti)
-    key, operation = next(following), next(following, None)
-    subscripts = operation is not None and (operation.opname == "BINARY_SUBSCR" or operation.argrepr == "[]")
-    return key.argval if key.opname == "LOAD_CONST" and subscripts else None
