@@ -331,3 +331,24 @@ def test_a_crash_makes_the_history_invalid(start):
 
     with pytest.raises(RunFailed, match="m2 died: it ran out of memory"):
         steps()
+
+
+@pytest.mark.parametrize("fault", ["client-latency", "client-cut"])
+def test_a_block_shows_its_effect_although_the_machine_stalls_the_member_as_it_begins(
+    start, fault, monkeypatch
+):
+    running = start(nodes=1, faults="none")
+    links, began = running.target.links, running.target.now()
+    probe = links.probe
+
+    async def late_probe(link, patience):
+        left = max(0, 5 - (running.target.now() - began).total_seconds())
+        await asyncio.sleep(min(left, patience))
+        return (
+            {"result": "stalled", "ms": 1000 * patience} if left > patience else await probe(link, patience)
+        )
+
+    monkeypatch.setattr(links, "probe", late_probe)
+    with running.scenario() as cluster, cluster.fault(fault, "m1"):
+        cluster.sleep(3)
+    assert cluster.result.record.faults["took_effect"] == 1

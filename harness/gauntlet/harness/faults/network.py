@@ -38,6 +38,7 @@ from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 PROBED = 2  # links that are asked something, before and after
 MEASURED = 0.5  # seconds for which traffic is counted before it is limited
 BASELINE = 2.0  # seconds for an answer when nothing is in its way
+LATE_BASELINE = 15.0  # seconds more in a scenario, if the member stands still by itself
 PATIENCE = 0.8  # seconds until it counts as stalled, when something is
 SILENT = 0.1  # seconds for which answers are lost before a connection breaks
 ELECTED = 6.0  # seconds until members have another leader, at the most
@@ -80,8 +81,24 @@ class LinkFault(Fault):
         if self.context.scripted:
             await self.__put_open_links_first()
         self._before = await self._probe(BASELINE)
+        if self.context.scripted and self.__is_stalled_without_a_fault():
+            self._before = await self._probe(LATE_BASELINE)
         await self.apply()
         self._felt = await self._look()
+
+    def __is_stalled_without_a_fault(self) -> bool:
+        """Returns whether the baseline is missing only because the machine has held a member up. A block
+        gets no second turn, and without a baseline it could not show its effect."""
+        if any(probe["result"] == "answered" for probe in self._before):
+            return False
+        running = {name for name, member in self.target.members.items() if member.running}
+        undisturbed = running.difference(self.context.down, *self.context.holding.values())
+        return any(
+            probe["result"] == "stalled"
+            and link.target in undisturbed
+            and not self.target.links.is_held(link)
+            for (link, _), probe in zip(self._effects[:PROBED], self._before, strict=True)
+        )
 
     async def __put_open_links_first(self) -> None:
         """A test may have paused or killed members, and a link to one of those can show nothing."""
