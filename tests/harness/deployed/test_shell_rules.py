@@ -4,15 +4,16 @@ import asyncio
 import itertools
 from ipaddress import ip_address
 from pathlib import Path
-from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.analysis.unexamined import reservations
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.faults import FaultContext, FaultSpecError, Refused, quorum
 from gauntlet.harness.faults.fault import as_meant
+from gauntlet.harness.faults.process import Pause
 from gauntlet.harness.faults.quorum import Roll
 from gauntlet.harness.faults.registry import GROUPS
 from gauntlet.harness.faults.shell.connection import filled
@@ -21,6 +22,7 @@ from gauntlet.harness.faults.shell.machine import Wanted, peer_urls, read_survey
 from gauntlet.harness.hunt.draw import commanded, drawn
 from gauntlet.harness.plan import NotPossible, Plan
 from gauntlet.harness.records.examination import Examination, ListedMember
+from gauntlet.harness.records.schema import FaultRecord, Members
 from gauntlet.harness.targets import TargetError
 from gauntlet.workloads.suites import test_suites
 
@@ -234,7 +236,7 @@ def test_a_voter_without_an_endpoint_never_counts_as_up(size, listed, metric, by
     monkeypatch.setattr(quorum, "examination_of", lambda _target: Examination())
     monkeypatch.setattr(quorum, "look_at_all", AsyncMock(return_value=seen))
     monkeypatch.setattr(quorum, "connected_peers", AsyncMock(return_value=peers[metric]))
-    fault = SimpleNamespace(id="f1", target=Mock(), context=FaultContext(None), words=lambda: "m1 paused")
+    fault = Pause("f1", {}, FaultContext(Mock(members=seen)))
     protecting = quorum.protect_quorum(fault, ["m1"], trust_unseen=by_command)
 
     depends_on_others = listed - 1 <= size // 2
@@ -244,3 +246,5 @@ def test_a_voter_without_an_endpoint_never_counts_as_up(size, listed, metric, by
     else:
         asyncio.run(protecting)
         assert fault.target.options.say.called == depends_on_others
+        said = reservations(Members(examination=Examination()), [FaultRecord(measured=fault.measured)])
+        assert ("the quorum depended on a voter" in "".join(said)) == depends_on_others

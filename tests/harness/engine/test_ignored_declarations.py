@@ -1,8 +1,12 @@
 """A `needs` or `causes` that declares nothing is named with the verdict."""
 
+from unittest.mock import MagicMock
+
 import pytest
+from gauntlet.harness.engine.needs import ignored_needs
 from gauntlet.harness.faults import Effect
 from gauntlet.harness.faults.process import Pause
+from gauntlet.harness.hunt.simulate import campaign
 from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
 from gauntlet.workloads.register import Register
 
@@ -40,3 +44,17 @@ def test_causes_in_a_run_and_in_a_scenario(causes, is_ignored, monkeypatch, tmp_
     for result in (drawn, cluster.result):
         result.check()
         assert result.describe().count("ignored `causes` of the fault nap") == is_ignored
+
+
+def test_a_users_own_value_needs_no_truth_value(monkeypatch):
+    monkeypatch.setattr(Writer, "needs", MagicMock(__bool__=MagicMock(side_effect=ValueError)))
+    assert ignored_needs(Writer).startswith("ignored `needs`")
+
+
+@pytest.mark.integration
+def test_a_campaign_names_them_once(monkeypatch):
+    monkeypatch.setattr(Writer, "needs", ("kv/Txn",))
+    monkeypatch.setattr(Nap, "causes", "pause")
+    said = []
+    campaign(Settings.of({**SMALL, "workload": Writer, "faults": Nap}).plan, [1, 2], jobs=1, say=said.append)
+    assert [line.split()[1] for line in said if line.startswith("ignored")] == ["`needs`", "`causes`"]

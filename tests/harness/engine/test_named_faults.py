@@ -76,3 +76,7 @@ def test_it_does_in_a_schedule_file_too_and_a_group_leaves_the_log_to_the_seed(t
 def test_snapshot_recovery_takes_effect_with_a_seed_that_draws_a_long_log(tmp_path):
     given = {**LIGHT, "faults": "snapshot-recovery", "duration": 5, "seed": 847326182}
     run_once(Settings.of(given), tmp_path).check()
+
+
+def test_with_a_cluster_for_each_epoch_the_notice_is_about_an_epoch():
+    assert prepared(faults=FOUR, workload="auth", duration=20, epoch=4).overtime.startswith("an epoch lasts")

@@ -82,9 +82,13 @@ def test_a_users_flags_on_a_running_cluster_give_a_warning(tmp_path):
 
 @pytest.mark.parametrize("category", [Warning, UserWarning])
 def test_that_warning_fails_no_suite_in_which_warnings_are_errors(category, tmp_path):
-    with ClusterUnderTest(Settings.of(SMALL), tmp_path) as cluster, pytest.warns(UserWarning, match=QUOTA):  # noqa: PT031
+    with (
+        ClusterUnderTest(Settings.of(SMALL), tmp_path) as cluster,
+        warnings.catch_warnings(record=True) as shown,
+    ):
         warnings.simplefilter("error", category)
         cluster.run(workload=SmallQuota).check()
+    assert [warning.category for warning in shown if QUOTA in str(warning.message)] == [UnmetNeedWarning]
 
 
 @pytest.mark.filterwarnings("error::gauntlet.harness.testing.UnmetNeedWarning")
@@ -149,7 +153,7 @@ def test_an_inconclusive_run_points_to_what_the_cluster_lacked(tmp_path):
 )
 def test_a_case_names_the_setting_that_it_cannot_run_with(capsys, flag):
     target = f"command:{support.etcd()} {{flags}} {flag}"
-    assert call(["conformance", "--target", target, "--case", "auth.the_gateway_*", "--json"]) == 0
+    assert call(["conformance", "--target", target, "--case", "auth.the_gateway_*", "--json"]) == 2
     assert f"the command has {flag.partition('=')[0]}" in capsys.readouterr().out
 
 

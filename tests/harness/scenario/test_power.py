@@ -1,10 +1,12 @@
 """The power fails at all chosen members together, and the stop before it is recorded."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 import pytest
 from gauntlet.checkers.environment.effects import Effect, causes_of
 from gauntlet.harness.errors import RunFailed, ScenarioError
+from gauntlet.harness.faults.machine import AT_ONCE
 from gauntlet.simulation.process import Process
 from support.needs import need
 
@@ -59,3 +61,35 @@ def test_real_members_are_stopped_together_and_each_stop_counts_as_a_pause(start
     assert [pause.member for pause in pauses] == ["m1", "m2", "m3"]
     assert record["start_ns"] < max(pause.start for pause in pauses) < min(pause.end for pause in pauses)
     assert max(pause.end for pause in pauses) < record["end_ns"]
+
+
+@pytest.mark.integration
+@pytest.mark.needs("strace")
+def test_it_waits_for_a_sync_if_a_slow_client_of_the_test_may_write(start):
+    running = start(target=f"etcd:{need('etcd')}", nodes=1, faults="power")
+    with running.scenario() as cluster:
+
+        def waits():
+            with cluster.fault("power", "m1", again=-1) as fault:
+                return fault.params["syncs"] != AT_ONCE
+
+        with ThreadPoolExecutor() as threads:
+            threads.submit(lambda: cluster.client().put("k", "1")).result()
+            assert waits()
+        assert not waits()
+        assert cluster.endpoints
+        assert waits()
+
+
+def test_a_member_with_its_own_lose_power_keeps_it(start):
+    running, calls = start(nodes=1, faults="power"), []
+    member = running.target.members["m1"]
+
+    class OwnMember(type(member)):
+        async def lose_power(self, syncs):
+            calls.append(syncs)
+            return await super().lose_power(syncs)
+
+    member.__class__ = OwnMember
+    with running.scenario() as cluster, cluster.fault("power", "m1", syncs=2, again=-1):
+        assert calls == [2]

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from gauntlet.checkers.environment.effects import OUTSIDE
 from gauntlet.harness.errors import printable
-from gauntlet.harness.records.examination import Examination, Severity
+from gauntlet.harness.records.examination import UNSEEN_VOTERS, Examination, Severity
 from gauntlet.harness.records.schema import FaultRecord, Hashes, Members, RequestedFault
 
 
@@ -26,6 +26,8 @@ def _of_an_external_cluster(
     if (examination := members.examination) is None:
         return []
     said = [problem.cause for problem in examination.problems_of(Severity.WARNING)]
+    if risky := dict.fromkeys(fault.name for fault in faults if UNSEEN_VOTERS in fault.measured):
+        said.append(f"under {', '.join(risky)} the quorum depended on a voter without an endpoint")
     if members.hashes:
         said += _not_compared(examination, members.hashes)
     injected = {fault.name for fault in faults if not (fault.evidence.refused or fault.unplanned)}

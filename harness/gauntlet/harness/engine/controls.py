@@ -22,7 +22,6 @@ from gauntlet.workloads.client import Avoided, Client, compare, put
 from gauntlet.workloads.workload import has_begun
 
 BEGIN_SECONDS: Final = 10.0  # for the workloads to set up their keys
-IDLE_SECONDS: Final = 0.1  # without a call, after which no client is taken to be at work
 _LOOK_AGAIN: Final = 0.05
 
 
@@ -50,14 +49,6 @@ class Controls:
     async def wait_for_load(self) -> None:
         """Waits until the workloads take their steps, so that the first fault meets them."""
         await _wait_until(lambda: all(map(has_begun, self.load.workloads)), BEGIN_SECONDS)
-
-    async def is_idle(self) -> bool:
-        """Returns whether there is no workload, and the test's clients make no call for a moment."""
-        if self.load.workloads:
-            return False
-        calls = self.load.usage.calls.total()
-        await asyncio.sleep(IDLE_SECONDS)
-        return self.load.usage.calls.total() == calls
 
     async def complete_evidence(self, seconds: float) -> None:
         """Gives the workloads so long for the calls that they need and that have not succeeded yet.

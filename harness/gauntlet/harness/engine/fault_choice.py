@@ -150,8 +150,11 @@ def requested_faults(plan: Plan, faults: FaultPlan) -> list[RequestedFault]:
     return [RequestedFault(name) for name in dict.fromkeys(named_faults(plan)) if name in scheduled]
 
 
-def overtime_notice(plan: Plan, faults: FaultPlan) -> str:
-    """Returns a sentence if the first turns of the named faults outlast the duration, or an empty text."""
+def overtime_notice(plan: Plan, faults: FaultPlan, new_clusters: bool) -> str:
+    """Returns a sentence if the first turns of the named faults outlast the duration, or an empty text.
+
+    With `new_clusters`, the schedule is that of one epoch, and each further epoch gets its own.
+    """
     if plan.phases or plan.until or plan.unlimited:
         return ""
     waiting, seconds = set(named_faults(plan)), 0.0
@@ -169,8 +172,9 @@ def overtime_notice(plan: Plan, faults: FaultPlan) -> str:
             late, needed = [*late, *sorted(first_turns)], seconds
     if not late:
         return ""
+    what = "an epoch" if new_clusters else "the load"
     return (
-        f"the load lasts about {needed:.0f} s instead of {faults.duration:g} s, so that each named fault"
+        f"{what} lasts about {needed:.0f} s instead of {faults.duration:g} s, so that each named fault"
         f" gets a turn: {', '.join(late)} would not fit"
     )
 

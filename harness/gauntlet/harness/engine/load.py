@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import reprlib
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any
@@ -13,6 +12,7 @@ from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.engine.clients import ClientPool
 from gauntlet.harness.engine.epochs import starts_again
 from gauntlet.harness.engine.evidence import Evidence
+from gauntlet.harness.engine.needs import ignored_needs
 from gauntlet.harness.engine.old_keys import epoch_prefix
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Pace
@@ -21,7 +21,6 @@ from gauntlet.harness.engine.usage import Usage
 from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.records.schema import Clients
 from gauntlet.harness.targets import PROCESS
-from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.long_lived import LongLived
@@ -211,21 +210,10 @@ class Load:
         if any(client.answered for client in self._unanswered or ()):
             self._unanswered = None
         answered, hidden = self._unanswered is None, [*self.hidden]
-        ignored = list(dict.fromkeys(filter(None, map(_ignored_needs, self.workloads))))
+        ignored = list(dict.fromkeys(filter(None, map(ignored_needs, self.workloads))))
         return Clients(
             [*self._own], answered, self.probes + hidden, self._prompt, hidden, self.evidence.missing, ignored
         )
-
-
-def _ignored_needs(workload: Workload) -> str:
-    """Returns a clause if the workload has a `needs` that declares nothing, as after a typo."""
-    kind = type(workload)
-    if "needs" in vars(workload):
-        return f"ignored `needs` of the workload {kind.name()}: it is set on an instance, not in the class"
-    if kind.needs and not declared_needs(kind):
-        value = redact(reprlib.repr(kind.needs))
-        return f"ignored `needs` of the workload {kind.name()}: {value} names no RPC such as KV/Txn"
-    return ""
 
 
 def _needs(kind: type[Workload]) -> tuple[str, ...]:

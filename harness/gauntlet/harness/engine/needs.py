@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import reprlib
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.disaster import Disaster
-from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.fault import Fault, ignored_causes
 from gauntlet.harness.faults.machine import Crowd, TornFile
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.plan import DEFAULT, Plan
@@ -18,7 +19,7 @@ from gauntlet.harness.targets.base import NETWORK, PACKETS, PEER_NETWORK, PEER_P
 from gauntlet.harness.targets.links import CLIENT, PEER
 from gauntlet.harness.text.redaction import redact
 from gauntlet.workloads.registry import BUILT_IN
-from gauntlet.workloads.workload import Swarm, Workload
+from gauntlet.workloads.workload import Swarm, Workload, declared_needs
 
 GROWN: Final = 5  # members, where a workload or a fault adds some
 
@@ -87,6 +88,25 @@ def unmet_needs(
     for fault in dict.fromkeys(faults):
         if lacking := lacks(target, needs_of_fault(fault)):
             yield UnmetNeed(redact(f"the fault {fault.name()} {lacking}"), not _is_built_in(fault))
+
+
+def ignored_needs(workload: Workload | type[Workload]) -> str:
+    """Returns a clause if the workload has a `needs` that declares nothing, as after a typo."""
+    kind = workload if isinstance(workload, type) else type(workload)
+    ignored = f"ignored `needs` of the workload {kind.name()}"
+    if workload is not kind and "needs" in vars(workload):
+        return f"{ignored}: it is set on an instance, not in the class"
+    needs: object = kind.needs
+    is_empty = needs is None or (isinstance(needs, tuple | list) and not needs)
+    if is_empty or declared_needs(kind):
+        return ""
+    return f"{ignored}: {redact(reprlib.repr(needs))} names no RPC such as KV/Txn"
+
+
+def ignored_declarations(plan: Plan) -> list[str]:
+    """Returns the clauses for the plan's classes. A search says them once, as it shows no run's verdict."""
+    clauses = (*map(ignored_needs, plan.workloads()), *map(ignored_causes, parse_faults(plan.faults)))
+    return list(filter(None, clauses))
 
 
 def _is_built_in(fault: type[Fault]) -> bool:

@@ -75,7 +75,7 @@ class PreparedRun:
     @property
     def overtime(self) -> str:
         """A sentence if the named faults make the load longer than was asked for, or an empty text."""
-        return overtime_notice(self.plan, self.faults)
+        return overtime_notice(self.plan, self.faults, self.epochs > 1 and needs_new_clusters(self.plan))
 
     @property
     def prefix(self) -> str:

@@ -281,11 +281,11 @@ class Fault(ABC):
         return leader
 
 
-def ignored_causes(fault: Fault) -> str:
+def ignored_causes(fault: Fault | type[Fault]) -> str:
     """Returns a clause if the fault has a `causes` that declares nothing, as after a typo."""
     from porcupine.subclasses import is_users_own  # late, as in `as_meant`
 
-    if is_users_own(fault, "causes") and as_meant(fault).declared() is None:
+    if is_users_own(fault, "causes") and (isinstance(fault, type) or as_meant(fault).declared() is None):
         return f"ignored `causes` of the fault {fault.name()}: it is not a tuple of Effect"
     return ""
 

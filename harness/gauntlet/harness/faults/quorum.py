@@ -16,8 +16,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from gauntlet.harness.errors import printable
-from gauntlet.harness.faults.fault import Fault, Refused
-from gauntlet.harness.records.examination import ListedMember
+from gauntlet.harness.faults.fault import Fault, Refused, as_meant
+from gauntlet.harness.records.examination import UNSEEN_VOTERS, ListedMember
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.examination.sighting import Lookout, connected_peers, look_at_all
 
@@ -71,6 +71,7 @@ async def protect_quorum(fault: Fault, taken: Sequence[str], trust_unseen: bool)
         missing = roll.missing(trust_unseen) - {roll.ids[name] for name in held}
         if not roll.loses_quorum(held, missing):
             if roll.loses_quorum(held, missing | roll.unseen):
+                as_meant(fault).measured[UNSEEN_VOTERS] = len(roll.unseen)
                 fault.target.options.say(
                     f"warning: {fault.words()} takes the quorum if {roll.names(roll.unseen)} is down, which"
                     " cannot be seen from these endpoints"

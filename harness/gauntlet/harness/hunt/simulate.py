@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from gauntlet.harness.analysis.pipeline import judge
+from gauntlet.harness.engine.needs import ignored_declarations
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.engine.prepare import prepare
-from gauntlet.harness.errors import counted
+from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.hunt.attempt import Outcome, attempt, outcome_of
 from gauntlet.harness.hunt.draw import found_programs, with_seed
 from gauntlet.harness.hunt.findings import Findings
@@ -24,6 +26,7 @@ from gauntlet.harness.run import default_directory
 from gauntlet.harness.settings.profile import read_profile
 from gauntlet.harness.tools.machine import require_posix
 from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors, interrupted_by_signal_errors
+from gauntlet.workloads.registry import UnknownWorkload
 
 
 def campaign(
@@ -46,6 +49,9 @@ def campaign(
     if plan.spec.etcds:
         prepare(with_seed(plan, plan.seed), Path())
         found_programs(plan.target, say)
+    with suppress(HarnessError, UnknownWorkload):  # the runs report a wrong name
+        for clause in ignored_declarations(with_seed(plan, plan.seed)):
+            say(clause)
     warm_up()
 
     async def search() -> Findings:

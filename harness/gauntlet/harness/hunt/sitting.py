@@ -15,6 +15,7 @@ from typing import Any
 from gauntlet.harness.confinement import cleanup
 from gauntlet.harness.confinement.claim import announcement
 from gauntlet.harness.confinement.room import affordable
+from gauntlet.harness.engine.needs import ignored_declarations
 from gauntlet.harness.engine.observer import Stop, Stopped
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.errors import HarnessError, counted
@@ -147,6 +148,8 @@ def _begin(
     plan = first.plan
     for need in first.unmet:
         say(need.sentence)
+    for clause in ignored_declarations(plan):
+        say(clause)
     _one_at_a_time(given, jobs, dask)
     asked["settings"] = settable(plan.target, say, plan.coverage)
     asked["delays"] = _draws_delays(plan, dask, say)

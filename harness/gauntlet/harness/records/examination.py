@@ -12,6 +12,8 @@ from enum import StrEnum
 from gauntlet.harness.errors import printable
 from msgspec import Struct
 
+UNSEEN_VOTERS = "unseen_voters"  # a fault measures how many there were, if the quorum depended on them
+
 
 class Severity(StrEnum):
     FATAL = "fatal"  # Nothing can begin until somebody mends it.

@@ -132,7 +132,7 @@ async def choose_fault(
     if members:
         given = {**given, "members": await session.resolve(*members)}
     params = params_of(kind, given, names, random)
-    if kind is Power and "syncs" not in given and await session.controls.is_idle():
+    if kind is Power and "syncs" not in given and not await session.may_get_writes():
         params["syncs"] = AT_ONCE  # waiting for a sync would only let the store save the test's last write
     return kind, params
 

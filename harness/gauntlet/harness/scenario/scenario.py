@@ -101,6 +101,7 @@ class Scenario(Verbs[Mode]):
     def _relay(self) -> Application:
         __tracebackhide__ = True
         if relay := self._session.controls.relay:
+            self._session.has_given_endpoints = True
             return relay
         raise ScenarioError(f"only `client()` works here, because {why_no_relay(self._host.plan)}")
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
@@ -34,6 +35,7 @@ _PATIENT_SECONDS: Final = 10.0
 # Seconds for a leader to confirm a read. One that is cut off uses them up, so a wait begins with few.
 _CONFIRMATION: Final = 3.0
 _FIRST_CONFIRMATION: Final = 0.3
+_FIRST_CALL: Final = 0.1  # seconds for a thread or task that the test has just started
 
 
 class _Outcome(NamedTuple, Generic[T]):
@@ -66,6 +68,8 @@ class Session:
         self._changes: set[asyncio.Task[Any]] = set()  # of the cluster, while they are under way
         self._abandoned: list[asyncio.Task[Any]] = []  # changes whose caller was cancelled
         self.restoring = asyncio.Lock()
+        self.has_given_endpoints = False  # to the test, for clients of its own
+        self._callers: set[threading.Thread | asyncio.Task[Any]] = set()  # that have taken a step
 
     # From the test to the run.
 
@@ -74,6 +78,7 @@ class Session:
         __tracebackhide__ = True
         if self.is_over:
             raise ScenarioError(f"{name}() comes after the end of its scenario")
+        self._callers.add(_caller())
         if self.is_async:
             return self.expect_await(name, self._perform_later(work))
         try:
@@ -186,6 +191,14 @@ class Session:
         return self._controls
 
     # Members and clients.
+
+    async def may_get_writes(self) -> bool:
+        """Returns whether anybody may write while the caller waits: a workload, another client library, or
+        another thread or task of the test."""
+        if self.controls.load.workloads or self.has_given_endpoints:
+            return True
+        await asyncio.sleep(_FIRST_CALL)
+        return sum(map(_is_alive, list(self._callers))) > 1
 
     def check_name(self, member: str) -> None:
         """Raises ScenarioError unless this is a member, a spare, `leader` or `follower`."""
@@ -339,3 +352,14 @@ def _unpacked(outcome: _Outcome[T]) -> T:
     if isinstance(error, HarnessError):
         raise ScenarioError(str(error), error.detail) from None
     raise error
+
+
+def _caller() -> threading.Thread | asyncio.Task[Any]:
+    try:
+        return asyncio.current_task() or threading.current_thread()
+    except RuntimeError:  # this thread has no event loop
+        return threading.current_thread()
+
+
+def _is_alive(caller: threading.Thread | asyncio.Task[Any]) -> bool:
+    return caller.is_alive() if isinstance(caller, threading.Thread) else not caller.done()

@@ -69,7 +69,7 @@ class SharedPowerDisk(VolatileDisk):
 async def lose_power_in(failure: PowerFailure, member: Member, syncs: int) -> str:
     """Cuts the member's power, and says what became of its files. A user's target chooses its own moment."""
     disk = find_part(member, SharedPowerDisk)
-    if disk is None:
+    if disk is None or type(member).lose_power is not Member.lose_power:
         return await member.lose_power(syncs)
     return await disk.lose_power_in(failure, syncs)
 
