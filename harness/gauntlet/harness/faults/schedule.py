@@ -181,7 +181,7 @@ class Schedule:
         quiet = phase.quiet
         if self.ends_with_a_fault and phase is self.plan.phases[-2]:
             quiet = max(min(quiet, left - max(fault.end for fault in phase.faults)), min(quiet, _LAST_QUIET))
-        owed = set(self.owed) - {record["name"] for record in self.records if record["evidence"]["applied"]}
+        owed = set(self.owed) - {record["name"] for record in self.records}
         faults = tuple(
             planned
             for planned in phase.faults
