@@ -209,12 +209,12 @@ def outcome_of(plan: Plan, path: Path) -> Outcome:
         return Outcome(plan, failed=in_a_line(error))
 
 
-if __name__ == "__main__":
-    end_with(os.getppid())
-    print(json.dumps(outcome_of(Plan.from_json(json.loads(sys.argv[1])), Path(sys.argv[2])).to_json()))
-
-
 def _begun(run: RunDirectory) -> tuple[str, ...]:
     """Returns the IDs of the faults that began, as `--only` takes them."""
     begun = (fault for fault in faults_of(run) if not (fault.evidence.refused or fault.unplanned))
     return tuple(dict.fromkeys(fault.id.removesuffix(SECOND_TURN) for fault in begun))
+
+
+if __name__ == "__main__":
+    end_with(os.getppid())
+    print(json.dumps(outcome_of(Plan.from_json(json.loads(sys.argv[1])), Path(sys.argv[2])).to_json()))
