@@ -145,7 +145,8 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
         needs = needs_of_run(plan, all_workloads, kinds)
         for kind in possible(plan, faults, more=True):  # a schedule is extended until a fault takes effect
             needs |= Needs(links=needs_of_fault(kind).links)
-        named = [kind for kind in kinds if plan.phases or kind.name() in named_faults(plan)]
+        names = () if plan.phases else named_faults(plan)
+        named = [kind for kind in set(kinds) if plan.phases or kind.name() in names]
         if faults.decisive or any(needs_of_fault(kind).short_log for kind in named):
             needs = _with_a_certain_short_log(plan, needs)
         target = _provide_for(plan, needs, where, observer or Observer())
