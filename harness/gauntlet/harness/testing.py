@@ -29,8 +29,8 @@ from types import TracebackType
 from typing import Any, Self, TypeVar, Unpack
 
 from gauntlet.harness.application.process import ENDPOINTS
-from gauntlet.harness.engine.clients import turn_auth_off, turn_auth_on_unrecorded
-from gauntlet.harness.engine.controls import Script
+from gauntlet.harness.engine.connecting.clients import turn_auth_off, turn_auth_on_unrecorded
+from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_target, why_no_relay
 from gauntlet.harness.errors import HarnessError, RunFailed

@@ -20,7 +20,7 @@ from gauntlet.harness.analysis.member_checks import Cluster, check_hashes
 from gauntlet.harness.analysis.member_logs import check_logs, findings
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.cli import call
-from gauntlet.harness.engine.aftermath import Hashes, _equal, compare_hashes
+from gauntlet.harness.engine.final_checks.aftermath import Hashes, _equal, compare_hashes
 from gauntlet.harness.hunt.symptoms import Symptom, symptoms
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 from gauntlet.harness.records.schema import Members

@@ -10,7 +10,7 @@ import sys
 
 import pytest
 from gauntlet.harness.cli.root import call
-from gauntlet.harness.engine import borders
+from gauntlet.harness.engine.long_runs import borders
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, PlanError, RunFailed, Settings

@@ -17,7 +17,8 @@ from gauntlet.checkers.etcd.calls import Put, Range
 from gauntlet.checkers.responses import raft
 from gauntlet.harness import cli
 from gauntlet.harness.analysis import pipeline
-from gauntlet.harness.engine import borders, old_keys, recorder
+from gauntlet.harness.engine import recorder
+from gauntlet.harness.engine.long_runs import borders, old_keys
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import SIMULATED, Plan, PlanError

@@ -184,7 +184,7 @@ def test_the_load_lasts_as_long_as_asked_however_long_it_takes_to_connect(
     async def ready(_clients: object, _seconds: float) -> None:
         pass_time(15.0)
 
-    monkeypatch.setattr("gauntlet.harness.engine.clients.ClientPool.ready", ready)
+    monkeypatch.setattr("gauntlet.harness.engine.connecting.clients.ClientPool.ready", ready)
     result = run_with_clock(run(QUICK, tmp_path / "run"))
     puts = [line for line in read_lines(result.directory.history_file) if line["rpc"] == "KV/Put"]
     assert puts

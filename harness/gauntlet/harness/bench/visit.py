@@ -42,7 +42,7 @@ from gauntlet.harness.bench.timed import TIMED, Timed
 from gauntlet.harness.bench.turns import Participant
 from gauntlet.harness.confinement.claim import Claim, claim_cluster
 from gauntlet.harness.confinement.guard import put_cost
-from gauntlet.harness.engine.clients import turn_auth_on_unrecorded
+from gauntlet.harness.engine.connecting.clients import turn_auth_on_unrecorded
 from gauntlet.harness.engine.needs import GROWN
 from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.faults.fault import ROOT

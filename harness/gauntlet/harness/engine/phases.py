@@ -25,7 +25,14 @@ from gauntlet.checkers.traits import Trait
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.claim import Claim, claimed
-from gauntlet.harness.engine.aftermath import (
+from gauntlet.harness.engine.connecting.application import Application
+from gauntlet.harness.engine.connecting.clients import CONNECT_SECONDS, ClientPool
+from gauntlet.harness.engine.connecting.compaction_probe import CompactionProbe
+from gauntlet.harness.engine.connecting.facts import gather_facts, member_flags
+from gauntlet.harness.engine.connecting.resources import leftovers, levels
+from gauntlet.harness.engine.connecting.store_watch import StoreWatch
+from gauntlet.harness.engine.fault_choice import extensions, is_punctual, owed_faults
+from gauntlet.harness.engine.final_checks.aftermath import (
     HASH_SECONDS,
     READ_ATTEMPTS,
     Writer,
@@ -33,30 +40,23 @@ from gauntlet.harness.engine.aftermath import (
     final_reads,
     until_leases_end,
 )
-from gauntlet.harness.engine.application import Application
-from gauntlet.harness.engine.audit import Audit
-from gauntlet.harness.engine.audit_steps import Steps
-from gauntlet.harness.engine.borders import BACKLOG, Borders, Stage
-from gauntlet.harness.engine.carry import Carry
-from gauntlet.harness.engine.clients import CONNECT_SECONDS, ClientPool
-from gauntlet.harness.engine.compaction_probe import CompactionProbe
-from gauntlet.harness.engine.controls import Controls, Script
-from gauntlet.harness.engine.episode_player import EpisodePlayer, Scene
-from gauntlet.harness.engine.epoch import Epochs, Notes
-from gauntlet.harness.engine.external_members import one_for_each_member
-from gauntlet.harness.engine.facts import gather_facts, member_flags
-from gauntlet.harness.engine.fault_choice import extensions, is_punctual, owed_faults
-from gauntlet.harness.engine.liveness import Liveness
-from gauntlet.harness.engine.load import Load
-from gauntlet.harness.engine.observed import Observed
+from gauntlet.harness.engine.final_checks.audit import Audit
+from gauntlet.harness.engine.final_checks.audit_steps import Steps
+from gauntlet.harness.engine.final_checks.external_members import one_for_each_member
+from gauntlet.harness.engine.final_checks.liveness import Liveness
+from gauntlet.harness.engine.final_checks.observed import Observed
+from gauntlet.harness.engine.final_checks.remedies import Remedies
+from gauntlet.harness.engine.final_checks.services import Service, Services
+from gauntlet.harness.engine.final_checks.space import Space
+from gauntlet.harness.engine.load.workloads import Load
+from gauntlet.harness.engine.long_runs.borders import BACKLOG, Borders, Stage
+from gauntlet.harness.engine.long_runs.carry import Carry
+from gauntlet.harness.engine.long_runs.epoch_files import Epochs, Notes
+from gauntlet.harness.engine.nemesis.episodes import EpisodePlayer, Scene
+from gauntlet.harness.engine.nemesis.scripted import Controls, Script
 from gauntlet.harness.engine.observer import LOAD, Observer, Stop, Stopped, View
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Pace, Recorder, RunClock
-from gauntlet.harness.engine.remedies import Remedies
-from gauntlet.harness.engine.resources import leftovers, levels
-from gauntlet.harness.engine.services import Service, Services
-from gauntlet.harness.engine.space import Space
-from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.faults import FaultContext, LeaderObserver, Schedule
 from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.faults.fault import ROOT

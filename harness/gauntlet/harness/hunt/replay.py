@@ -27,8 +27,8 @@ from gauntlet.checkers.registry import apply, find
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.member_logs import check_logs
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.engine.connecting.store_watch import StoreWatch
 from gauntlet.harness.engine.recorder import RunClock
-from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.hunt.symptoms import Symptom, errors_in, evidence, symptoms
 from gauntlet.harness.known_bugs.matching import affecting, recognise
 from gauntlet.harness.plan import Plan

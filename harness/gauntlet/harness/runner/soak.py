@@ -13,10 +13,10 @@ from functools import partial
 
 from gauntlet.api.memory import return_free_memory
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.engine.controls import Script
-from gauntlet.harness.engine.epoch import Epoch, Epochs
-from gauntlet.harness.engine.epoch import NewLogs as NewLogs
 from gauntlet.harness.engine.epochs import needs_new_clusters
+from gauntlet.harness.engine.long_runs.epoch_files import Epoch, Epochs
+from gauntlet.harness.engine.long_runs.epoch_files import NewLogs as NewLogs
+from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.engine.observer import Observer, Stop, Stopped, View
 from gauntlet.harness.engine.phases import Play
 from gauntlet.harness.engine.prepare import PreparedRun

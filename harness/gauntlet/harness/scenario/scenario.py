@@ -13,8 +13,8 @@ from random import Random
 from typing import Any, Final, Protocol, TypeVar, cast, overload
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.engine.application import Application
-from gauntlet.harness.engine.controls import Script
+from gauntlet.harness.engine.connecting.application import Application
+from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.engine.prepare import why_no_relay
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.faults.fault import Fault

@@ -15,7 +15,7 @@ from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.checkers.registry import is_from_a_signal_handler
-from gauntlet.harness.engine.controls import Controls, Script
+from gauntlet.harness.engine.nemesis.scripted import Controls, Script
 from gauntlet.harness.errors import HarnessError, ScenarioError, unknown
 from gauntlet.harness.faults.shell.faults import ShellFault
 from gauntlet.harness.plan import DEFAULT

@@ -10,8 +10,8 @@ from typing import Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
-from gauntlet.harness.engine.clients import CONNECT_SECONDS
-from gauntlet.harness.engine.controls import Controls
+from gauntlet.harness.engine.connecting.clients import CONNECT_SECONDS
+from gauntlet.harness.engine.nemesis.scripted import Controls
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import OLD_TOKEN, PATHS, Client, Stream

@@ -15,9 +15,9 @@ from gauntlet.harness.conformance.sequences import steps
 from gauntlet.harness.conformance.sequences.callers import Callers
 from gauntlet.harness.conformance.sequences.changes import SHORT_TTL
 from gauntlet.harness.conformance.sequences.steps import LEARNER, VACANT, Step, Values, resolve
-from gauntlet.harness.engine.controls import Controls
+from gauntlet.harness.engine.final_checks.space import COMPACTION_SECONDS
+from gauntlet.harness.engine.nemesis.scripted import Controls
 from gauntlet.harness.engine.phases import EXPIRY_SECONDS
-from gauntlet.harness.engine.space import COMPACTION_SECONDS
 from gauntlet.harness.faults.fault import Fault, Refused
 from gauntlet.harness.faults.machine import Power
 from gauntlet.harness.faults.network import Isolate

@@ -19,9 +19,9 @@ from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.facts import DEFAULT_QUOTA, Facts
-from gauntlet.harness.engine.harmless import OF_THE_CLUSTER
-from gauntlet.harness.engine.observed import Observed
-from gauntlet.harness.engine.services import Services
+from gauntlet.harness.engine.final_checks.harmless import OF_THE_CLUSTER
+from gauntlet.harness.engine.final_checks.observed import Observed
+from gauntlet.harness.engine.final_checks.services import Services
 from gauntlet.harness.plan import Plan
 from gauntlet.workloads.client import Avoided
 

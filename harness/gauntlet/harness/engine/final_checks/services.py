@@ -15,9 +15,9 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
 from gauntlet.checkers.facts import Facts
+from gauntlet.harness.engine.connecting.store_watch import StoreWatch
+from gauntlet.harness.engine.load.usage import CANCEL, NOTIFY, PROGRESS, Usage, is_no_verdict
 from gauntlet.harness.engine.prepare import PreparedRun
-from gauntlet.harness.engine.store_watch import StoreWatch
-from gauntlet.harness.engine.usage import CANCEL, NOTIFY, PROGRESS, Usage, is_no_verdict
 from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
 from gauntlet.harness.known_bugs.table import KEEPS_ABANDONED_KEY
 from gauntlet.harness.records.schema import EARLIER_SPEED, LEASE_EXPIRY

@@ -16,7 +16,13 @@ from typing import Final, NamedTuple
 
 from gauntlet.checkers.lease.check import CHANGES
 from gauntlet.checkers.run import PROCESS
-from gauntlet.harness.engine.open_streams import Line, OpenStream, Renewals, open_stream, without_message
+from gauntlet.harness.engine.long_runs.open_streams import (
+    Line,
+    OpenStream,
+    Renewals,
+    open_stream,
+    without_message,
+)
 
 SECOND: Final = 1_000_000_000
 LINGER: Final = 60 * SECOND  # for which a call that was given up may take effect, once no fault holds it

@@ -14,14 +14,14 @@ from typing import Final
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.engine.clients import ClientPool
+from gauntlet.harness.engine.connecting.clients import ClientPool
 from gauntlet.harness.engine.epochs import has_own_classes
-from gauntlet.harness.engine.harmless import HARMLESS, NO_MEMBER, SCAN_SECONDS, expect
-from gauntlet.harness.engine.load import Load
-from gauntlet.harness.engine.observed import Observed
+from gauntlet.harness.engine.final_checks.harmless import HARMLESS, NO_MEMBER, SCAN_SECONDS, expect
+from gauntlet.harness.engine.final_checks.observed import Observed
+from gauntlet.harness.engine.final_checks.rights_audit import Guest, list_rights
+from gauntlet.harness.engine.final_checks.services import Service, Services
+from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.engine.prepare import PreparedRun
-from gauntlet.harness.engine.rights_audit import Guest, list_rights
-from gauntlet.harness.engine.services import Service, Services
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.workloads.client import Avoided, Client
 from gauntlet.workloads.registry import checks

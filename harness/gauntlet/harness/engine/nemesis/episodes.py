@@ -20,9 +20,9 @@ from random import Random
 from typing import Any, Final
 
 from gauntlet.harness.engine import stimuli
-from gauntlet.harness.engine.audit import Audit
-from gauntlet.harness.engine.clients import ClientPool
-from gauntlet.harness.engine.load import Load
+from gauntlet.harness.engine.connecting.clients import ClientPool
+from gauntlet.harness.engine.final_checks.audit import Audit
+from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.faults import FaultContext, Schedule

@@ -18,9 +18,9 @@ from typing import Any, Final
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect, causes_of
-from gauntlet.harness.engine.audit_steps import Steps
+from gauntlet.harness.engine.final_checks.audit_steps import Steps
+from gauntlet.harness.engine.final_checks.services import Service, Services
 from gauntlet.harness.engine.prepare import PreparedRun
-from gauntlet.harness.engine.services import Service, Services
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.records.schema import Trial
 from gauntlet.harness.tools.tasks import ended, raise_errors

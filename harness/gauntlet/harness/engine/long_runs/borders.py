@@ -19,18 +19,18 @@ from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.engine.aftermath import final_reads
-from gauntlet.harness.engine.carry import LINGER, Carry
-from gauntlet.harness.engine.clients import ClientPool
-from gauntlet.harness.engine.epoch import Epochs, Notes, Record, write_carried
+from gauntlet.harness.engine.connecting.clients import ClientPool
+from gauntlet.harness.engine.connecting.store_watch import StoreWatch
 from gauntlet.harness.engine.epochs import has_own_classes
-from gauntlet.harness.engine.load import Load
+from gauntlet.harness.engine.final_checks.aftermath import final_reads
+from gauntlet.harness.engine.load.workloads import Load
+from gauntlet.harness.engine.long_runs.carry import LINGER, Carry
+from gauntlet.harness.engine.long_runs.epoch_files import Epochs, Notes, Record, write_carried
+from gauntlet.harness.engine.long_runs.old_keys import make_room
+from gauntlet.harness.engine.long_runs.open_streams import Line
 from gauntlet.harness.engine.observer import View
-from gauntlet.harness.engine.old_keys import make_room
-from gauntlet.harness.engine.open_streams import Line
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder
-from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.faults import Phase, Schedule
 from gauntlet.harness.records.schema import Border, Members
 from gauntlet.harness.text.redaction import redact_json

@@ -9,15 +9,15 @@ from typing import Any
 
 from gauntlet.checkers.facts import Facts
 from gauntlet.harness.confinement.guard import Guard
-from gauntlet.harness.engine.clients import ClientPool
+from gauntlet.harness.engine.connecting.clients import ClientPool
 from gauntlet.harness.engine.epochs import starts_again
-from gauntlet.harness.engine.evidence import Evidence
+from gauntlet.harness.engine.load.evidence import Evidence
+from gauntlet.harness.engine.load.usage import Usage
+from gauntlet.harness.engine.long_runs.old_keys import epoch_prefix
 from gauntlet.harness.engine.needs import ignored_needs
-from gauntlet.harness.engine.old_keys import epoch_prefix
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Pace
 from gauntlet.harness.engine.stimuli import helpers
-from gauntlet.harness.engine.usage import Usage
 from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.records.schema import Clients
 from gauntlet.harness.targets import PROCESS

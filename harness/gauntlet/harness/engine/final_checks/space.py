@@ -13,7 +13,7 @@ from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.engine.services import Service
+from gauntlet.harness.engine.final_checks.services import Service
 from gauntlet.workloads.client import OLD_TOKEN, PATHS, Avoided, put
 
 KEYS: Final = 100  # of each txn

@@ -8,8 +8,8 @@ from typing import Final
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.engine.harmless import expect
-from gauntlet.harness.engine.observed import Observed, Range
+from gauntlet.harness.engine.final_checks.harmless import expect
+from gauntlet.harness.engine.final_checks.observed import Observed, Range
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.workloads.client import OLD_TOKEN, Client, delete
 

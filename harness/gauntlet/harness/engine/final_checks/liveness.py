@@ -25,10 +25,10 @@ from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.service.silence import LOSSES
 from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.engine.final_checks.remedies import Ask, Remedies
+from gauntlet.harness.engine.final_checks.services import Service, Services
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import RunClock
-from gauntlet.harness.engine.remedies import Ask, Remedies
-from gauntlet.harness.engine.services import Service, Services
 from gauntlet.harness.known_bugs.matching import affecting
 from gauntlet.harness.known_bugs.shows import NO_RESPONSE
 from gauntlet.harness.records.schema import EARLIER_SPEED, Trial

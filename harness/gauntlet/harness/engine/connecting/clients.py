@@ -13,8 +13,8 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.guard import Guard
+from gauntlet.harness.engine.connecting.store_watch import StoreWatch
 from gauntlet.harness.engine.recorder import Recorder
-from gauntlet.harness.engine.store_watch import StoreWatch
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.known_bugs.matching import avoided, meets
 from gauntlet.harness.plan import DEFAULT, NotPossible, Plan

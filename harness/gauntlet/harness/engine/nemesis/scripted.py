@@ -10,10 +10,10 @@ from typing import Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.engine.application import Application
-from gauntlet.harness.engine.audit import Audit
-from gauntlet.harness.engine.clients import ClientPool
-from gauntlet.harness.engine.load import Load
+from gauntlet.harness.engine.connecting.application import Application
+from gauntlet.harness.engine.connecting.clients import ClientPool
+from gauntlet.harness.engine.final_checks.audit import Audit
+from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.faults.blocks import Blocks

@@ -31,11 +31,11 @@ from gauntlet.harness.application.readiness import Readiness
 from gauntlet.harness.application.recovery import Recovery
 from gauntlet.harness.application.routes import HOST as LOOPBACK
 from gauntlet.harness.application.routes import Dialers, own_links
+from gauntlet.harness.engine.connecting.store_watch import StoreWatch
 from gauntlet.harness.engine.fault_choice import possible
+from gauntlet.harness.engine.load.usage import Usage
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder
-from gauntlet.harness.engine.store_watch import StoreWatch
-from gauntlet.harness.engine.usage import Usage
 from gauntlet.harness.faults.application import AppCut
 from gauntlet.harness.faults.fault import ROOT, FaultContext
 from gauntlet.harness.faults.triggered import PATIENCE

@@ -1,0 +1,1 @@
+"""The second step of a run: the workloads' load, while a nemesis injects faults."""

@@ -1,0 +1,1 @@
+"""What decides on the faults of a run: a schedule, episodes, or a test's script."""
