@@ -231,7 +231,7 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[FakeTarget]]:
         async def start(self) -> None:
             if self.behaviour == "refuses":  # waiting longer cannot change its response
                 monkeypatch.setattr("gauntlet.harness.engine.final_checks.liveness.PATIENCE", (0.25,))
-                monkeypatch.setattr("gauntlet.harness.engine.phases.OVERTIME", 0.0)
+                monkeypatch.setattr("gauntlet.harness.engine.load.under_faults.OVERTIME", 0.0)
             started.append(self)
             await super().start()
 

@@ -9,7 +9,7 @@ from gauntlet.api import errors
 from gauntlet.checkers import Tally
 from gauntlet.checkers.etcd.watches import Delivery
 from gauntlet.checkers.service.silence import Promptness, stalled_watches
-from gauntlet.harness.engine.phases import Play
+from gauntlet.harness.engine.final_checks.steps import FinalChecks
 from gauntlet.harness.known_bugs.shows import ABANDONED
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.lease_expirer import LeaseExpirer
@@ -35,7 +35,7 @@ def run(tmp_path):
 @pytest.fixture
 def break_later(monkeypatch):
     """From the end of the load on, calls `instead(method, *arguments)` in place of a method."""
-    over, recover = [], Play._recover
+    over, recover = [], FinalChecks._recover
 
     async def recovered(self):
         await recover(self)
@@ -45,7 +45,7 @@ def break_later(monkeypatch):
         real = getattr(owner, name)
         monkeypatch.setattr(owner, name, lambda *given: instead(real, *given) if over else real(*given))
 
-    monkeypatch.setattr(Play, "_recover", recovered)
+    monkeypatch.setattr(FinalChecks, "_recover", recovered)
     return patch
 
 

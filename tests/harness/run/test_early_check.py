@@ -3,9 +3,9 @@
 import asyncio
 
 import pytest
-from gauntlet.harness.engine import phases
+from gauntlet.harness.engine.final_checks import steps
+from gauntlet.harness.engine.load.under_faults import LoadUnderFaults
 from gauntlet.harness.engine.observer import Observer
-from gauntlet.harness.engine.phases import Play
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.run import run
 from gauntlet.harness.runner import soak
@@ -28,20 +28,20 @@ class Impatient(Observer):
 def test_it_tells_what_the_verdict_will_be(mutant, verdict, tmp_path, monkeypatch):
     observer, told_before_the_trials = Impatient(), []
 
-    async def slow_trials(_play):
+    async def slow_trials(_checks):
         (check,) = (task for task in asyncio.all_tasks() if task.get_name() == "early check")
         await check
         told_before_the_trials.extend(line for line in observer.said if line.startswith("violation found"))
 
-    async def enough_calls(play, _faults):
+    async def enough_calls(load, _faults):
         """The mutant loses every 25th put."""
-        await until(lambda: play.view.counts.outcomes["ok"] > 500, "the load")
+        await until(lambda: load._journal.view.counts.outcomes["ok"] > 500, "the load")
 
-    monkeypatch.setattr(Play, "_until_over", enough_calls)
+    monkeypatch.setattr(LoadUnderFaults, "_until_over", enough_calls)
     if mutant:  # its members never agree
-        monkeypatch.setattr(phases, "HASH_SECONDS", 0.0)
+        monkeypatch.setattr(steps, "HASH_SECONDS", 0.0)
     monkeypatch.setattr(soak, "CHECKED_EARLY", 0)
-    monkeypatch.setattr(Play, "_try_services", slow_trials)
+    monkeypatch.setattr(steps.FinalChecks, "_try_services", slow_trials)
     plan = Plan(target="reference", mutant=mutant, workload="register", faults="none", duration=1, seed=1)
     result = asyncio.run(run(plan, tmp_path / "run", observer))
     assert result.verdict is verdict

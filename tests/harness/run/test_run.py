@@ -142,7 +142,7 @@ def test_a_stale_member_is_found(fakes: list[Any], tmp_path: Path) -> None:
 def test_different_hashes_are_found(
     fakes: list[Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gauntlet.harness.engine.phases.HASH_SECONDS", 0.3)
+    monkeypatch.setattr("gauntlet.harness.engine.final_checks.steps.HASH_SECONDS", 0.3)
     result = asyncio.run(run(dataclasses.replace(QUICK, target="fake:differs"), tmp_path / "run"))
     assert result.exit_code == 1
     assert "members differ" in " ".join(result.reasons)
@@ -266,7 +266,7 @@ def test_a_failed_run_with_a_history_stays_and_is_not_judged(
         (tmp_path / "run" / "history.jsonl").touch()
         raise ToolError("the disk is full")
 
-    monkeypatch.setattr("gauntlet.harness.engine.phases.Play.run", fail)
+    monkeypatch.setattr("gauntlet.harness.runner.soak.play", fail)
     with pytest.raises(ToolError):
         asyncio.run(record(QUICK, tmp_path / "run"))
     plan = json.loads((tmp_path / "run" / "plan.json").read_text())

@@ -1,4 +1,4 @@
-"""The check `liveness`: the trials after the faults (`engine.final_checks.liveness`), and silence in the history."""
+"""The check `liveness`: the trials after the faults, and silence in the history."""
 
 from __future__ import annotations
 

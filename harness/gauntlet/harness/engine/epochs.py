@@ -8,6 +8,7 @@ from random import Random
 from typing import Final
 
 from gauntlet.checkers.registry import find as find_check
+from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.plan import Plan
 from gauntlet.workloads.registry import BUILT_IN, checks
 from gauntlet.workloads.workload import Swarm, Workload
@@ -50,9 +51,11 @@ def needing_the_whole_run(plan: Plan) -> list[str]:
 def count_epochs(plan: Plan, replaceable: bool) -> int:
     """As planned: 1 for a run that is checked as a whole, which that of an application is until it grows too
     large. replaceable: whether the run may start further clusters."""
+    if not choose_nemesis(plan).has_schedule:
+        return 1
     if plan.relayed:
         return math.ceil(plan.duration / plan.epoch) if plan.epoch else 1
-    if plan.only or plan.until or plan.scripted or (needs_new_clusters(plan) and not replaceable):
+    if plan.only or plan.until or (needs_new_clusters(plan) and not replaceable):
         return 1
     if not plan.epoch and needing_the_whole_run(plan) and plan.rate * plan.duration <= MOST_STEPS:
         return 1

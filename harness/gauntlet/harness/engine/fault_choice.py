@@ -12,6 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.engine.stimuli import check_episodes, faults_named
 from gauntlet.harness.faults import FaultPlan, Phase, make_plan, parse_faults
 from gauntlet.harness.faults.application import AppKill
@@ -41,7 +42,7 @@ _ALLOW: Final = "--allow-missing-faults (in pytest: --gauntlet-allow-missing-fau
 
 def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
     """The schedule, and the plan that gives it on any machine. NotPossible where there is none."""
-    if plan.episodes:
+    if choose_nemesis(plan).stimuli:
         check_episodes(plan, target)
         return plan, FaultPlan()
     if plan.phases:
@@ -120,7 +121,7 @@ def is_punctual(plan: Plan) -> bool:
 
 def possible(plan: Plan, faults: FaultPlan, more: bool = False) -> list[type[Fault]]:
     """The kinds of faults for which a run has to be set up. more: with those that may be drawn later."""
-    if plan.episodes:
+    if not choose_nemesis(plan).has_schedule:
         return faults_named(plan)
     later = _kinds(plan) if (more or plan.relayed) and not plan.phases else []
     return [each.fault for each in faults.faults] + [

@@ -6,6 +6,7 @@ import reprlib
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.disaster import Disaster
@@ -71,7 +72,7 @@ def _needs_of_any_seed(plan: Plan) -> Needs:
     if plan.phases:
         return Needs(short_log=True, few_files=True)
     needs = Needs()
-    for fault in faults_named(plan) if plan.episodes else parse_faults(plan.faults):
+    for fault in parse_faults(plan.faults) if choose_nemesis(plan).has_schedule else faults_named(plan):
         needs |= needs_of_fault(fault)
     return Needs(short_log=needs.short_log, few_files=needs.few_files)
 

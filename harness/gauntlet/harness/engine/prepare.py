@@ -16,6 +16,13 @@ from gauntlet.harness.application.readiness import Readiness
 from gauntlet.harness.engine.epochs import count_epochs, has_own_classes, needs_new_clusters, plan_of
 from gauntlet.harness.engine.fault_choice import choose, named_faults, overtime_notice, possible
 from gauntlet.harness.engine.needs import GROWN, UnmetNeed, needs_of_fault, needs_of_run, unmet_needs
+from gauntlet.harness.engine.nemesis.choice import (
+    NemesisKind,
+    NemesisPlan,
+    check_nemesis,
+    choose_nemesis,
+    needing_the_cluster,
+)
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.errors import unknown
@@ -68,9 +75,13 @@ class PreparedRun:
     absent: Sequence[str] = ()
 
     @property
+    def nemesis(self) -> NemesisPlan:
+        return choose_nemesis(self.plan)
+
+    @property
     def has_faults(self) -> bool:
         """Whether faults are planned, or a scenario may inject some."""
-        return bool(self.faults.faults) or self.plan.scripted
+        return bool(self.faults.faults) or self.nemesis.kind is NemesisKind.SCRIPT
 
     @property
     def overtime(self) -> str:
@@ -105,13 +116,12 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
     """Starts and writes nothing. where: the folder for the members of a new cluster, or a running one."""
     require_posix()
     features, is_running = plan.spec.features, isinstance(where, Target)
-    if plan.scripted and not is_running:
-        raise PlanError("scripted is no setting: use `with gauntlet_cluster.scenario()`")
     if not features.managed and (not plan.disposable or plan.prefix == DEFAULT.prefix or is_running):
         plan = replace(plan, prefix=new_run_prefix(plan.prefix))  # keys that nobody has used
     profile = read_profile(plan.profile)
     plan = profile.applied_to(plan)
     _check_names(plan)
+    check_nemesis(plan, is_running)
     check_options(plan)
     if (name := plan.lacks_secret) and not features.virtual_time:
         place = "the command" if name == "application" else option_of(name)
@@ -231,10 +241,8 @@ def _check_application(plan: Plan) -> None:
     for name in unusable:
         if getattr(plan, name) != getattr(DEFAULT, name):
             raise PlanError(f"{option_of(name)} needs a command: gauntlet run ... -- COMMAND")
-    if plan.scripted and (alone := _needing_the_cluster(plan)):
-        raise NotPossible(f"the workload {alone[0]} needs the whole cluster and cannot run in a scenario")
     if not plan.relayed:
-        if plan.workload == NO_WORKLOAD and not plan.scripted:
+        if plan.workload == NO_WORKLOAD and not choose_nemesis(plan).has_outside_calls:
             raise PlanError(
                 "--workload none needs other clients: gauntlet run ... -- COMMAND, or gauntlet up"
             )
@@ -243,7 +251,7 @@ def _check_application(plan: Plan) -> None:
         raise PlanError("a standing cluster takes no command")
     if why := why_no_relay(plan):
         raise NotPossible(why)
-    if whole := _needing_the_cluster(plan):
+    if whole := needing_the_cluster(plan):
         raise NotPossible(
             f"the workload {whole[0]} needs the whole cluster and cannot run beside an application"
         )
@@ -271,11 +279,6 @@ def why_no_relay(plan: Plan) -> str:
     if features.behind_proxy and not features.local_processes:
         return "with an application, proxy: needs members that are local processes"
     return ""
-
-
-def _needing_the_cluster(plan: Plan) -> list[str]:
-    """Returns the names of the workloads whose checks allow no other clients."""
-    return [kind.name() for kind in plan.workloads() if not kind.mixes or kind.makes_users]
 
 
 def _check_confinable(plan: Plan, target: Target) -> None:

@@ -41,7 +41,7 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
     begun: dict[str, object] = {
         "state": RUNNING,
         "started": stamp,
-        "command": "" if plan.scripted else plan.command(),
+        "command": plan.command() if prepared.nemesis.has_command_line else "",
         "versions": versions(),
         "judged_by": judged_by(prepared.workloads),
         "schedule": redact_json(replace(prepared.faults, phases=prepared.faults.phases[:PHASES]).as_json()),

@@ -5,10 +5,11 @@ from __future__ import annotations
 from random import Random
 from typing import Any, Final
 
+from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import Command, known_faults, parse_faults
 from gauntlet.harness.faults.admin import Repeated
-from gauntlet.harness.faults.episode import FAIL, Episode
+from gauntlet.harness.faults.episode import FAIL
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.haste import sometimes_hasty
 from gauntlet.harness.faults.plan import LONG, PlannedFault
@@ -47,7 +48,9 @@ def faults(plan: Plan) -> dict[str, type[Fault]]:
 
 def faults_named(plan: Plan) -> list[type[Fault]]:
     known = faults(plan)
-    return [known[name] for text in plan.episodes for name in Episode.parse(text).named if name in known]
+    return [
+        known[name] for episode in choose_nemesis(plan).stimuli for name in episode.named if name in known
+    ]
 
 
 def check_episodes(plan: Plan, target: Target) -> None:
@@ -58,7 +61,7 @@ def check_episodes(plan: Plan, target: Target) -> None:
     if plan.relayed or plan.duration > LONG:
         raise PlanError("--episode is for short runs without a command; they last as long as their episodes")
     known, taken = faults(plan), steps(plan, target)
-    for episode in map(Episode.parse, plan.episodes):
+    for episode in choose_nemesis(plan).stimuli:
         if episode.trap and not plan.spec.features.controls_goroutines:
             raise NotPossible("a trap needs --target simulated:etcd:...")
         if episode.least_members > len(target.member_names):

@@ -9,16 +9,16 @@ from __future__ import annotations
 import asyncio
 import gc
 from collections.abc import Callable
-from functools import partial
 
 from gauntlet.api.memory import return_free_memory
 from gauntlet.harness.analysis.pipeline import judge
+from gauntlet.harness.engine.connecting.journal import Journal
 from gauntlet.harness.engine.epochs import needs_new_clusters
 from gauntlet.harness.engine.long_runs.epoch_files import Epoch, Epochs
 from gauntlet.harness.engine.long_runs.epoch_files import NewLogs as NewLogs
 from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.engine.observer import Observer, Stop, Stopped, View
-from gauntlet.harness.engine.phases import Play
+from gauntlet.harness.engine.phases import play
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.known_bugs.table import LASTING
 from gauntlet.harness.records.rundir import INTERRUPTED, SPOILED_BY, RunDirectory
@@ -80,27 +80,37 @@ class Soak:
         """On one cluster. Does the run go on with another?"""
         epochs, view = self._epochs, self.view
         prepared = self._prepared.on_cluster(self.target, self._first, view.earlier)
-        play = Play(prepared, epochs, view, self._observer, self._stop, self._enough, self._script)
+        journal = Journal(prepared, epochs, view, self._observer)
         early: list[asyncio.Task[None]] = []
-        if (
+        checks_early = (
             self._observer.impatient
             and not view.plan.spec.features.virtual_time
             and view.plan.duration >= CHECKED_EARLY
-        ):
-            check = partial(check_early, self._directory, self._observer.say)
-            play.after_load = lambda: early.append(asyncio.create_task(check(), name="early check"))
+        )
+
+        def start_check() -> None:
+            check = check_early(self._directory, self._observer.say)
+            early.append(asyncio.create_task(check, name="early check"))
+
         try:
-            await play.run()
+            await play(
+                prepared,
+                journal,
+                self._stop,
+                self._enough,
+                self._script,
+                start_check if checks_early else None,
+            )
         finally:
             await ended(*early)
             if epochs.count:
-                self._directory.write_members(play.members.to_json())
+                self._directory.write_members(journal.members.to_json())
         if not epochs.count:
             return False
-        view.clock, view.earlier = None, view.earlier + play.load_seconds
+        view.clock, view.earlier = None, view.earlier + journal.load_seconds
         finished = view.plan.relayed or view.earlier >= view.plan.duration - 0.2
         self._directory.update_plan(finished=finished)
-        members = play.members
+        members = journal.members
         down = members.died or members.unhealthy or members.faults_broke_off
         planned = needs_new_clusters(view.plan) and not down
         if finished or not planned or epochs.sealed.qsize() > 1 or view.plan.spec.features.virtual_time:

@@ -98,7 +98,7 @@ class RecordedClient(Verbs[Mode]):
     async def grant(self, ttl: int) -> int:
         """Returns the ID of a new lease of so many seconds."""
         async with self._client() as client:
-            return await client.grant(ttl, self._session.controls.load.new_lease())
+            return await client.grant(ttl, self._session.live.load.new_lease())
 
     @verb
     async def keep_alive(self, lease: int) -> int:
@@ -212,7 +212,7 @@ class Watch(Verbs[Mode]):
 
 
 def _not_sent(session: Session, error: Avoided) -> ScenarioError:
-    plan = session.controls.run.plan
+    plan = session.live.run.plan
     if plan.confined:
         return ScenarioError(
             f"the request was not sent ({error}): on this cluster a test may use only keys below"

@@ -70,7 +70,7 @@ class FaultBlock:
         await self._session.see_through(self._heal())
 
     async def _heal(self) -> None:
-        await self._session.controls.blocks.end(self._started())
+        await self._session.blocks.end(self._started())
         await self._session.reconnect()
 
     def __enter__(self) -> Self:
@@ -107,7 +107,7 @@ class FaultBlock:
 async def begin(session: Session, kind: type[Fault], params: dict[str, Any]) -> Fault:
     """Starts a fault. Raises ScenarioError if the moment does not allow it."""
     try:
-        return await session.controls.blocks.begin(kind, params)
+        return await session.blocks.begin(kind, params)
     except Refused as refusal:
         raise ScenarioError(f"{kind.name()} was refused: {refusal}") from refusal
 

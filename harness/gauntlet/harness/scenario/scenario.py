@@ -100,7 +100,7 @@ class Scenario(Verbs[Mode]):
 
     def _relay(self) -> Application:
         __tracebackhide__ = True
-        if relay := self._session.controls.relay:
+        if relay := self._session.live.application:
             self._session.has_given_endpoints = True
             return relay
         raise ScenarioError(f"only `client()` works here, because {why_no_relay(self._host.plan)}")
@@ -109,7 +109,7 @@ class Scenario(Verbs[Mode]):
     def prefix(self) -> str:
         """A prefix for the test's keys, which ends with a slash. On an external cluster, no other key may be
         used."""
-        return f"{self._session.controls.run.prefix}/test/"
+        return f"{self._session.live.run.prefix}/test/"
 
     @property
     def result(self) -> RunResult:
@@ -203,7 +203,7 @@ class Scenario(Verbs[Mode]):
             raise ScenarioError(f"{name} cannot be removed: the members are {', '.join(target.members)}")
         if not (target.can(PROCESS) and target.members[name].peer_url):
             raise ScenarioError(f"members of {target.spec.short} cannot be removed")
-        for fault in session.controls.blocks.in_force:
+        for fault in session.blocks.in_force:
             heals_without_it = isinstance(fault, Kill) or (fault.links and not fault.takes_down)
             if name in fault.members and not heals_without_it:
                 raise ScenarioError(f"{name} cannot be removed before {fault.name()} has ended")
@@ -211,12 +211,12 @@ class Scenario(Verbs[Mode]):
         return name
 
     async def _resize(self, kind: type[Fault], member: str) -> None:
-        session, controls = self._session, self._session.controls
+        session, live = self._session, self._session.live
         fault = await begin(session, kind, {"members": [member]})
         try:
-            await controls.follow_members()
+            await live.follow_members()
         finally:
-            await controls.blocks.end(fault)
+            await session.blocks.end(fault)
         await session.reconnect()
 
     @verb

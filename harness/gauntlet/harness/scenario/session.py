@@ -12,11 +12,14 @@ import threading
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
+from weakref import WeakSet
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.checkers.registry import is_from_a_signal_handler
-from gauntlet.harness.engine.nemesis.scripted import Controls, Script
+from gauntlet.harness.engine.connecting.live_run import LiveRun
+from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.errors import HarnessError, ScenarioError, unknown
+from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.faults.shell.faults import ShellFault
 from gauntlet.harness.plan import DEFAULT
 from gauntlet.harness.records.rundir import RunDirectory
@@ -59,7 +62,7 @@ class Session:
         self.is_over = False
         self._record = record
         self._run: asyncio.Task[RunDirectory] | None = None
-        self._controls: Controls | None = None
+        self._running: tuple[LiveRun, Blocks] | None = None
         self._leave = asyncio.Event()
         self._idle: dict[tuple[str, str | None, str], list[Client]] = {}  # by member, user and password
         self._watches: list[asyncio.Task[None]] = []
@@ -69,7 +72,7 @@ class Session:
         self._abandoned: list[asyncio.Task[Any]] = []  # changes whose caller was cancelled
         self.restoring = asyncio.Lock()
         self.has_given_endpoints = False  # to the test, for clients of its own
-        self._callers: set[threading.Thread | asyncio.Task[Any]] = set()  # that have taken a step
+        self._callers: WeakSet[threading.Thread | asyncio.Task[Any]] = WeakSet()  # that have taken a step
 
     # From the test to the run.
 
@@ -148,13 +151,13 @@ class Session:
         loop = asyncio.get_running_loop()
         self.now, ready, leave = loop.time, loop.create_future(), asyncio.Event()
 
-        async def script(controls: Controls) -> None:
-            self._controls, self._leave = controls, leave
+        async def script(live: LiveRun, blocks: Blocks) -> None:
+            self._running, self._leave = (live, blocks), leave
             ready.set_result(None)
             try:
                 await leave.wait()
             finally:
-                self._controls, self._idle = None, {}
+                self._running, self._idle = None, {}
                 await ended(*self._watches)
 
         run = self._run = asyncio.create_task(self._record(script), name="scenario")
@@ -183,19 +186,26 @@ class Session:
         await ended(*self._changes, *filter(None, [self._run]))
 
     @property
-    def controls(self) -> Controls:
-        if self._controls is None and self.restoring.locked():
+    def live(self) -> LiveRun:
+        return self._require_run()[0]
+
+    @property
+    def blocks(self) -> Blocks:
+        return self._require_run()[1]
+
+    def _require_run(self) -> tuple[LiveRun, Blocks]:
+        if self._running is None and self.restoring.locked():
             raise RpcError(Code.UNAVAILABLE, "the cluster is being restored")
-        if self._controls is None:
+        if self._running is None:
             raise ScenarioError("the run behind this scenario has ended")
-        return self._controls
+        return self._running
 
     # Members and clients.
 
     async def may_get_writes(self) -> bool:
         """Returns whether anybody may write while the caller waits: a workload, another client library, or
         another thread or task of the test."""
-        if self.controls.load.workloads or self.has_given_endpoints:
+        if self.live.load.workloads or self.has_given_endpoints:
             return True
         await asyncio.sleep(_FIRST_CALL)
         return sum(map(_is_alive, list(self._callers))) > 1
@@ -234,9 +244,7 @@ class Session:
     def _is_hit(self, member: str) -> bool:
         """Returns whether a fault names the member, or names none and so may hit any."""
         is_gone = member not in self.target.members or not self.target.members[member].running
-        return is_gone or any(
-            member in fault.members or not fault.members for fault in self.controls.blocks.in_force
-        )
+        return is_gone or any(member in fault.members or not fault.members for fault in self.blocks.in_force)
 
     def timeout_at(self, member: str) -> float:
         """Returns the seconds for a call that names none.
@@ -244,7 +252,7 @@ class Session:
         The run's timeout is short, so that a call which a fault has stopped ends soon. Other calls get more,
         unless the user has set it, so that a busy machine does not fail the test.
         """
-        timeout = self.controls.run.plan.timeout
+        timeout = self.live.run.plan.timeout
         members = self.target.members
         may_lack_quorum = 2 * sum(map(self._is_hit, members)) >= len(members)
         if timeout != DEFAULT.timeout or self._is_hit(member) or may_lack_quorum:
@@ -256,7 +264,7 @@ class Session:
 
         A leader that is cut off goes on claiming to lead for a while, so its claim alone is not enough.
         """
-        observer = self.controls.leader
+        observer = self.live.members
         claimed = await observer.sample()
         member = self.target.members.get(claimed.member or "")
         if member is None or await self._is_cut_off(member.name) or not await member.is_healthy(seconds):
@@ -271,7 +279,7 @@ class Session:
         return 2 * (len(members) - len(closed)) <= len(members)
 
     async def _are_cut_apart(self, one: str, other: str) -> bool:
-        faults, both_ways = self.controls.blocks.in_force, {f"{one}>{other}", f"{other}>{one}"}
+        faults, both_ways = self.blocks.in_force, {f"{one}>{other}", f"{other}>{one}"}
         if any(isinstance(fault, ShellFault) and both_ways <= set(fault.links) for fault in faults):
             return True
         if not both_ways <= {link for fault in faults for link in fault.links}:
@@ -295,7 +303,7 @@ class Session:
 
     def circumstances(self) -> str:
         """Returns the faults in force, as the end of a sentence."""
-        faults = self._controls.blocks.in_force if self._controls else []
+        faults = self.blocks.in_force if self._running else []
         return f", with {' and '.join(fault.words() for fault in faults)}" if faults else ""
 
     async def _choose(self, member: str) -> str:
@@ -305,9 +313,9 @@ class Session:
     async def connect(self, member: str, user: str | None, password: str) -> Client:
         """Returns a new client. An empty `member` means any, and `user` None the run's own."""
         name = await self._choose(member)
-        client = self.controls.connect(name)
+        client = self.live.connect(name)
         if not self._is_hit(name):  # a slow dial is not to count against the first call
-            await self.controls.clients.wait_for_connection(client, _PATIENT_SECONDS)
+            await self.live.clients.wait_for_connection(client, _PATIENT_SECONDS)
         if user:
             client.be(user, password)
         elif user is not None:
@@ -329,7 +337,7 @@ class Session:
     async def reconnect(self) -> None:
         """Closes the idle clients. One whose connection a fault has broken would refuse its next call."""
         idle, self._idle = self._idle, {}
-        await self.controls.clients.release(client for clients in idle.values() for client in clients)
+        await self.live.clients.release(client for clients in idle.values() for client in clients)
 
     def keep_watching(self, watch: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Runs the watch until it is cancelled, or until the run ends."""

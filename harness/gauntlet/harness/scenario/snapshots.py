@@ -21,7 +21,7 @@ _SERVES_SECONDS: Final = 60.0
 
 
 async def save(session: Session, member: str, path: Path) -> None:
-    if session.controls.run.plan.confined:
+    if session.live.run.plan.confined:
         raise ScenarioError(f"a snapshot has everybody's keys, so on this cluster it needs {DISPOSABLE}")
     async with session.borrowed(member, None, "") as client:
         pieces = await client.collect("Maintenance/Snapshot", pb.SnapshotRequest(), timeout=WAIT_SECONDS)
@@ -43,11 +43,11 @@ async def restore(session: Session, snapshot: Path, token: str) -> None:
 
 
 async def _restore(session: Session, snapshot: Path, token: str) -> None:
-    target, controls = session.target, session.controls
-    if controls.blocks.in_force:
+    target, live = session.target, session.live
+    if session.blocks.in_force:
         raise ScenarioError("a restore replaces the whole cluster: call it outside the blocks of faults")
-    if controls.run.absent:
-        raise ScenarioError(f"a restore needs every member, and {controls.run.absent[0]} is down")
+    if live.run.absent:
+        raise ScenarioError(f"a restore needs every member, and {live.run.absent[0]} is down")
     content = _read(snapshot)
     target.options.directory.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(dir=target.options.directory) as scratch:

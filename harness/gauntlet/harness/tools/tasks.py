@@ -7,6 +7,7 @@ be under way when the loop closes. Work given to these two has ended when they r
 from __future__ import annotations
 
 import asyncio
+import math
 import threading
 from collections.abc import Callable, Coroutine, Iterable
 from functools import cache
@@ -16,6 +17,8 @@ from typing import Any, TypeVar
 from gauntlet.harness.tools.interrupt import answered_by
 
 T = TypeVar("T")
+
+POLL_SECONDS = 0.05
 
 
 async def shielded(work: Coroutine[Any, Any, T]) -> T:
@@ -39,6 +42,17 @@ async def ended(*tasks: asyncio.Future[Any]) -> None:
     dropped = asyncio.gather(*tasks, return_exceptions=True)
     if running:  # else Python 3.11 would wait and later ones not, and simulated runs would differ
         await dropped
+
+
+async def wait_until(condition: Callable[[], object], seconds: float = math.inf) -> bool:
+    """Polls a condition that nothing announces. Returns whether it held within so many seconds."""
+    now = asyncio.get_running_loop().time
+    deadline = now() + seconds
+    while not condition():
+        if now() >= deadline:
+            return False
+        await asyncio.sleep(POLL_SECONDS)
+    return True
 
 
 def raise_errors(tasks: Iterable[asyncio.Future[Any]]) -> None:

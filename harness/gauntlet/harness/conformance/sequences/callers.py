@@ -11,7 +11,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.harness.engine.connecting.clients import CONNECT_SECONDS
-from gauntlet.harness.engine.nemesis.scripted import Controls
+from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import OLD_TOKEN, PATHS, Client, Stream
@@ -22,8 +22,8 @@ _SCAN_SECONDS: Final = 60.0  # for a response that comes in pieces
 class Callers:
     """A user keeps a token until a member refuses it, so a request also tries what should have ended it."""
 
-    def __init__(self, controls: Controls) -> None:
-        self._controls = controls
+    def __init__(self, live: LiveRun) -> None:
+        self._live = live
         self._clients: dict[tuple[str, str, bool], Client] = {}  # by member, user, and use of the gateway
         self._streams: dict[Client, tuple[Stream, asyncio.Task[None]]] = {}  # of watches, with their readers
         self._passwords: dict[str, str] = {}
@@ -31,15 +31,15 @@ class Callers:
 
     async def connect(self, member: str) -> Client:
         """Returns a new client, which is root while authentication is on."""
-        client = self._controls.connect(member)
-        await self._controls.clients.wait_for_connection(client, CONNECT_SECONDS)
+        client = self._live.connect(member)
+        await self._live.clients.wait_for_connection(client, CONNECT_SECONDS)
         return client
 
     async def _client(self, member: str, user: str, by_gateway: bool) -> Client:
-        by_gateway = by_gateway and self._controls.run.target.gateway is not None
+        by_gateway = by_gateway and self._live.run.target.gateway is not None
         identity = member, user, by_gateway
         if identity not in self._clients:
-            client = self._controls.clients.by_gateway(member) if by_gateway else await self.connect(member)
+            client = self._live.clients.by_gateway(member) if by_gateway else await self.connect(member)
             if user != ROOT:
                 client.logout()
             self._clients[identity] = client
@@ -68,7 +68,7 @@ class Callers:
         try:
             await self._send(client, rpc, request)
         finally:
-            await self._controls.clients.release([client])
+            await self._live.clients.release([client])
 
     async def _log_in(self, client: Client, user: str) -> None:
         """Root's clients do that by themselves. A user who cannot log in goes on without a token."""
@@ -118,7 +118,7 @@ class Callers:
         else:
             await self.call("Auth/AuthDisable", pb.AuthDisableRequest(), member)
         self._auth_is_on = on
-        self._controls.clients.as_root(on)
+        self._live.clients.as_root(on)
         for (_, user, _), client in self._clients.items():
             if user != ROOT:
                 client.logout()
@@ -130,7 +130,7 @@ class Callers:
                 await self._close_stream(old)
                 del self._clients[identity]
                 (await self._client(*identity)).use_token_of(old)
-                await self._controls.clients.release([old])
+                await self._live.clients.release([old])
 
     async def close(self) -> None:
         for client in list(self._streams):

@@ -15,9 +15,10 @@ from gauntlet.harness.conformance.sequences import steps
 from gauntlet.harness.conformance.sequences.callers import Callers
 from gauntlet.harness.conformance.sequences.changes import SHORT_TTL
 from gauntlet.harness.conformance.sequences.steps import LEARNER, VACANT, Step, Values, resolve
+from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.final_checks.space import COMPACTION_SECONDS
-from gauntlet.harness.engine.nemesis.scripted import Controls
-from gauntlet.harness.engine.phases import EXPIRY_SECONDS
+from gauntlet.harness.engine.final_checks.steps import EXPIRY_SECONDS
+from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.faults.fault import Fault, Refused
 from gauntlet.harness.faults.machine import Power
 from gauntlet.harness.faults.network import Isolate
@@ -68,19 +69,19 @@ class Player:
         self._waiting: dict[tuple[str, int], asyncio.Task[None]] = {}
         self._tasks: list[asyncio.Task[None]] = []
 
-    async def play(self, controls: Controls) -> None:
+    async def play(self, live: LiveRun, blocks: Blocks) -> None:
         """Ends early if the cluster is found damaged, which the checks then report."""
-        self._controls, self._target = controls, controls.run.target
-        self._callers = Callers(controls)
+        self._live, self._blocks, self._target = live, blocks, live.run.target
+        self._callers = Callers(live)
         addresses = self._target.reserved_addresses(len(VACANT)) or NOWHERE
         self._addresses = dict(zip(VACANT, addresses, strict=True))
         try:
             with suppress(TargetError):
                 for step in self._steps:
-                    self.began_ns.append(controls.clock.ns())
+                    self.began_ns.append(live.clock.ns())
                     self.outcomes.append(await self._outcome_of(step))
                     self._target.check()
-                    if controls.audit.found_damage or self.complaint:
+                    if live.audit.found_damage or self.complaint:
                         break
                 await self._return(by_snapshot=False)
             if len(self.outcomes) < len(self._steps):
@@ -146,8 +147,8 @@ class Player:
                 await self._return(step.by_snapshot)
             case steps.Audit():
                 await self._return(by_snapshot=False)
-                await self._controls.audit.look()
-                await self._controls.audit.use(self._reachable(step.member))
+                await self._live.audit.look()
+                await self._live.audit.use(self._reachable(step.member))
         return None
 
     def _reachable(self, member: str) -> str:
@@ -267,7 +268,7 @@ class Player:
                 status = await self._ask("Maintenance/Status", member)
                 if status.leader == status.header.member_id:
                     return
-                if leader := (await self._controls.leader.sample()).member:
+                if leader := (await self._live.members.sample()).member:
                     await self._ask("Maintenance/MoveLeader", leader, targetID=status.header.member_id)
                     continue
             await asyncio.sleep(_LOOK_AGAIN)
@@ -281,10 +282,10 @@ class Player:
         if kind is Power and not self._target.spec.features.virtual_time:
             given["again"] = -1  # no client writes during the second loss
         params = params_of(kind, given, names, self._random)
-        return await self._controls.blocks.begin(kind, params)
+        return await self._blocks.begin(kind, params)
 
     async def _end(self, fault: Fault) -> None:
-        await self._controls.blocks.end(fault)
+        await self._blocks.end(fault)
         if fault.takes_down:
             await self._callers.reconnect(fault.members)
 
@@ -313,7 +314,7 @@ class Player:
 
     async def _leave(self, step: steps.Leave) -> None:
         await self._return(by_snapshot=False)
-        if not step.as_leader and (await self._controls.leader.sample()).member == step.member:
+        if not step.as_leader and (await self._live.members.sample()).member == step.member:
             await self._lead(next(name for name in self._target.members if name != step.member))
         member = self._target.members[step.member]
         self._snapshots_before = 0 if step.fault == "kill" else await member.received_snapshots()

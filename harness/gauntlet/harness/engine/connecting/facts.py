@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.checkers.facts import Facts, MemberFacts
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.member_facts import cluster_facts, flags_for_users, member_facts, visibility_of
 from gauntlet.harness.settings.member_settings import MemberSettings, command_of, read_settings
@@ -48,7 +49,7 @@ async def gather_facts(plan: Plan, target: Target) -> Facts:
         hidden_by=visibility.hidden_by,
         full_api=target.whole,
         others_write=plan.others_write,
-        used_before=plan.scripted,
+        used_before=choose_nemesis(plan).follows_other_runs,
         distinct_members=examination.has_distinct_members,
         latency_ms={endpoint.name: endpoint.latency_ms for endpoint in examination.endpoints},
         flags=flags_for_users(spec, member_flags(target), variables, tls=options.tls),

@@ -12,7 +12,7 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Final
 
 from gauntlet.api import errors
@@ -20,9 +20,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect, causes_of
 from gauntlet.harness.engine.final_checks.audit_steps import Steps
 from gauntlet.harness.engine.final_checks.services import Service, Services
-from gauntlet.harness.engine.prepare import PreparedRun
-from gauntlet.harness.faults.recovery import SnapshotRecovery
-from gauntlet.harness.records.schema import Trial
+from gauntlet.harness.engine.final_checks.trials import Trials
 from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.workloads.client import OLD_TOKEN, Avoided
 
@@ -30,20 +28,13 @@ ATTEMPTS: Final = 3  # under load: the connection to a restarted member takes a 
 CALLS_IN_A_TIMEOUT: Final = 10  # under load
 _PAUSE: Final = 0.2
 
-Connect = Callable[[str], Awaitable[Services]]
-"""Gives clients of the present members, whose keys are below the given name."""
-Judge = Callable[[Services, Iterable[Service]], Awaitable[list[Trial]]]
-"""Makes a trial of each service."""
-
 
 class Audit:
-    """`trials` gets those that have failed, and all of the last audit."""
+    """The journal gets the trials that have failed, and all of the last audit."""
 
-    def __init__(
-        self, run: PreparedRun, steps: Steps, connect: Connect, judge: Judge, trials: list[Trial]
-    ) -> None:
-        self._run, self._steps, self._connect, self._judge = run, steps, connect, judge
-        self._trials = trials
+    def __init__(self, steps: Steps, trials: Trials) -> None:
+        self._run, self._steps, self._trials = trials.run, steps, trials
+        self._recorded = trials.journal.members.trials
         self._services: Services | None = None
         self._connections = 0
         self._beside_the_load: asyncio.Task[None] | None = None
@@ -56,16 +47,16 @@ class Audit:
 
     @property
     def _has_failed(self) -> bool:
-        return any(trial.has_failed for trial in self._trials)
+        return any(trial.has_failed for trial in self._recorded)
 
     async def look(self) -> None:
         """Reads at every member of a healed, quiet cluster, and writes nothing."""
-        services = await self._connected()
+        services = self._connected()
         await self._take(services, self._steps.reads(services))
 
     async def use(self, member: str) -> None:
         """Follows `look`. `member` is the one that was under test, whose history is watched again."""
-        services = await self._connected()
+        services = self._connected()
         await self._take(services, await self._steps.compare(services))
         await self._take(services, self._steps.uses(services, replayed=[member]))
         await self._take(services, self._steps.repeats(services))
@@ -75,7 +66,7 @@ class Audit:
         """Has an audit made beside the load, if these faults restarted a member or sent it a snapshot."""
         restarts = [cause for fault in faults for cause in causes_of(fault) if cause.effect is Effect.RESTART]
         restarted = {name for name in self._run.target.members if any(cause.hits(name) for cause in restarts)}
-        if not (restarted or any(fault["kind"] == SnapshotRecovery.kind for fault in faults)):
+        if not (restarted or any(fault["kind"] == "recovery" for fault in faults)):
             return
         self._restarted |= restarted
         self._is_due = True
@@ -92,12 +83,12 @@ class Audit:
     async def glance(self, member: str) -> None:
         """Reads once at one member: before a scenario, or before the healing of a fault restarts it."""
         await self.stop()  # a client makes one call at a time
-        await self._try(self._steps.reads(await self._connected()), [member], attempts=1)
+        await self._try(self._steps.reads(self._connected()), [member], attempts=1)
 
     async def finish(self) -> None:
         """The audit at the end of a run."""
         self._services = None  # a fault may have broken the connections without a word
-        services = await self._connected()
+        services = self._connected()
         for steps in (self._steps.reads, self._steps.uses, self._steps.repeats):
             await self._take(services, steps(services), is_last=True)
 
@@ -106,7 +97,7 @@ class Audit:
 
         Only that shows which keys a follower has attached to a lease: the leader responds to all questions.
         """
-        services = await self._connected()
+        services = self._connected()
         if revocations := list(self._steps.revocations(services)):
             await self._try(revocations, list(services.at)[:1])
             await self._try([self._steps.read_of_keys(services)], services.at)
@@ -114,15 +105,15 @@ class Audit:
     async def _audit_while_due(self) -> None:
         while self._is_due:
             restarted, self._restarted, self._is_due = self._restarted, set(), False
-            services = await self._connected()
+            services = self._connected()
             await self._try(
                 [*self._steps.reads(services), *self._steps.uses(services, restarted)], services.at
             )
 
-    async def _connected(self) -> Services:
+    def _connected(self) -> Services:
         if self._services is None or self._services.at.keys() != self._run.target.tested_endpoints.keys():
             self._connections += 1
-            self._services = await self._connect(f"audit/{self._connections}")
+            self._services = self._trials.connect(f"audit/{self._connections}")
         return self._services
 
     async def _take(self, services: Services, steps: Iterable[Service], is_last: bool = False) -> None:
@@ -130,8 +121,8 @@ class Audit:
         if self._has_failed:
             await self._try(steps, services.at, attempts=1)
             return
-        trials = await self._judge(services, list(steps))
-        self._trials.extend(trial for trial in trials if trial.has_failed or (is_last and trial.served))
+        trials = await self._trials.make(services, list(steps))
+        self._recorded.extend(trial for trial in trials if trial.has_failed or (is_last and trial.served))
 
     async def _try(self, steps: Iterable[Service], members: Iterable[str], attempts: int = ATTEMPTS) -> None:
         """Takes the steps at all these members at once. One that does not respond is asked nothing more."""

@@ -51,8 +51,10 @@ class Steps:
         self._key = f"{run.prefix}/audit"
         self._is_whole = run.target.whole and not plan.profile
         self._may_administer = self._is_whole and not (plan.confined or plan.calls)
-        self._judges_leases = "lease" in (*checks(run.workloads), *plan.checks) or bool(
-            plan.episodes or plan.scripted or plan.relayed
+        self._judges_leases = (
+            "lease" in (*checks(run.workloads), *plan.checks)
+            or run.nemesis.gives_steps
+            or run.nemesis.has_outside_calls
         )
         self._guests: dict[str, Guest] = {}
         self._oldest = 1  # revision that can be watched
@@ -68,7 +70,7 @@ class Steps:
         It yields none if the run has a user's code, which may still need its leases.
         """
         plan = self._run.plan
-        if self._is_whole and not (plan.scripted or plan.relayed or has_own_classes(plan)):
+        if self._is_whole and not (self._run.nemesis.has_outside_calls or has_own_classes(plan)):
             for lease in self._observed.leases.last(REVOKED_LEASES):
                 yield _step(services, "revocation of a lease", partial(_revoke, lease))
 
@@ -115,7 +117,7 @@ class Steps:
     def _has_users(self) -> bool:
         """Whether the run or an earlier test may have changed users or roles that the run may read."""
         may_read = self._clients.is_root or not self._run.target.user
-        return may_read and (self._observed.has_auth_changes or self._run.plan.scripted)
+        return may_read and (self._observed.has_auth_changes or self._run.nemesis.follows_other_runs)
 
     def _optional(
         self, services: Services, name: str, ask: Callable[[Client], Awaitable[None]], takes: float = 0.0

@@ -22,6 +22,7 @@ from gauntlet.checkers.facts import DEFAULT_QUOTA, Facts
 from gauntlet.harness.engine.final_checks.harmless import OF_THE_CLUSTER
 from gauntlet.harness.engine.final_checks.observed import Observed
 from gauntlet.harness.engine.final_checks.services import Services
+from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.plan import Plan
 from gauntlet.workloads.client import Avoided
 
@@ -37,7 +38,7 @@ Ask = Callable[[str], Awaitable[object]]
 class Remedies:
     def __init__(self, plan: Plan, facts: Facts, services: Services, observed: Observed) -> None:
         self._services, self._observed = services, observed
-        self._may_disarm = facts.managed and not (plan.scripted or plan.relayed)
+        self._may_disarm = facts.managed and not choose_nemesis(plan).has_outside_calls
         self._quota = facts.bounds("quota_backend_bytes")[0]
         self._has_small_quota = 0 < self._quota < DEFAULT_QUOTA
         self._has_disarmed = False

@@ -66,6 +66,8 @@ class Load:
             asyncio.Event(),
         )  # the latter for `beside` methods
         self.rest(False)
+        self.goes_on = True
+        """Whether the workloads may take further steps. Once it is False, it stays so."""
         for kind in dict.fromkeys(run.workloads):
             self.evidence.require(
                 self._name(kind), (rpc for rpc in _needs(kind) if rpc not in run.profile.lacks)
@@ -125,7 +127,7 @@ class Load:
             return False
 
         turn = unless_resting if type(workload) in self._again else self._turn
-        turn = in_episodes if self._run.plan.episodes else turn
+        turn = in_episodes if self._run.nemesis.gives_steps else turn
         return asyncio.create_task(workload.live(turn), name=f"client {workload.etcd.number}")
 
     async def end_generation(self, seconds: float) -> None:
@@ -226,7 +228,7 @@ def _beside(run: PreparedRun) -> list[type[Workload]]:
     """Somebody administers the cluster, unless it is somebody else's or `unattended`. Under faults each
     member is probed, if a check looks at that; but not in simulated time, where calls are what costs. An
     application that runs without a workload has the store to itself."""
-    if run.plan.episodes:
+    if run.nemesis.gives_steps:
         kinds = (kind for kind in helpers(run.plan, run.target) if kind not in run.workloads)
         return [kind for kind in kinds for _ in range(len(run.target.members) if kind is Sizes else 1)]
     lasting: list[type[Workload]] = [LongLived] * run.has_long_lived

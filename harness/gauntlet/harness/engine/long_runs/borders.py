@@ -12,29 +12,23 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.engine.connecting.clients import ClientPool
-from gauntlet.harness.engine.connecting.store_watch import StoreWatch
+from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.epochs import has_own_classes
 from gauntlet.harness.engine.final_checks.aftermath import final_reads
-from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.engine.long_runs.carry import LINGER, Carry
-from gauntlet.harness.engine.long_runs.epoch_files import Epochs, Notes, Record, write_carried
+from gauntlet.harness.engine.long_runs.epoch_files import Record, write_carried
 from gauntlet.harness.engine.long_runs.old_keys import make_room
 from gauntlet.harness.engine.long_runs.open_streams import Line
-from gauntlet.harness.engine.observer import View
-from gauntlet.harness.engine.prepare import PreparedRun
-from gauntlet.harness.engine.recorder import Recorder
-from gauntlet.harness.faults import Phase, Schedule
-from gauntlet.harness.records.schema import Border, Members
+from gauntlet.harness.faults import Phase
+from gauntlet.harness.records.schema import Border
 from gauntlet.harness.text.redaction import redact_json
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.tasks import ended, wait_until
 from gauntlet.workloads.client import Avoided, Client
 
 EPOCH_BYTES = 50_000_000  # of history, at which an epoch ends early: its checks need four times that
@@ -44,49 +38,32 @@ READ_SECONDS: Final = 15.0
 OVERLAP: Final = 1.0  # seconds that a border waits for calls in flight
 NOTICED: Final = 2.0  # seconds until an election is on record
 LONGEST_PHASE: Final = 60.0  # seconds that an epoch waits for the records of its faults
-_LOOK_AGAIN: Final = 0.05
-
-
-@dataclass(frozen=True, slots=True)
-class Stage:
-    """What lasts as long as the cluster. `readers`: of each member, past the links that faults break.
-    `members`: gives the record of an epoch that ends there. `knows_elections`: are all observed?"""
-
-    prepared: PreparedRun
-    view: View
-    recorder: Recorder
-    clients: ClientPool
-    load: Load
-    store: StoreWatch
-    readers: Mapping[str, Client]
-    schedule: Schedule
-    faults: Notes
-    leaders: Notes
-    members: Callable[[Border], Members]
-    knows_elections: Callable[[], bool]
+_READ_AGAIN: Final = 0.2
 
 
 class Borders:
-    def __init__(self, stage: Stage, epochs: Epochs, carry: Carry) -> None:
-        self._stage, self._epochs, self._carry = stage, epochs, carry
-        self._plan, self._schedule, self._recorder = stage.prepared.plan, stage.schedule, stage.recorder
+    def __init__(self, live: LiveRun, carry: Carry) -> None:
+        self._live, self._epochs, self._carry = live, live.journal.epochs, carry
+        self._plan, self._schedule, self._recorder = live.run.plan, live.schedule, live.recorder
+        self._readers = live.connections.new_clients()
+        live.load.hidden += (reader.number for reader in self._readers.values())
         self._calm = has_own_classes(self._plan)  # they expect final reads in each epoch, without faults
         self._unsealed: deque[tuple[float, Phase | None]] = deque()  # when each ended, and during what
 
     async def run(self, patience: float) -> None:
         """Until cancelled, or until no member has served for so many seconds without a fault."""
         while True:
-            await _until(self._is_due)
+            await wait_until(self._is_due)
             self._schedule.may_begin.clear()
             try:
-                await _until(self._faults_allow)
+                await wait_until(self._faults_allow)
                 if not await self._cross(patience):
                     return
             finally:
                 self._schedule.may_begin.set()
 
     def _is_due(self) -> bool:
-        epoch, view = self._epochs.current, self._stage.view
+        epoch, view = self._epochs.current, self._live.journal.view
         if self._epochs.sealed.qsize() >= BACKLOG:
             return False
         if epoch.history.flushed > (EPOCH_BYTES if epoch.number else WHOLE_BYTES):
@@ -103,14 +80,14 @@ class Borders:
         """The calls and logs of some faults make sense only as a whole."""
         if (phase := self._schedule.phase) is None:
             return True
-        whole = self._stage.clients.lent_in_phase or any(each.fault.changes for each in phase.faults)
+        whole = self._live.clients.lent_in_phase or any(each.fault.changes for each in phase.faults)
         return not (whole or self._calm)
 
     async def _cross(self, patience: float) -> bool:
-        load, clients, now = self._stage.load, self._stage.clients, asyncio.get_running_loop().time
+        load, clients, now = self._live.load, self._live.clients, asyncio.get_running_loop().time
         await load.end_generation(self._plan.timeout)
         if self._calm:
-            through = {name: clients.connect(name) for name in self._stage.readers}
+            through = {name: clients.connect(name) for name in self._readers}
             await final_reads(load.writers, through)
             await clients.release(through.values())
         await load.release_generation()
@@ -120,7 +97,7 @@ class Borders:
                 since = now()
             elif now() - since > patience:
                 return False
-            await asyncio.sleep(4 * _LOOK_AGAIN)
+            await asyncio.sleep(_READ_AGAIN)
         load.begin_generation(self._epochs.count)
         await clients.release_lent()
         if not self._plan.relayed:
@@ -129,12 +106,14 @@ class Borders:
 
     async def _read_and_switch(self) -> tuple[Client, pb.RangeResponse] | None:
         """Who read the store first, and what it held. None if no member responds."""
-        recorder, stage = self._recorder, self._stage
+        recorder, live = self._recorder, self._live
         begin = recorder.now()
-        horizon = self._carry.forget(begin, self._calm_until(begin), stage.knows_elections())
+        horizon = self._carry.forget(begin, self._calm_until(begin), self._knows_elections())
         earlier = list(self._carry.lines())
-        request = pb.RangeRequest(key=stage.store.scope[0], range_end=stage.store.scope[1])
-        reads = [asyncio.create_task(_read(each, request), name="border") for each in stage.readers.values()]
+        request = pb.RangeRequest(
+            key=live.connections.store.scope[0], range_end=live.connections.store.scope[1]
+        )
+        reads = [asyncio.create_task(_read(each, request), name="border") for each in self._readers.values()]
         try:
             with recorder.collecting() as overlap:
                 for each in asyncio.as_completed(reads):
@@ -146,35 +125,40 @@ class Borders:
                 in_flight = set(recorder.pending)
 
                 def is_covered() -> bool:
-                    watched = not stage.store.is_behind(read[1].header.revision)
+                    watched = not live.connections.store.is_behind(read[1].header.revision)
                     return watched and in_flight.isdisjoint(recorder.pending)
 
-                await _until(is_covered, OVERLAP)
+                await wait_until(is_covered, OVERLAP)
             carried = [first, *earlier, *(line for line in overlap if line is not first)]
             self._switch(Border(first["call_ns"], read[1].header.revision), carried, horizon)
             return read
         finally:
             await ended(*reads)
 
+    def _knows_elections(self) -> bool:
+        """Returns whether every election is observed."""
+        examined = self._live.journal.members.examined
+        return bool(self._live.members.term) and not (examined and examined.partly)
+
     def _calm_until(self, now: int) -> int:
         """When the earliest fault began that has been in force lately."""
-        faults = (*self._stage.faults.kept, *self._schedule.unwritten(now))
+        faults = (*self._live.journal.faults.kept, *self._schedule.unwritten(now))
         return min([now, *(each["start_ns"] for each in faults if _served(each) + LINGER > now)])
 
     def _switch(self, border: Border, carried: Sequence[Line], horizon: int) -> None:
         """In one step, so that no line falls between the two."""
-        stage, epochs, recorder = self._stage, self._epochs, self._recorder
-        now, elapsed = recorder.now(), stage.view.elapsed
+        live, epochs, recorder = self._live, self._epochs, self._recorder
+        now, elapsed = recorder.now(), live.journal.view.elapsed
         epochs.divide()
         recorder.write_carried([*recorder.in_flight(), *self._carry.closings(now)])
-        epochs.end(members := stage.members(border), elapsed)
+        epochs.end(members := live.journal.members_at(border, live.load.record()), elapsed)
         epochs.current.checkpoint(members, (), redact_json(self._schedule.unwritten(now)))
         self._unsealed.append((asyncio.get_running_loop().time(), self._schedule.phase))
         epoch = epochs.begin(elapsed, continued=True)
-        stage.faults.kept = _recent_faults(stage.faults.kept, horizon)
-        stage.leaders.kept = _recent_leaders(stage.leaders.kept, horizon)
-        write_carried(epoch.faults, stage.faults.kept)
-        write_carried(epoch.leaders, stage.leaders.kept)
+        live.journal.faults.kept = _recent_faults(live.journal.faults.kept, horizon)
+        live.journal.leaders.kept = _recent_leaders(live.journal.leaders.kept, horizon)
+        write_carried(epoch.faults, live.journal.faults.kept)
+        write_carried(epoch.leaders, live.journal.leaders.kept)
         recorder.begin(epoch.history)
         recorder.write_carried(carried)
         recorder.now_and_then()
@@ -189,18 +173,11 @@ class Borders:
             return healed and now() > at + NOTICED
 
         while True:
-            await _until(lambda: bool(self._unsealed) and is_on_record())
+            await wait_until(lambda: bool(self._unsealed) and is_on_record())
             in_force = self._schedule.unwritten(self._recorder.now())
             write_carried(self._epochs.open[0].faults, redact_json(in_force))
             self._unsealed.popleft()
             self._epochs.seal()
-
-
-async def _until(holds: Callable[[], bool], seconds: float | None = None) -> None:
-    with suppress(TimeoutError):
-        async with asyncio.timeout(seconds):
-            while not holds():  # noqa: ASYNC110 - nothing announces these conditions
-                await asyncio.sleep(_LOOK_AGAIN)
 
 
 async def _read(client: Client, request: pb.RangeRequest) -> tuple[Client, Any] | None:

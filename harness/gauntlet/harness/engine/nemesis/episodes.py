@@ -15,24 +15,21 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Coroutine
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from random import Random
 from typing import Any, Final
 
 from gauntlet.harness.engine import stimuli
-from gauntlet.harness.engine.connecting.clients import ClientPool
-from gauntlet.harness.engine.final_checks.audit import Audit
-from gauntlet.harness.engine.load.workloads import Load
-from gauntlet.harness.engine.prepare import PreparedRun
-from gauntlet.harness.engine.recorder import Recorder, RunClock
-from gauntlet.harness.faults import FaultContext, Schedule
+from gauntlet.harness.engine.connecting.live_run import LiveRun
+from gauntlet.harness.engine.nemesis.base import Nemesis
+from gauntlet.harness.faults import FaultContext
 from gauntlet.harness.faults.episode import FAIL, FOLLOWER, LEADER, OTHER, Episode, Fail, Trap
 from gauntlet.harness.faults.plan import PlannedFault
 from gauntlet.harness.faults.process import Kill, Pause, Restart, until_it_serves
 from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.faults.schedule import Inject
 from gauntlet.harness.records.schema import Played
-from gauntlet.harness.tools.tasks import ended, raise_errors
+from gauntlet.harness.tools.tasks import ended, raise_errors, wait_until
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.workload import has_begun, steps_of, take_step
 
@@ -45,27 +42,17 @@ HOLDS: Final = (0.0, 0.0, 0.01, 0.01, 0.15, 0.15, 0.15, 0.6, 0.6, 2.5)  # second
 ELSEWHERE: Final = 0.3  # the share of actions by steps that go to any member
 TRIES: Final = 4  # of a step that finds nothing to do
 LINES_A_SECOND: Final = 12  # of the history, that cost as much CPU as a second of an idle cluster
+BRIEF_ENDS: Final = 0.8  # the share of runs; a full end costs as much as several episodes
 _LOOK_AGAIN: Final = 0.05
 
 
-@dataclass(frozen=True, slots=True)
-class Scene:
-    run: PreparedRun
-    load: Load
-    audit: Audit
-    schedule: Schedule
-    context: FaultContext
-    clock: RunClock
-    recorder: Recorder
-    clients: ClientPool
+class Episodes(Nemesis):
+    """The journal gets a record for each episode that begins."""
 
-
-class EpisodePlayer:
-    """`played` gets a record for each episode that begins."""
-
-    def __init__(self, scene: Scene, played: list[Played]) -> None:
-        self._scene, self._played = scene, played
-        self._plan, self._load, self._members = scene.run.plan, scene.load, scene.run.target.members
+    def __init__(self, live: LiveRun) -> None:
+        super().__init__(live)
+        self._plan, self._load, self._members = live.run.plan, live.load, live.run.target.members
+        self.ends_briefly = Random(f"{self._plan.seed}:brief end").random() < BRIEF_ENDS
         self._faults = stimuli.faults(self._plan)
         self._election = 0.5 if self._plan.spec.features.virtual_time else 1.0  # seconds
         self._ids = (f"f{number}" for number in itertools.count(1))
@@ -73,53 +60,56 @@ class EpisodePlayer:
         self._random = Random(0)
 
     async def run(self) -> None:
-        """TargetError as from a schedule."""
         try:
-            await self._warm_up()
-            for position, episode in enumerate(map(Episode.parse, self._plan.episodes), 1):
+            await wait_until(self._is_warm, WARM_UP_SECONDS)
+            for position, episode in enumerate(self._live.run.nemesis.stimuli, 1):
                 await self._play(replace(episode, seed=episode.seed or position))
-                if self._scene.audit.found_damage:
+                if self._live.audit.found_damage:
                     break
             await asyncio.wait(self._tasks, timeout=self._plan.timeout)
         finally:
             await ended(*self._tasks)
+            self._load.goes_on = False
+            self._load.rest(False)
         raise_errors(self._tasks)
+        self.members_have_caught_up = self._live.audit.found_damage and self._live.facts.virtual_time
 
-    async def _warm_up(self) -> None:
-        """Until every client has begun, and the workload has done what it needs."""
-        load, until = self._load, self._scene.clock.seconds() + WARM_UP_SECONDS
-        while load.evidence.missing or not all(map(has_begun, load.workloads)):
-            if self._scene.clock.seconds() > until:
-                break
-            await asyncio.sleep(_LOOK_AGAIN)
+    @property
+    def audits_under_load(self) -> bool:
+        """Each episode has audits of its own."""
+        return False
+
+    def _is_warm(self) -> bool:
+        """Returns whether every client has begun, and the workload has done what it needs."""
+        return not self._load.evidence.missing and all(map(has_begun, self._load.workloads))
 
     async def _play(self, episode: Episode) -> None:
-        scene, self._random = self._scene, Random(f"{self._plan.seed}:episode {episode.seed}")
+        live, self._random = self._live, Random(f"{self._plan.seed}:episode {episode.seed}")
         for number, workload in enumerate(self._load.workloads):
             workload.random.seed(f"{self._plan.seed}:episode {episode.seed}:{number}")
-        self._played.append(played := Played(str(episode), scene.clock.ns()))
+        live.journal.members.episodes.append(played := Played(str(episode), live.clock.ns()))
         await self._take_some_steps()
         roles = await self._roles()
-        member, began, lines = roles[episode.target], scene.clock.seconds(), scene.recorder.counts.total
+        member, began, lines = roles[episode.target], live.clock.seconds(), live.recorder.counts.total
         played.member = member
         hold = self._random.choice(HOLDS) if episode.trap else 0.0
-        async with scene.schedule.one_phase(scene.clock) as inject:
+        async with live.schedule.one_phase(live.clock) as inject:
             try:
                 self._load.rest(not episode.load)
-                with scene.clients.waiting_longer(self._longest_delay(episode, hold)):
+                with live.clients.waiting_longer(self._longest_delay(episode, hold)):
                     await self._stimulate_and_act(episode, roles, hold, inject, played)
             finally:
                 self._load.rest(True)
                 self._release()
-        calls = scene.recorder.counts.total - lines
-        played.cost = round(scene.clock.seconds() - began + calls / LINES_A_SECOND, 3)
-        await scene.audit.look()
-        if episode.then and not scene.audit.found_damage:
-            async with scene.schedule.one_phase(scene.clock) as inject:
-                await self._begin(episode.then, member, inject, scene.context)
-            await scene.audit.look()
-        await scene.audit.use(member)
-        scene.run.target.check()
+        calls = live.recorder.counts.total - lines
+        played.cost = round(live.clock.seconds() - began + calls / LINES_A_SECOND, 3)
+        await live.audit.look()
+        if episode.then and not live.audit.found_damage:
+            async with live.schedule.one_phase(live.clock) as inject:
+                await self._begin(episode.then, member, inject, live.context)
+            await live.audit.look()
+        await live.audit.use(member)
+        live.run.target.check()
         raise_errors(self._tasks)
 
     async def _take_some_steps(self) -> None:
@@ -134,17 +124,17 @@ class EpisodePlayer:
     async def _roles(self) -> dict[str, str]:
         """A member has several in a cluster of fewer than three."""
         names = self._random.sample(list(self._members), len(self._members))
-        for _ in range(round(4 * self._election / _LOOK_AGAIN) * self._scene.run.target.whole):
-            if self._scene.context.leader():
+        for _ in range(round(4 * self._election / _LOOK_AGAIN) * self._live.run.target.whole):
+            if self._live.context.leader():
                 break
             await asyncio.sleep(_LOOK_AGAIN)
-        names.sort(key=lambda name: name != self._scene.context.leader())
+        names.sort(key=lambda name: name != self._live.context.leader())
         return {LEADER: names[0], FOLLOWER: names[:2][-1], OTHER: names[:3][-1]}
 
     async def _stimulate_and_act(
         self, episode: Episode, roles: dict[str, str], hold: float, inject: Inject, played: Played
     ) -> None:
-        member, context = played.member, self._scene.context
+        member, context = played.member, self._live.context
         traps = {name: there.trap for name, there in self._members.items() if there.trap}
         for name, trap in traps.items():
             trap.arm(episode.trap * (name == member), episode.visit)
@@ -195,7 +185,7 @@ class EpisodePlayer:
         return STIMULUS_SECONDS if kind and not kind.only_holds else STEP_SECONDS
 
     def _act(self, name: str, episode: Episode, played: Played, inject: Inject) -> asyncio.Task[Any]:
-        member, context, kind = played.member, self._scene.context, self._faults.get(name)
+        member, context, kind = played.member, self._live.context, self._faults.get(name)
         if name == FAIL:
             params = Fail.params_at(episode.trap, member, self._random)
             return inject(PlannedFault(next(self._ids), Fail, 0.0, 0.0, params), context)

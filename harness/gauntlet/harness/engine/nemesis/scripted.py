@@ -1,77 +1,76 @@
-"""What a scripted run hands to the scenario that directs it."""
+"""The nemesis that leaves the faults to a script: a test's scenario, or a sequence of conformance."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import replace
 from typing import Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.engine.connecting.application import Application
-from gauntlet.harness.engine.connecting.clients import ClientPool
-from gauntlet.harness.engine.final_checks.audit import Audit
-from gauntlet.harness.engine.load.workloads import Load
-from gauntlet.harness.engine.prepare import PreparedRun
-from gauntlet.harness.engine.recorder import RunClock
+from gauntlet.harness.engine.connecting.live_run import LiveRun
+from gauntlet.harness.engine.nemesis.base import OVERTIME, Nemesis
 from gauntlet.harness.faults.blocks import Blocks
-from gauntlet.harness.faults.leader import LeaderObserver
-from gauntlet.workloads.client import Avoided, Client, compare, put
+from gauntlet.harness.faults.fault import ROOT
+from gauntlet.harness.targets.roster import death_in, follow_membership
+from gauntlet.harness.tools.tasks import wait_until
+from gauntlet.workloads.client import Avoided, compare, put
 from gauntlet.workloads.workload import has_begun
 
 BEGIN_SECONDS: Final = 10.0  # for the workloads to set up their keys
-_LOOK_AGAIN: Final = 0.05
+
+Script = Callable[[LiveRun, Blocks], Awaitable[None]]
+"""Takes the place of the schedule. The load lasts until it returns."""
 
 
-@dataclass(frozen=True, slots=True)
-class Controls:
-    run: PreparedRun
-    blocks: Blocks
-    clients: ClientPool
-    load: Load
-    leader: LeaderObserver
-    relay: Application | None
-    """Records other client libraries, where they can connect."""
-    follow_members: Callable[[], Awaitable[None]]
-    """Has to be called after a member was added or removed."""
-    audit: Audit
-    clock: RunClock
-    """The clock by which the history records its times."""
+class Scripted(Nemesis):
+    outlasts_a_crash = True
 
-    def connect(self, member: str) -> Client:
-        """Returns a new client whose calls count as the load's."""
-        client = self.clients.connect(member)
-        self.load.adopt(client)
-        return client
+    def __init__(self, live: LiveRun, script: Script) -> None:
+        super().__init__(live)
+        self._script = script
 
-    async def wait_for_load(self) -> None:
-        """Waits until the workloads take their steps, so that the first fault meets them."""
-        await _wait_until(lambda: all(map(has_begun, self.load.workloads)), BEGIN_SECONDS)
+    async def run(self) -> None:
+        live, journal = self._live, self._live.journal
+        over = live.schedule.over = live.schedule.over or asyncio.Event()
+        context = replace(live.context, scripted=True)
+        try:
+            async with Blocks(live.schedule, context, live.clock, journal.note_broken_faults) as blocks:
+                # The first fault has to meet the workloads.
+                await wait_until(lambda: all(map(has_begun, live.load.workloads)), BEGIN_SECONDS)
+                await self._script(live, blocks)
+            await self._follow_changes_by_clients()
+            if not (journal.note_deaths() or journal.members.faults_broke_off):
+                await self._complete_evidence(blocks)
+        finally:
+            over.set()
 
-    async def complete_evidence(self, seconds: float) -> None:
-        """Gives the workloads so long for the calls that they need and that have not succeeded yet.
+    async def notice_removals(self) -> None:
+        if not self._live.journal.members.died and death_in(self._live.run.target):
+            await self._follow_changes_by_clients()
+
+    async def _follow_changes_by_clients(self) -> None:
+        """A scenario may change the members with a client."""
+        run = self._live.run
+        before = list(run.target.members)
+        await follow_membership(run.target, (ROOT, ROOT) if run.plan.auth else None)
+        if list(run.target.members) != before:
+            await self._live.follow_members()
+
+    async def _complete_evidence(self, blocks: Blocks) -> None:
+        """Gives the workloads time for the calls that they need and that have not succeeded yet.
 
         Without a workload, a scenario may have made no write at all, or only some that were meant to fail.
         One write then shows that the cluster serves after it. A scenario that did nothing gets none.
         """
-        if self.load.workloads:
-            await _wait_until(lambda: not self.load.evidence.missing, seconds)
-        elif self.blocks.has_begun_any or self.load.usage.calls:
-            key = f"{self.run.prefix}/end-of-scenario"
-            client = self.connect(next(iter(self.run.target.members)))
+        run, load = self._live.run, self._live.load
+        if load.workloads:
+            await wait_until(lambda: not load.evidence.missing, OVERTIME)
+        elif blocks.has_begun_any or load.usage.calls:
+            key = f"{run.prefix}/end-of-scenario"
+            client = self._live.connect(next(iter(run.target.members)))
             with suppress(RpcError, Avoided):
                 request = pb.TxnRequest(compare=[compare(key, "mod", "=", 0)], success=[put(key, "1")])
                 await client.insist("KV/Txn", request)
-
-
-Script = Callable[[Controls], Awaitable[None]]
-"""Takes the place of the schedule in a scripted run. The load lasts until it returns."""
-
-
-async def _wait_until(condition: Callable[[], bool], seconds: float) -> None:
-    now = asyncio.get_running_loop().time
-    deadline = now() + seconds
-    while not condition() and now() < deadline:  # noqa: ASYNC110 - the load has no event to wait for
-        await asyncio.sleep(_LOOK_AGAIN)

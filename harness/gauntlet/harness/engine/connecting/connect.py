@@ -1,0 +1,267 @@
+"""Connects a prepared run to its started cluster.
+
+On an external cluster everything from here on happens within a claim (confinement/claim.py), unless the
+cluster is disposable.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
+from typing import Any, Final
+
+from gauntlet.checkers.facts import Facts
+from gauntlet.harness.confinement.claim import Claim, claimed
+from gauntlet.harness.engine.connecting.application import Application
+from gauntlet.harness.engine.connecting.clients import CONNECT_SECONDS, ClientPool
+from gauntlet.harness.engine.connecting.compaction_probe import CompactionProbe
+from gauntlet.harness.engine.connecting.connections import WATCH_SECONDS, Connections
+from gauntlet.harness.engine.connecting.facts import gather_facts, member_flags
+from gauntlet.harness.engine.connecting.journal import Journal
+from gauntlet.harness.engine.connecting.live_run import LiveRun
+from gauntlet.harness.engine.connecting.resources import leftovers, levels
+from gauntlet.harness.engine.final_checks.audit import Audit
+from gauntlet.harness.engine.final_checks.audit_steps import Steps
+from gauntlet.harness.engine.final_checks.observed import Observed
+from gauntlet.harness.engine.final_checks.trials import Trials
+from gauntlet.harness.engine.load.workloads import Load
+from gauntlet.harness.engine.long_runs.carry import Carry
+from gauntlet.harness.engine.observer import Stop
+from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.engine.recorder import Recorder, RunClock
+from gauntlet.harness.faults.fault import FaultContext
+from gauntlet.harness.faults.leader import LeaderObserver
+from gauntlet.harness.faults.outside import OutsideFaults
+from gauntlet.harness.faults.schedule import Schedule
+from gauntlet.harness.known_bugs.matching import avoided_by_disks
+from gauntlet.harness.records.schema import Examined
+from gauntlet.harness.records.versions import versions
+from gauntlet.harness.settings.terms import probe_key
+from gauntlet.harness.targets.examination.start import examine_again
+from gauntlet.harness.targets.member import avoid_bugs
+from gauntlet.harness.text.redaction import redact_json
+from gauntlet.harness.tools.tasks import ended
+from msgspec import to_builtins
+from msgspec.structs import replace
+
+HEALTHY_SECONDS = 30.0  # until every member serves after faults
+FOR_EACH_MEMBER = 10.0  # the same in a larger cluster: one that starts may wait for each other in turn
+ELECTIONS = 6  # the same in election timeouts: one round takes up to two, and votes may split
+KEEP_ALIVE_SECONDS = 35.0  # more for simulated etcd: only its probe tells it of a peer without power
+STATUS_SECONDS: Final = 0.5  # for a member to say who leads, beside its latency
+
+
+async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncExitStack) -> LiveRun:
+    """Returns the run, ready for its load. The stack undoes all of it. Raises Stopped and TargetError."""
+    plan, target = run.plan, run.target
+    claim = await _claim(run, journal, stop, stack)
+    guard = claim.guard if claim else None
+    await stack.enter_async_context(_counting_resources(run, journal))
+    facts = await _learn_facts(run, journal)
+    patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * plan.nodes)
+    if plan.spec.features.controls_goroutines:
+        patience += KEEP_ALIVE_SECONDS
+    patience = max(patience, ELECTIONS * (facts.election_ms or 0) / 1000)
+    application = None
+    if plan.relayed:
+        application = Application(run, journal.epochs.root, journal.members, journal.observer.say)
+        await stack.enter_async_context(application.addresses())
+
+    clock = journal.begin()
+    recorder, carry = _begin_history(run, journal, clock)
+    outlasting_clients = await stack.enter_async_context(AsyncExitStack())
+    clients = ClientPool(plan, target, recorder, guard, run.profile.lacks)
+    stack.push_async_callback(clients.close)
+    load, observed = Load(run, facts, clients, guard), Observed()
+    recorder.taps.append(observed.note)
+    recorder.listener = load.note
+    recorder.now_and_then = lambda: _checkpoint(journal, recorder, load, [])
+    stack.callback(setattr, recorder, "now_and_then", lambda: None)
+    await stop.unless(clients.ready(CONNECT_SECONDS))
+
+    connections = Connections(run, clients, guard, outlasting_clients)
+    stack.push_async_callback(connections.store.close)
+    if plan.auth or any(workload.needs_auth for workload in load.workloads):
+        await stop.unless(clients.turn_auth_on(next(iter(connections.watchers.values()))))
+    await stop.unless(connections.log_in())
+    await stop.unless(connections.store.start(WATCH_SECONDS))
+
+    timeout = STATUS_SECONDS + max(facts.latency_ms.values(), default=0) / 1000
+    members = LeaderObserver(connections.witnesses(), clock, journal.leaders, timeout=timeout)
+    trials = Trials(run, facts, journal, clients, connections, load, observed, members, clock)
+    audit = Audit(Steps(run, load, clients, observed, connections.scope, recorder.reveal), trials)
+    if run.nemesis.follows_other_runs:  # what they have left is unknown to the checks until it is listed
+        await stop.unless(audit.glance(next(iter(target.tested_endpoints))))
+    end_probe = (
+        await _probe_compactions(run, connections, load, stop, stack) if facts.others_compact else ended
+    )
+
+    context = FaultContext(
+        target,
+        members.current,
+        clients.lend,
+        down=set(run.absent),
+        reserved=load.reserved(),
+        as_root=clients.as_root,
+        may_lose_quorum=plan.allow_quorum_loss,
+        look_at=audit.glance,
+    )
+    if application:
+        stack.push_async_callback(application.close)
+        await application.listen(recorder, clients.numbers, load.usage, connections.store)
+        await _start_application(application, run, journal, stop)
+        context = application.added_to(context)
+    schedule = Schedule(run.faults, context, journal.faults, patience)
+    recorder.now_and_then = lambda: _checkpoint(journal, recorder, load, schedule.unwritten(clock.ns()))
+    observing = await _observe(run, members, schedule, journal, clock, stack)
+    return LiveRun(
+        run=run,
+        facts=facts,
+        journal=journal,
+        stop=stop,
+        stack=stack,
+        claim=claim,
+        clock=clock,
+        recorder=recorder,
+        carry=carry,
+        clients=clients,
+        connections=connections,
+        load=load,
+        members=members,
+        observing=observing,
+        trials=trials,
+        audit=audit,
+        application=application,
+        context=context,
+        schedule=schedule,
+        end_compaction_probe=end_probe,
+        patience=patience,
+    )
+
+
+async def _claim(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncExitStack) -> Claim | None:
+    """Examines an external cluster, and claims a prefix on it."""
+    members = journal.members
+    if not run.plan.spec.features.managed:
+        found = members.examination = await stop.unless(examine_again(run.target))
+        members.examined = Examined(len(found.given) or 1, len(found.voters))
+    after_the_claim = stack.enter_context(ExitStack())
+    claim = await stack.enter_async_context(claimed(run.plan, run.target, journal.observer.announce))
+    if claim is not None:
+        after_the_claim.callback(lambda: setattr(members, "guard", claim.account))
+    return claim
+
+
+@asynccontextmanager
+async def _counting_resources(run: PreparedRun, journal: Journal) -> AsyncIterator[None]:
+    """Records what the members still hold afterwards, where the run's clients are the only ones."""
+    plan, target, features = run.plan, run.target, run.plan.spec.features
+    other_clients = features.behind_proxy or plan.shared or plan.relayed
+    alone = features.local_processes and target.whole and not other_clients
+    before = await levels(target) if alone else None
+    yield
+    if before and not (journal.found_down or any(spare.running for spare in target.spares.values())):
+        journal.members.leftovers = await leftovers(target, before)
+
+
+async def _learn_facts(run: PreparedRun, journal: Journal) -> Facts:
+    """Gathers the cluster's facts and versions, and saves them with the plan."""
+    plan, target = run.plan, run.target
+    journal.members.versions = dict(target.versions)
+    programs = {**versions(), "members": target.versions}
+    if target.instrumented:
+        programs["instrumented"] = ", ".join(
+            f"etcd {built.version} ({built.go}, binary {built.digest})" for built in target.instrumented
+        )
+    facts = await gather_facts(plan, target)
+    journal.epochs.root.update_plan(
+        versions=programs,
+        facts=to_builtins(facts),
+        # Programs that were written for earlier releases read these four.
+        etcd_versions=facts.etcd_versions,
+        member_flags=member_flags(target),
+        election_ms=facts.election_ms,
+        others_compact=facts.others_compact,
+    )
+    for member in (*target.members.values(), *target.spares.values()):
+        avoid_bugs(member, avoided_by_disks(plan, [*facts.etcd_versions, plan.bugs_of]))
+    if not facts.virtual_time:
+        journal.view.tls = next(iter(target.members.values())).tls
+        journal.view.endpoints = list(target.direct_endpoints.values())
+    return facts
+
+
+def _begin_history(run: PreparedRun, journal: Journal, clock: RunClock) -> tuple[Recorder, Carry | None]:
+    plan = run.plan
+    for seconds in journal.observer.dump_at:
+        run.target.dump_goroutines_after(seconds)
+    history = journal.epochs.begin(journal.view.earlier, continued=False).history
+    recorder = Recorder(history, clock, relayed=plan.relayed, digests=plan.digests)
+    recorder.counts = journal.view.counts
+    carry = None
+    if run.epochs > 1 or (plan.relayed and run.nemesis.has_schedule):
+        carry = Carry(recorder.number)
+        recorder.taps.append(carry.note)
+    return recorder, carry
+
+
+def _checkpoint(journal: Journal, recorder: Recorder, load: Load, faults: list[dict[str, Any]]) -> None:
+    """Saves what a check would need if the run were killed now. `faults` are not in their file yet."""
+    members = replace(journal.members, workload=load.record())
+    journal.epochs.current.checkpoint(members, recorder.cut_off(), redact_json(faults))
+
+
+async def _probe_compactions(
+    run: PreparedRun, connections: Connections, load: Load, stop: Stop, stack: AsyncExitStack
+) -> Callable[[], Coroutine[Any, Any, None]]:
+    """Starts the probe for other clients' compactions. Returns what ends it with a last look."""
+    readers = list(connections.new_clients().values())
+    load.probes += (reader.number for reader in readers)
+    probe = CompactionProbe(readers, probe_key(run.prefix))
+    await stop.unless(probe.look())
+    looking = asyncio.create_task(probe.run(), name="compaction probe")
+    stack.push_async_callback(ended, looking)
+
+    async def last_look() -> None:
+        await ended(looking)
+        await probe.look()
+
+    return last_look
+
+
+async def _start_application(
+    application: Application, run: PreparedRun, journal: Journal, stop: Stop
+) -> None:
+    """Starts the command, or announces a standing cluster. A test asks for the addresses by itself."""
+    if run.plan.application:
+        journal.phase(f"waiting until the command is ready ({run.plan.ready})")
+        await stop.unless(application.start())
+    elif run.nemesis.has_schedule:
+        stop.instead = application.over
+        journal.observer.standing(application.variables)
+
+
+async def _observe(
+    run: PreparedRun,
+    members: LeaderObserver,
+    schedule: Schedule,
+    journal: Journal,
+    clock: RunClock,
+    stack: AsyncExitStack,
+) -> asyncio.Task[None]:
+    """Starts the observer of members, and records what it sees that the run's own faults do not explain."""
+
+    def own_faults() -> list[dict[str, Any]]:
+        return [*schedule.records, *schedule.in_force(clock.ns())]
+
+    if not run.plan.spec.features.managed:
+        outside = OutsideFaults(run.target, clock, journal.faults, own_faults)
+        await outside.begin()
+        stack.callback(outside.close)
+        stack.push_async_callback(ended, asyncio.create_task(outside.hold_streams()))
+        members.listener, schedule.from_outside = outside.note, outside.in_force
+    observing = asyncio.create_task(members.run(), name="leader")
+    stack.push_async_callback(ended, observing)
+    journal.view.leader = members.current
+    return observing

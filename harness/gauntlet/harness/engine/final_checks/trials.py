@@ -1,0 +1,60 @@
+"""Connects the clients of the liveness trials and of the audit, and makes their trials."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from gauntlet.checkers.facts import Facts
+from gauntlet.harness.engine.connecting.clients import ClientPool
+from gauntlet.harness.engine.connecting.connections import Connections
+from gauntlet.harness.engine.connecting.journal import Journal
+from gauntlet.harness.engine.final_checks.liveness import Liveness
+from gauntlet.harness.engine.final_checks.observed import Observed
+from gauntlet.harness.engine.final_checks.remedies import Remedies
+from gauntlet.harness.engine.final_checks.services import Service, Services
+from gauntlet.harness.engine.load.workloads import Load
+from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.engine.recorder import RunClock
+from gauntlet.harness.faults.leader import LeaderObserver
+from gauntlet.harness.records.schema import Trial
+from gauntlet.workloads.client import Client
+
+TRIAL_SECONDS: Final = 600.0  # a trial ends its calls itself
+
+
+@dataclass(frozen=True, slots=True)
+class Trials:
+    run: PreparedRun
+    facts: Facts
+    journal: Journal
+    clients: ClientPool
+    connections: Connections
+    load: Load
+    observed: Observed
+    members: LeaderObserver
+    clock: RunClock
+
+    def connect(self, area: str) -> Services:
+        """Returns the services of the present members, with their keys below `area`."""
+
+        def client_of(member: str, endpoint: str) -> Client:
+            client = self.clients.of(self.connections.open(endpoint), member, TRIAL_SECONDS)
+            self.load.hidden.append(client.number)
+            return client
+
+        pairs = {
+            member: (client_of(member, endpoint), client_of(member, endpoint))
+            for member, endpoint in self.run.target.tested_endpoints.items()
+        }
+        return Services(self.run, self.facts, self.load.usage, pairs, self.connections.store, area)
+
+    async def make(self, services: Services, wanted: Iterable[Service]) -> list[Trial]:
+        """Returns no trial if a member has ended meanwhile, because that is the finding."""
+        remedies = Remedies(self.run.plan, self.facts, services, self.observed)
+        liveness = Liveness(
+            self.run, services, remedies, self.connections.direct, lambda: self.members.term, self.clock
+        )
+        trials = await liveness.trials(wanted)
+        return [] if self.journal.note_deaths() else trials
