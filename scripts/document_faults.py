@@ -15,8 +15,8 @@ from typing import Any
 
 from gauntlet.harness.faults import Fault, known_faults
 from gauntlet.harness.faults.fault import APPLICATION, LEADER
-from gauntlet.harness.faults.plan_file import FEW, usual_values
 from gauntlet.harness.faults.registry import TRAFFIC, group_of
+from gauntlet.harness.faults.request import FEW, usual_values
 from gauntlet.harness.targets import TargetOptions, cluster, create_target, endpoints
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "faults.md"

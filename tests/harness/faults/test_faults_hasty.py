@@ -4,12 +4,12 @@ import asyncio
 from random import Random
 
 import pytest
-from gauntlet.harness.engine.stimuli import aimed
 from gauntlet.harness.faults import FaultSpecError, haste, known_faults, make_plan
+from gauntlet.harness.faults.aiming import aimed
 from gauntlet.harness.faults.disaster import Disaster
 from gauntlet.harness.faults.haste import PROCEDURES
-from gauntlet.harness.faults.plan_file import params_of
 from gauntlet.harness.faults.process import Downgrade, Kill, Restart, Upgrade
+from gauntlet.harness.faults.request import params_of
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.run import run

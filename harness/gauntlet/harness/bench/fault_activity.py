@@ -12,10 +12,10 @@ from gauntlet.harness.bench.no_records import NoRecords
 from gauntlet.harness.engine.needs import needs_of_fault
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.faults.fault import ROOT, USERS, Fault, FaultContext
+from gauntlet.harness.faults.injector import Injector
 from gauntlet.harness.faults.leader import LeaderObserver
-from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
-from gauntlet.harness.faults.registry import BUILT_IN
-from gauntlet.harness.faults.schedule import Schedule
+from gauntlet.harness.faults.registry import BUILT_IN, FaultSpecError
+from gauntlet.harness.faults.request import allowed_kind, request
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.capabilities import FAILPOINTS
 from gauntlet.harness.targets.session import CALL_SECONDS
@@ -35,7 +35,11 @@ class FaultActivity(Activity):
 
     @classmethod
     def refusal(cls, target: Target) -> str | None:
-        return cls.fault.refusal(target.capabilities, target.member_names)
+        try:
+            allowed_kind(cls.fault, {}, target.member_names, target.capabilities)
+        except FaultSpecError as error:
+            return str(error)
+        return None
 
     async def prepare(self) -> None:
         target, stack = self.scene.target, self.scene.stack
@@ -56,12 +60,13 @@ class FaultActivity(Activity):
         scene = self.scene
         # With the leader first, the seed chooses members with the same roles on every target.
         members = sorted(scene.target.members, key=lambda name: name != scene.leader.name)
-        params = self.fault.draw(Random(f"{scene.sizes.seed}/{self.name()}"), members)
-        plan = FaultPlan((Phase(0.0, (PlannedFault("f1", self.fault, 0.0, scene.seconds, params),)),))
+        random = Random(f"{scene.sizes.seed}/{self.name()}")
+        asked = request(self.fault, {}, members, scene.target.capabilities, random)
         context = FaultContext(scene.target, self._observer.current, self._connect, as_root=self._as_root)
-        schedule = Schedule(plan, context, self._records)
-        await schedule.run(RunClock())
-        record = next(record for record in schedule.records if record["id"] == "f1")
+        injector = Injector(context, self._records)
+        async with injector.one_phase(RunClock()) as inject:
+            await inject(asked.planned("f1", 0.0, scene.seconds), context)
+        record = next(record for record in injector.records if record["id"] == "f1")
         if why := record["evidence"].get("refused"):
             raise BenchError(f"{self.name()} was not injected: {why}")
         if not record["evidence"]["took_effect"]:

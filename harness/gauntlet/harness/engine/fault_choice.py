@@ -15,15 +15,13 @@ from typing import Final
 from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.engine.stimuli import check_episodes, faults_named
 from gauntlet.harness.faults import FaultPlan, Phase, make_plan, parse_faults
-from gauntlet.harness.faults.application import AppKill
+from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault, as_meant
-from gauntlet.harness.faults.outages import OUTAGES
 from gauntlet.harness.faults.plan import LONG, SERVES_AGAIN
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.registry import ChosenFaults
-from gauntlet.harness.faults.rounds import with_rounds
-from gauntlet.harness.faults.shell.faults import BY_SHELL
-from gauntlet.harness.faults.triggered import Triggered
+from gauntlet.harness.faults.rounds import with_triggered_faults
+from gauntlet.harness.faults.shell.faults import by_shell
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan
 from gauntlet.harness.records.schema import RequestedFault
 from gauntlet.harness.targets.base import CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED, Target
@@ -183,7 +181,7 @@ def overtime_notice(plan: Plan, faults: FaultPlan, new_clusters: bool) -> str:
 def owed_faults(plan: Plan, faults: FaultPlan) -> list[str]:
     """Those that get a turn even if the time is up."""
     kinds = _kinds(plan) if plan.application and not plan.phases else ()
-    triggered = [kind.name() for kind in kinds if issubclass(kind, Triggered)]
+    triggered = [kind.name() for kind in kinds if declaration_of(kind).triggered]
     decisive = faults.decisive if plan.duration >= LONG_SECONDS else ()
     return [*named_faults(plan), *triggered, *decisive]
 
@@ -196,23 +194,14 @@ def _kinds(plan: Plan) -> list[type[Fault]]:
     logs_in = not plan.relayed and not (plan.profile and plan.workload == "kubernetes")
     named = named_faults(plan)
     if plan.spec.external:
-        kinds = [BY_SHELL.get(kind, kind) if kind.name() in named else kind for kind in kinds]
+        kinds = [by_shell(kind) if kind.name() in named else kind for kind in kinds]
     return [kind for kind in kinds if logs_in or kind.changes != USERS or kind.name() in named]
 
 
 def _draw(plan: Plan, target: Target, seed: str, decisive_first: bool = False) -> FaultPlan:
     seconds = ROUND_SECONDS if plan.unlimited else plan.duration / plan.fault_scale
     kinds, members, able = _kinds(plan), member_names(target), _capabilities(plan, target)
-    triggered = [kind for kind in kinds if issubclass(kind, Triggered)]
-    timed = ChosenFaults((kind for kind in kinds if kind not in triggered), named_faults(plan))
+    named = named_faults(plan)
+    timed = ChosenFaults((kind for kind in kinds if not declaration_of(kind).triggered), named)
     drawn = make_plan(timed, members, seed, seconds, able, decisive_first)
-    if plan.application:
-        # A command that passes the group's other faults need not survive these, so they must be named.
-        outages = (kind.name() for kind in triggered if kind in OUTAGES)
-        left_out = {
-            name: f"{name} needs to be named in --faults"
-            for name in outages
-            if name not in named_faults(plan)
-        }
-        drawn = replace(drawn, refused={**drawn.refused, **left_out})
-    return with_rounds(drawn, triggered, members, able, AppKill in kinds).scaled(plan.fault_scale)
+    return with_triggered_faults(drawn, ChosenFaults(kinds, named), members, able).scaled(plan.fault_scale)

@@ -9,10 +9,8 @@ from typing import Final, NamedTuple
 from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.faults import parse_faults
-from gauntlet.harness.faults.disaster import Disaster
+from gauntlet.harness.faults.declaration import declaration_of, is_built_in
 from gauntlet.harness.faults.fault import Fault, ignored_causes
-from gauntlet.harness.faults.machine import Crowd, TornFile
-from gauntlet.harness.faults.recovery import SnapshotRecovery
 from gauntlet.harness.plan import DEFAULT, Plan
 from gauntlet.harness.provision.cluster import lacks
 from gauntlet.harness.provision.needs import ALL_LINKS, Needs
@@ -37,20 +35,13 @@ def needs_of_workload(workload: type[Workload], seed: int) -> Needs:
 
 
 def needs_of_fault(fault: type[Fault]) -> Needs:
-    links: set[str] = set()
-    if issubclass(fault, Disaster) or not _is_built_in(fault):  # a user's fault may break any link
-        links.update(ALL_LINKS)
+    declared = declaration_of(fault)
+    links = set(declared.links if is_built_in(fault) else ALL_LINKS)  # a user's fault may break any link
     if fault.needs in (NETWORK, PACKETS):
         links.add(CLIENT)
-    if fault.needs in (PEER_NETWORK, PEER_PACKETS) or issubclass(fault, SnapshotRecovery):
+    if fault.needs in (PEER_NETWORK, PEER_PACKETS):
         links.add(PEER)
-    return Needs(
-        flags=tuple(fault.flags),
-        spares=fault.spares,
-        short_log=issubclass(fault, SnapshotRecovery | TornFile),
-        few_files=issubclass(fault, Crowd),
-        links=frozenset(links),
-    )
+    return Needs(tuple(fault.flags), fault.spares, declared.short_log, declared.few_files, frozenset(links))
 
 
 def needs_of_run(plan: Plan, workloads: Sequence[type[Workload]], faults: Sequence[type[Fault]]) -> Needs:
@@ -88,7 +79,7 @@ def unmet_needs(
             yield UnmetNeed(sentence, bool(declared) and workload not in BUILT_IN)
     for fault in dict.fromkeys(faults):
         if lacking := lacks(target, needs_of_fault(fault)):
-            yield UnmetNeed(redact(f"the fault {fault.name()} {lacking}"), not _is_built_in(fault))
+            yield UnmetNeed(redact(f"the fault {fault.name()} {lacking}"), not is_built_in(fault))
 
 
 def ignored_needs(workload: Workload | type[Workload]) -> str:
@@ -108,7 +99,3 @@ def ignored_declarations(plan: Plan) -> list[str]:
     """Returns the clauses for the plan's classes. A search says them once, as it shows no run's verdict."""
     clauses = (*map(ignored_needs, plan.workloads()), *map(ignored_causes, parse_faults(plan.faults)))
     return list(filter(None, clauses))
-
-
-def _is_built_in(fault: type[Fault]) -> bool:
-    return fault.__module__.startswith("gauntlet.harness.faults.")

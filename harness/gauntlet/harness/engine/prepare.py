@@ -27,7 +27,8 @@ from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.engine.stimuli import faults_named
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import FaultPlan, parse_faults
-from gauntlet.harness.faults.application import NEXT, OfApplication
+from gauntlet.harness.faults.application import NEXT
+from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.plan import LONG
 from gauntlet.harness.known_bugs.table import SPOILING
 from gauntlet.harness.plan import (
@@ -145,7 +146,7 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
         raise PlanError(f"--only {plan.only}: the faults of this schedule are {','.join(ids) or 'none'}")
     _find_checks(name for planned in faults.faults for name in planned.fault.checks)
     for each in faults.faults:
-        if issubclass(each.fault, OfApplication) and each.params["copy"] not in (NEXT, *plan.copy_names):
+        if declaration_of(each.fault).names_a_copy and each.params["copy"] not in (NEXT, *plan.copy_names):
             raise PlanError(
                 f"{plan.phases}: {unknown('copy', each.params['copy'], (NEXT, *plan.copy_names))}"
             )

@@ -1,32 +1,20 @@
-"""The stimuli that the episodes of a run can name, and a fault as an episode injects it."""
+"""The stimuli that the episodes of a run can name."""
 
 from __future__ import annotations
 
-from random import Random
-from typing import Any, Final
-
 from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.faults import Command, known_faults, parse_faults
-from gauntlet.harness.faults.admin import Repeated
+from gauntlet.harness.faults import known_faults, parse_faults
+from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.episode import FAIL
 from gauntlet.harness.faults.fault import Fault
-from gauntlet.harness.faults.haste import sometimes_hasty
-from gauntlet.harness.faults.plan import LONG, PlannedFault
-from gauntlet.harness.faults.process import Kill, ProcessFault, Restart
-from gauntlet.harness.faults.recovery import SnapshotRecovery
+from gauntlet.harness.faults.plan import LONG
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan, PlanError, option_of
 from gauntlet.harness.targets import PROCESS, Target
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.registry import workloads
 from gauntlet.workloads.sizes import Sizes
 from gauntlet.workloads.workload import Workload, steps_of
-
-ELECTIONS: Final = (0.1, 0.1, 0.1, 0.6, 0.6, 0.6, 2.6, 2.6, 2.6, 8.0)  # that a fault lasts, in time-outs
-DOWN: Final = (0.0, 0.0, 0.0, 0.1, 2.6)  # the same for a member that is restarted
-ALONE: Final = 0.85  # the share of faults of processes that hit only the episode's member
-_BRIEF: Final[dict[str, Any]] = {"more_entries": 1, "again": -1, "rolling": False}
-_SELDOM: Final = 1.5  # seconds between the turns of a fault of administrators
 
 
 def helpers(plan: Plan, target: Target) -> list[type[Workload]]:
@@ -75,22 +63,7 @@ def check_episodes(plan: Plan, target: Target) -> None:
                 raise PlanError(f"--episode: give {name} to --faults or --workload, and use its name here")
             raise PlanError(f"--episode: {unknown('step or fault', name, (*taken, *known, FAIL))}")
     for kind in faults_named(plan):
-        if issubclass(kind, Command):
+        if declaration_of(kind).runs_commands:
             raise PlanError(f"--episode cannot use {kind.name()}, which runs a command of yours")
         if refusal := kind.refusal(target.capabilities, target.member_names):
             raise FaultUnavailable(f"--episode: {refusal}")
-
-
-def aimed(kind: type[Fault], id: str, members: list[str], random: Random, election: float) -> PlannedFault:
-    """With drawn parameters, but brief. members: the one that it hits first. election: the time-out, s."""
-    params = kind.draw(random, members)
-    params |= {name: value for name, value in _BRIEF.items() if name in params and kind.name() != "upgrade"}
-    if kind is SnapshotRecovery:  # a paused member would find so few entries in its sockets
-        params |= {"by": random.choice(("kill", "cut", "cut")), "new_leader": random.random() < 0.5}
-    if issubclass(kind, Repeated):
-        params["every_seconds"] = _SELDOM
-    if "members" in params and kind.whom != "all":
-        alone = issubclass(kind, ProcessFault) and random.random() < ALONE
-        params["members"] = members[: 1 if alone else len(params["members"])]
-    seconds = election * random.choice(DOWN if issubclass(kind, (Kill, Restart)) else ELECTIONS)
-    return PlannedFault(id, kind, 0.0, min(seconds, kind.seconds[1]), sometimes_hasty(kind, params, random))

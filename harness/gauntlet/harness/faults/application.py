@@ -8,6 +8,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import APPLICATION, Fault, Refused
 from gauntlet.harness.targets.proc import process_state
 
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
 NEXT: Final = "next"  # as the parameter `copy`
 
 
+@declares(names_a_copy=True)
 class OfApplication(Fault):
     kind = "client"  # to the store's checks, a copy is one
     needs = APPLICATION
@@ -87,6 +89,7 @@ class AppKill(OfApplication):
             await copy.start()
 
 
+@declares(copy_links=True)
 class AppCut(OfApplication):
     """A copy of the command reaches no member, while the other copies do."""
 

@@ -1,7 +1,7 @@
-"""Faults that a test begins and ends itself, carried out by a schedule.
+"""Faults that a test begins and ends itself, carried out by the injector.
 
 Rules:
-1. Faults whose blocks overlap are one phase of the schedule. When the last of them has ended, every member
+1. Faults whose blocks overlap are one phase. When the last of them has ended, every member
    has to serve again, and the records are written.
 2. A fault that could not heal under another that is in force is refused, because its block would never end.
 3. A fault that fails to start is healed before its error is raised.
@@ -17,8 +17,10 @@ from itertools import count
 from typing import Any, Self
 
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
+from gauntlet.harness.faults.injector import Inject, Injector
 from gauntlet.harness.faults.plan import HeldFault
-from gauntlet.harness.faults.schedule import Clock, Inject, Schedule
+from gauntlet.harness.faults.record import Clock
+from gauntlet.harness.faults.request import FaultRequest
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tools.tasks import ended, shielded
 
@@ -40,13 +42,13 @@ class Blocks:
 
     def __init__(
         self,
-        schedule: Schedule,
+        injector: Injector,
         context: FaultContext,
         clock: Clock,
         broke_off: Callable[[TargetError], None],
     ) -> None:
         """`broke_off` is told when a fault has not healed, or the cluster has not recovered."""
-        self._schedule, self._context, self._clock, self._broke_off = schedule, context, clock, broke_off
+        self._injector, self._context, self._clock, self._broke_off = injector, context, clock, broke_off
         self._numbers = count(1)
         self._open: dict[str, _Block] = {}  # by the fault's ID
         self._phase = AsyncExitStack()
@@ -60,14 +62,15 @@ class Blocks:
 
     @property
     def has_begun_any(self) -> bool:
-        return bool(self._open or self._schedule.records)
+        return bool(self._open or self._injector.records)
 
-    async def begin(self, kind: type[Fault], params: dict[str, Any]) -> Fault:
+    async def begin(self, request: FaultRequest) -> Fault:
         """Returns the fault once it has started. Raises Refused, or the error of its start."""
+        kind, params = request
         async with self._changing_phase:
             self._check_overlap(kind)
             if self._inject is None:
-                self._inject = await self._phase.enter_async_context(self._schedule.one_phase(self._clock))
+                self._inject = await self._phase.enter_async_context(self._injector.one_phase(self._clock))
             id = f"f{next(self._numbers)}"
             block = self._open[id] = _Block(kind, asyncio.get_running_loop().create_future())
             block.task = self._inject(HeldFault(id, kind, 0.0, 0.0, params, block.hold), self._context)
@@ -80,7 +83,7 @@ class Blocks:
         if block.started.done():
             return block.started.result()
         await self._end(id)
-        record = next((record for record in self._schedule.records if record["id"] == id), None)
+        record = next((record for record in self._injector.records if record["id"] == id), None)
         raise Refused(record["evidence"]["refused"] if record else "an earlier command is not undone")
 
     async def end(self, fault: Fault) -> None:

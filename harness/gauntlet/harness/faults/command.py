@@ -23,6 +23,7 @@ from tempfile import gettempdir
 from typing import Any, ClassVar, Final
 
 from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused
 from gauntlet.harness.targets.base import COMMANDS, TargetError
 from gauntlet.harness.text.redaction import redact, redact_bytes, remember_arguments
@@ -36,6 +37,7 @@ _HARMLESS_TO_THE_QUORUM: Final = frozenset((Effect.LAG, Effect.CLIENTS, Effect.C
 _FIELD: Final = re.compile(r"\{(member|host|port)\}")
 
 
+@declares(runs_commands=True)
 class Command(Fault):
     """A fault that one shell command of yours injects, and another one undoes.
 

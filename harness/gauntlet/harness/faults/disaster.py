@@ -26,9 +26,11 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.administrator import SECONDS, Administrator, NotYet, hastily, is_hasty
+from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.faults.process import until_it_responds, until_it_serves
+from gauntlet.harness.provision.needs import ALL_LINKS
 from gauntlet.harness.targets.base import LOCAL_FILES, RESTORED, NotServing
 from gauntlet.harness.targets.data import DATABASE
 from gauntlet.harness.targets.links import PEER, with_spares
@@ -44,6 +46,7 @@ LEASE_SECONDS: Final = 3600
 STEP_SECONDS: Final = 20.0  # for the leader to step down, a snapshot to arrive, or the source to stop
 
 
+@declares(links=ALL_LINKS)
 class Disaster(Fault):
     """What both recoveries share. `members` in the params is the source, unless another has more."""
 

@@ -27,6 +27,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
 
 from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.faults.declaration import is_built_in
 from gauntlet.harness.targets.base import (
     Target,
     examination_of,
@@ -242,7 +243,7 @@ class Fault(ABC):
         from porcupine.subclasses import is_users_own  # late, as in `as_meant`
 
         declaring = next(kind for kind in type(self).__mro__ if "causes" in vars(kind))
-        ours = [kind.__module__.startswith(f"{__package__}.") for kind in (declaring, type(self))]
+        ours = [is_built_in(kind) for kind in (declaring, type(self))]
         if ours == [True, False]:
             return None
         if not is_users_own(self, "causes"):

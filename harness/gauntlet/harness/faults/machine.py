@@ -14,6 +14,7 @@ from typing import Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator, hastily, is_hasty
+from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused, as_meant
 from gauntlet.harness.faults.membership import Replacement
 from gauntlet.harness.faults.process import Kill, ProcessFault, until_it_serves
@@ -42,6 +43,7 @@ OWN_FILES: Final = 1000  # that the harness keeps for itself, beside a crowd
 KNOCKING: Final = 100  # clients of a crowd who come at one moment
 
 
+@declares(when_idle={"syncs": AT_ONCE})  # waiting for a sync would only let the store save its last write
 class Power(Kill):
     """Members lose power during a write; unsynced data may be lost.
 
@@ -219,6 +221,7 @@ class BitFlip(Damaging):
         return f"a bit flipped on the disk of {self.who}"
 
 
+@declares(short_log=True)
 class TornFile(Damaging):
     """While one member is down, its log gets a partial record, or its snapshot or database is truncated.
 
@@ -493,6 +496,7 @@ class Clock(Fault):
         return f"clock of {self.who} wrong"
 
 
+@declares(few_files=True)
 class Crowd(Fault):
     """Thousands of idle clients connect to one member.
 

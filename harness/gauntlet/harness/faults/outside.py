@@ -27,7 +27,7 @@ from typing import Any, Final, NamedTuple
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.environment.effects import OUTSIDE, Cause, Effect, causes_of
-from gauntlet.harness.faults.schedule import Clock, Writer
+from gauntlet.harness.faults.record import Clock, Writer
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.examination.sighting import (
     ASK_SECONDS,

@@ -14,6 +14,7 @@ from typing import Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator, NotYet, hastily, is_hasty
+from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused, as_meant
 from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, TargetError
@@ -101,6 +102,7 @@ async def wake(member: Member) -> None:
         await member.resume()
 
 
+@declares(kills=True, takes_held_members=True)
 class Kill(ProcessFault):
     """Members are killed (SIGKILL) and restarted on their data, in any order."""
 
@@ -123,6 +125,7 @@ class Kill(ProcessFault):
         return f"{self.who} killed"
 
 
+@declares(takes_held_members=True)
 class Pause(ProcessFault):
     """Members are paused (SIGSTOP), then resumed; their sockets still accept."""
 
@@ -145,6 +148,7 @@ class Pause(ProcessFault):
         return f"{self.who} paused"
 
 
+@declares(takes_held_members=True)
 class Restart(ProcessFault):
     """Members are stopped gracefully (SIGTERM) and restarted, together or in turn."""
 

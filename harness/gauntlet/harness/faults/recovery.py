@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator
+from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.process import wake
 from gauntlet.harness.targets.base import PATIENCE, PEER_NETWORK, Member
-from gauntlet.harness.targets.links import peer_links_of
+from gauntlet.harness.targets.links import PEER, peer_links_of
 from gauntlet.harness.tools.tasks import ended
 
 if TYPE_CHECKING:
@@ -29,6 +30,7 @@ WRITERS: Final = (10, 40)  # the least and the most: one for every hundred entri
 KEYS: Final = "/gauntlet/missed"
 
 
+@declares(links=[PEER], short_log=True, takes_held_members=True)
 class SnapshotRecovery(Fault):
     """A member falls behind the other members' logs, and recovers from a snapshot.
 

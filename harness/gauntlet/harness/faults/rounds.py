@@ -16,8 +16,11 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
+from gauntlet.harness.faults.application import AppKill
+from gauntlet.harness.faults.fault import APPLICATION
 from gauntlet.harness.faults.outages import OUTAGES
 from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
+from gauntlet.harness.faults.registry import ChosenFaults
 from gauntlet.harness.faults.triggered import CompactWhileAway, HoldWatch, Triggered
 
 FIRST_QUIET: Final = 1.5  # seconds for the copies to show their habits
@@ -25,6 +28,19 @@ BETWEEN: Final = 20.0  # seconds of drawn faults between two rounds
 ALONE: Final = 2.0  # the same of quiet, where there are none
 BEFORE_HOLD: Final = 2.0  # seconds in which a copy can close an earlier gap by itself
 BETWEEN_OUTAGES: Final = 200  # phases, which take about ten minutes
+
+
+def with_triggered_faults(
+    drawn: FaultPlan, chosen: ChosenFaults, members: Sequence[str], capabilities: Collection[str]
+) -> FaultPlan:
+    """Adds the triggered faults among the chosen ones to a schedule that was drawn from the others."""
+    triggered = [kind for kind in chosen if issubclass(kind, Triggered)]
+    # A command that passes the group's other faults need not survive an outage, so those must be named.
+    unnamed = (kind.name() for kind in triggered if kind in OUTAGES and kind.name() not in chosen.named)
+    if APPLICATION in capabilities:
+        left_out = {name: f"{name} needs to be named in --faults" for name in unnamed}
+        drawn = replace(drawn, refused={**drawn.refused, **left_out})
+    return with_rounds(drawn, triggered, members, capabilities, AppKill in chosen)
 
 
 def with_rounds(

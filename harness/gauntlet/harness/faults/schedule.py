@@ -1,70 +1,33 @@
-"""Carries out a plan: starts and heals each fault in its time, and writes down what happened.
+"""Carries out a plan: has each fault injected in its time.
 
 Rules:
-1. A fault's record spans from before it was started until after it was healed; `served_ns` is when every
-   member served again after all faults of its phase.
-2. Whatever happens - an error, a cancelled run, Ctrl-C - every fault that began is healed, and the links are
-   read back to be plain.
-3. After each phase the cluster gets a deadline to serve again; the next one begins when it does.
-4. A fault that is refused when its time comes is recorded with the reason and has no span.
-5. Whether a fault was applied and whether it took effect are two things; it is for the verdict to count.
-6. A fault that cannot heal under another (`Fault.heals_after`) lasts until that is over.
-7. Once `over` is set no fault begins, and those in force end as if their time were up.
-8. No phase begins while `may_begin` is clear.
-9. A `punctual` schedule begins no fault that cannot end within the plan's duration, once one has taken
+1. A phase begins when the cluster serves again after the one before, and not while `may_begin` is clear.
+2. A `punctual` schedule begins no fault that cannot end within the plan's duration, once one has taken
    effect. A kind that is `owed` gets its first turn all the same.
-10. No fault begins while a user's command is being undone. An `undo` that fails is tried again while the
-    load goes on, and for at least the time of a recovery. Then the schedule breaks off, and the rest is left
-    to `keep_undoing`.
-11. The replacement of a hung Toxiproxy is recorded with the faults of its phase (replacements.py).
-12. A fault through a shell lasts as planned from when it is in force, because a login can take longer.
-13. A named fault that has not taken effect yet, and that was refused or overlapped others, gets one more turn
-    right after its phase, alone.
+3. A named fault that has not taken effect yet, and that was refused or overlapped others, gets one more turn
+   right after its phase, alone.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
+from collections.abc import Callable, Collection, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import replace
 from itertools import chain
-from typing import Any, Protocol
+from typing import Any
 
-from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.faults.command import Command, not_undone
-from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant, ignored_causes
+from gauntlet.harness.faults.fault import FaultContext, as_meant
+from gauntlet.harness.faults.injector import Injector
 from gauntlet.harness.faults.legacy import also_with_target
-from gauntlet.harness.faults.plan import SECOND_TURN, FaultPlan, HeldFault, Phase, PlannedFault
-from gauntlet.harness.faults.replacements import Replacements
-from gauntlet.harness.faults.shell.faults import ShellFault
-from gauntlet.harness.targets.base import TargetError
-from gauntlet.harness.targets.power import stops_of
-from gauntlet.harness.text.redaction import redact_json
-from gauntlet.harness.tools.tasks import ended, shielded
-from gauntlet.harness.tools.watchdog import retry_pauses
+from gauntlet.harness.faults.plan import SECOND_TURN, FaultPlan, Phase, PlannedFault
+from gauntlet.harness.faults.record import Clock, Writer
 
-_HEALING = 2.0  # seconds that it may take
-_HEAL_TRIES = 3
-_LOOK_AGAIN = 0.05
 _BEFORE_A_SECOND_TURN = 0.5  # seconds of quiet
 _LAST_QUIET = 1.5  # seconds, of a drawn plan that has taken longer than its duration
 
-Inject = Callable[[PlannedFault, FaultContext], "asyncio.Task[None]"]
 
-
-class Clock(Protocol):
-    def ns(self) -> int:
-        """Nanoseconds since the run began."""
-
-
-class Writer(Protocol):
-    def write(self, value: dict[str, Any]) -> None: ...
-
-    def flush(self) -> None: ...
-
-
-class Schedule:
+class Schedule(Injector):
     @also_with_target
     def __init__(
         self,
@@ -74,50 +37,17 @@ class Schedule:
         recovery: float = 30.0,
     ) -> None:
         """recovery: seconds that the cluster has to serve again after each phase."""
+        super().__init__(context, writer, recovery)
         self.plan = plan
-        self.records: list[dict[str, Any]] = []
-        self.recovered_ns: int | None = None  # when every member last served again after a phase
         self.before_last_heal: Callable[[], None] = lambda: None  # if that fault took effect
-        self.after_phase: Callable[[Sequence[dict[str, Any]]], None] = lambda _records: None
         self.around_phase: Callable[[Sequence[dict[str, Any]]], AbstractAsyncContextManager[object]]
         self.around_phase = nullcontext  # gets `records`
-        self.load_goes_on: Callable[[], bool] = lambda: False
-        self.from_outside: Callable[[], list[dict[str, Any]]] = list  # faults of others that go on now
         self.punctual = False
         self.owed: Collection[str] = ()  # names of faults
         self.ends_with_a_fault = False  # then the last quiet between faults gives way to them
-        self.over: asyncio.Event | None = None
         self.phase: Phase | None = None  # from its start until its records are written
         self.may_begin = asyncio.Event()
         self.may_begin.set()
-        self._undoing: list[Command] = []  # those whose `undo` has begun, and has not succeeded
-        self._context = context
-        self._target = context.target
-        self._writer = writer
-        self._recovery = recovery
-        self._active: dict[str, Fault] = {}
-        self._begun: dict[str, int] = {}  # ns, by the ID of an active fault
-        self._written = 0  # of the records
-        self._replacements = Replacements(context)
-
-    @property
-    def active(self) -> list[str]:
-        """What is in force now, for people: `m1 and m2 cut apart`."""
-        return [_words(fault) for fault in list(self._active.values())]  # displays ask from their thread
-
-    def not_undone(self) -> list[str]:
-        """Returns a sentence for each member whose `undo` has not succeeded, with its repair."""
-        return [sentence for fault in self._undoing for sentence in not_undone(fault)]
-
-    def unwritten(self, now: int) -> list[dict[str, Any]]:
-        """The records that the writer has not got yet, as if the faults in force ended now."""
-        self.records += self._replacements.new_records(now)
-        return [*self.records[self._written :], *self.in_force(now), *self.from_outside()]
-
-    def in_force(self, now: int) -> list[dict[str, Any]]:
-        """Returns the records of its faults that have not been healed, as if they ended now."""
-        cut = {"applied": True, "took_effect": False, "cut short": True}
-        return [_record(fault, self._begun[fault.id], now, cut) for fault in self._active.values()]
 
     async def run(self, clock: Clock, extensions: Iterable[FaultPlan] = (), endless: bool = False) -> None:
         """Returns when all faults are healed and the cluster serves; else TargetError or ToxiproxyError.
@@ -149,7 +79,7 @@ class Schedule:
         return True
 
     def _second_turns(self, phase: Phase) -> list[PlannedFault]:
-        """Returns the turns that rule 13 adds for those faults of the phase that have ended."""
+        """Returns the turns that rule 3 adds for those faults of the phase that have ended."""
         turns: dict[str, PlannedFault] = {}
         for planned in phase.faults:
             if planned.name not in self.plan.named:
@@ -189,231 +119,16 @@ class Schedule:
         )
         return Phase(quiet if faults else 0.0, faults)
 
-    async def _wait(self, seconds: float) -> bool:
-        """False if the schedule is over."""
-        if self.over is None:
-            return await asyncio.sleep(seconds, True)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                await self.over.wait()
-        return not self.over.is_set()
-
-    async def _until(self, clock: Clock, moment: int) -> bool:
-        return await self._wait(max(0.0, (moment - clock.ns()) / 1e9))
-
     async def _phase(self, phase: Phase, clock: Clock) -> None:
         self.phase = phase
-        async with self.one_phase(clock) as inject:
-            tasks = [inject(planned, self._context) for planned in phase.faults]
-            await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
-
-    @asynccontextmanager
-    async def one_phase(self, clock: Clock) -> AsyncIterator[Inject]:
-        """Gives what carries a fault out, with its times counted from then. Faults that are still in force at
-        the end are cut short. The records are written when it is over, however it ends."""
-        first = len(self.records)
-        running: dict[asyncio.Task[None], PlannedFault] = {}
-
-        def inject(planned: PlannedFault, context: FaultContext) -> asyncio.Task[None]:
-            task = asyncio.create_task(self._one(planned, context, clock, clock.ns(), running))
-            running[task] = planned
-            return task
-
         try:
-            try:
-                yield inject
-            finally:
-                try:
-                    await shielded(self._end(list(running)))
-                finally:
-                    self.records += self._replacements.new_records(clock.ns())
-            if running:
-                await self._target.wait_healthy(self._recovery)
-                self.recovered_ns = clock.ns()
-            for record in self.records[first:]:
-                record["served_ns"] = self.recovered_ns
-            self.after_phase(self.records[first:])
+            async with self.one_phase(clock) as inject:
+                tasks = [inject(planned, self._context) for planned in phase.faults]
+                await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
         finally:
-            for record in self.records[first:]:
-                self._writer.write(redact_json(record))
-            self._writer.flush()
-            self._written, self.phase = len(self.records), None
+            self.phase = None
 
-    async def _end(self, tasks: Sequence[asyncio.Task[None]]) -> None:
-        """Every fault that began is healed afterwards, or this raises."""
-        await ended(*tasks)
-        for task in tasks:
-            if not task.cancelled():
-                task.result()
-        problems = await self._target.links.unclean() if self._target.has_links else []
-        problems += [_words(fault) for fault in self._undoing]
-        if problems:
-            raise TargetError(f"not everything was healed: {'; '.join(problems)}")
-
-    async def _one(
-        self,
-        planned: PlannedFault,
-        context: FaultContext,
-        clock: Clock,
-        begin: int,
-        phase: Mapping[asyncio.Task[None], PlannedFault],
-    ) -> None:
-        if not await self._until(clock, begin + int(planned.start * 1e9)):
-            return
-        while self._undoing:
-            if not self._active.keys() & {fault.id for fault in self._undoing}:  # they were given up
-                return
-            if not await self._wait(_LOOK_AGAIN):
-                return
-            begin = clock.ns() - int(planned.start * 1e9)  # so that it lasts as long as was planned
-        fault = planned.fault(planned.id, planned.params, context)
-        start = clock.ns()
-        evidence: dict[str, Any] = {"applied": False, "took_effect": False}
-        self._active[planned.id], self._begun[planned.id] = fault, start
-        try:
-            await fault.start()
-            evidence["applied"] = True
-            if isinstance(fault, ShellFault):
-                begin = clock.ns() - int(planned.start * 1e9)
-            if isinstance(planned, HeldFault):
-                await planned.hold(fault)
-            else:
-                await self._until(clock, begin + int(planned.end * 1e9))
-            while outlasted := _outlasted(planned.fault, phase, (clock.ns() - begin) / 1e9):
-                await asyncio.wait(outlasted)
-            evidence["took_effect"] = await fault.took_effect()
-            final = next((each.faults for each in reversed(self.plan.phases) if each.faults), ())
-            last = planned in final and sum(not task.done() for task in phase) == 1
-            if last and evidence["took_effect"] and not self._second_turns(Phase(0.0, final)):
-                self.before_last_heal()
-        except Refused as refusal:
-            evidence["refused"] = str(refusal) or "it gave no reason"
-        except asyncio.CancelledError:
-            evidence["cut short"] = True
-            raise
-        except HarnessError as error:
-            evidence["error"] = str(error)
-            raise
-        finally:
-            if isinstance(fault, Command):
-                await self._undo(fault, clock, start, evidence)
-            else:
-                await shielded(self._heal(fault, clock, start, evidence))
-
-    async def _heal(self, fault: Fault, clock: Clock, start: int, evidence: dict[str, Any]) -> None:
-        try:
-            for attempt in range(1, _HEAL_TRIES + 1):
-                try:
-                    await fault.heal()
-                    break
-                except HarnessError as error:
-                    if attempt == _HEAL_TRIES:
-                        evidence["error"] = f"not healed: {error}"
-                        raise
-                    await asyncio.sleep(0.2)
-        finally:
-            self._close_record(fault, clock, start, evidence)
-
-    async def _undo(self, fault: Command, clock: Clock, start: int, evidence: dict[str, Any]) -> None:
-        cut_short = "cut short" in evidence
-        deadline = clock.ns() + 1e9 * (_HEALING if cut_short else self._recovery)
-        self._undoing.append(fault)
-        try:
-            await self._retry(fault, lambda: clock.ns() < deadline or (not cut_short and self.load_goes_on()))
-        except HarnessError as error:
-            earlier = evidence.get("error")  # why `do` failed, which may be why `undo` does
-            evidence["error"] = "; ".join(filter(None, [earlier, f"not healed: {error}"]))
-            if earlier:
-                raise TargetError(f"{earlier}; {error}") from error
-            raise
-        finally:
-            self._close_record(fault, clock, start, evidence)
-
-    async def _retry(self, fault: Command, may_retry: Callable[[], bool]) -> None:
-        """Cancelling it ends the pause between two tries, but not a try."""
-
-        async def undo() -> None:
-            await fault.heal()
-            self._undoing.remove(fault)
-
-        for pause in retry_pauses():
-            try:
-                await shielded(undo())
-                break
-            except HarnessError:
-                if not may_retry():
-                    raise
-            await asyncio.sleep(pause)
-
-    async def keep_undoing(self) -> None:
-        """Tries the `undo` commands that the schedule has given up, until all have succeeded."""
-        async with asyncio.TaskGroup() as tasks:
-            for fault in self._undoing:
-                tasks.create_task(self._retry(fault, lambda: True))
-
-    def _close_record(self, fault: Fault, clock: Clock, start: int, evidence: Mapping[str, Any]) -> None:
-        del self._active[fault.id], self._begun[fault.id]
-        if self._context.reserved.get(fault.changes) == fault.id:
-            del self._context.reserved[fault.changes]
-        self.records.append(_record(fault, start, clock.ns(), evidence))
-
-
-def _record(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> dict[str, Any]:
-    def ns(moment: float | None) -> int | None:
-        """`end` is now."""
-        return None if moment is None else end - round((asyncio.get_running_loop().time() - moment) * 1e9)
-
-    meant = as_meant(fault)
-    record = {
-        "id": fault.id,
-        "name": fault.name(),
-        "kind": fault.kind,
-        "about": fault.about(),
-        "words": _words(fault),
-        "start_ns": start,
-        "end_ns": start if "refused" in evidence else end,
-        "targets": fault.links or fault.members,
-        "measured": meant.measured,
-        "files": meant.files,
-        "paused": fault.paused,
-        "effects": None if (declared := meant.declared()) is None else [str(each) for each in declared],
-        "spans": {member: list(map(ns, span)) for member, span in meant.spans.items()},
-        "only_holds": fault.only_holds,
-        "keeps_leader": fault.keeps_leader,
-        "noticeable": fault.noticeable,
-        "checks": list(fault.checks),
-        "restarts": fault.takes_down and not (fault.only_holds or fault.paused),
-        "params": dict(fault.params),
-        "evidence": {**evidence, "proof": "; ".join(fault.proof)},
-    }
-    held = fault.members if fault.takes_down else []
-    stops = [
-        {"member": name, "start_ns": ns(stopped), "end_ns": ns(continued)}
-        for name in held
-        if name in fault.target.members
-        for stopped, continued in stops_of(fault.target.members[name])
-        if (ns(continued) or 0) > start
-    ]
-    if stops:
-        record["stops"] = stops
-    if ignored := ignored_causes(fault):
-        record["ignored"] = ignored
-    return record
-
-
-def _outlasted(
-    fault: type[Fault], phase: Mapping[asyncio.Task[None], PlannedFault], now: float
-) -> list[asyncio.Task[None]]:
-    """What keeps it from healing, so many seconds into the phase. No two wait for each other."""
-    return [
-        task
-        for task, other in phase.items()
-        if other.fault.kind in fault.heals_after and fault.kind not in other.fault.heals_after
-        if other.start < now + _HEALING and not task.done()
-    ]
-
-
-def _words(fault: Fault) -> str:
-    """Its name, while it is not known who is meant."""
-    known = fault.members or "members" not in fault.params
-    return fault.words() if known else fault.name()
+    def _before_healing_the_last(self, planned: PlannedFault) -> None:
+        final = next((phase.faults for phase in reversed(self.plan.phases) if phase.faults), ())
+        if planned in final and not self._second_turns(Phase(0.0, final)):
+            self.before_last_heal()

@@ -20,6 +20,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.admin import KEY
 from gauntlet.harness.faults.administrator import Administrator
+from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import APPLICATION, Causes, Fault, Refused
 from gauntlet.harness.targets.base import PEER_NETWORK
 from gauntlet.harness.targets.capabilities import Capabilities
@@ -38,6 +39,7 @@ BATCH: Final = 1000  # revisions that etcd sends to a watcher at a time
 _LOOK_AGAIN: Final = 0.01
 
 
+@declares(triggered=True)
 class Triggered(Fault):
     kind = "client"
     needs = APPLICATION

@@ -19,7 +19,8 @@ from typing import Any, Final
 
 from gauntlet.harness.engine.epochs import count_epochs
 from gauntlet.harness.engine.stimuli import faults_named
-from gauntlet.harness.faults import Command, known_faults, make_plan, parse_faults
+from gauntlet.harness.faults import known_faults, make_plan, parse_faults
+from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.episode import Episode
 from gauntlet.harness.faults.outages import OUTAGES
 from gauntlet.harness.faults.recovery import SnapshotRecovery
@@ -226,7 +227,9 @@ def has_episodes(seed: int, target: str, given: Mapping[str, Any]) -> bool:
 
 def commanded(faults: str, shell: str = "") -> bool:
     """Do commands of the user's, or the user's shell, break the cluster? Then all runs have the same one."""
-    return any(issubclass(kind, Command) or (shell and kind in BY_SHELL) for kind in parse_faults(faults))
+    return any(
+        declaration_of(kind).runs_commands or (shell and kind in BY_SHELL) for kind in parse_faults(faults)
+    )
 
 
 def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[Sequence[str]]) -> Plan:
@@ -318,7 +321,7 @@ def _faults(random: Random, there: Target, severe: str) -> str:
     possible = [
         name
         for name, kind in known_faults().items()
-        if kind.refusal(capabilities, there.member_names) is None and not issubclass(kind, Command)
+        if kind.refusal(capabilities, there.member_names) is None and not declaration_of(kind).runs_commands
     ]
     chosen: list[str] = []
     if severe:

@@ -10,17 +10,13 @@ from typing import Any, Self
 from gauntlet.checkers.registry import find as find_check
 from gauntlet.harness.engine.needs import needs_of_fault
 from gauntlet.harness.errors import ScenarioError
+from gauntlet.harness.faults.declaration import declaration_of, is_built_in
 from gauntlet.harness.faults.fault import Fault, Refused
-from gauntlet.harness.faults.legacy import for_cluster_of
-from gauntlet.harness.faults.machine import AT_ONCE, Power
-from gauntlet.harness.faults.plan_file import kind_of, params_of
-from gauntlet.harness.faults.shell.faults import when_named
+from gauntlet.harness.faults.request import FaultRequest, allowed_kind, request
 from gauntlet.harness.faults.toxic import ClientToxic, PeerToxic
 from gauntlet.harness.provision.cluster import lacks
 from gauntlet.harness.scenario.session import Session
 from gauntlet.harness.toxiproxy.toxics import InvalidToxic, check_attributes, check_stream, check_toxicity
-
-Choice = tuple[type[Fault], dict[str, Any]]  # a fault with its parameters
 
 
 class FaultBlock:
@@ -29,7 +25,7 @@ class FaultBlock:
     At the end of the outermost block, the test waits until every member serves again.
     """
 
-    def __init__(self, session: Session, choose: Callable[[], Awaitable[Choice]]) -> None:
+    def __init__(self, session: Session, choose: Callable[[], Awaitable[FaultRequest]]) -> None:
         self._session, self._choose = session, choose
         self._fault: Fault | None = None
         self._is_open = self._was_entered = False
@@ -57,10 +53,10 @@ class FaultBlock:
     async def _begin(self) -> None:
         if self._is_open:
             raise ScenarioError("this fault is in force already")
-        await self._session.see_through(self._start(*await self._choose()))
+        await self._session.see_through(self._start(await self._choose()))
 
-    async def _start(self, kind: type[Fault], params: dict[str, Any]) -> None:
-        self._fault = await begin(self._session, kind, params)
+    async def _start(self, asked: FaultRequest) -> None:
+        self._fault = await begin(self._session, asked)
         self._is_open = True
 
     async def _end(self) -> None:
@@ -104,12 +100,12 @@ class FaultBlock:
             await self._session.perform("fault", self._end)
 
 
-async def begin(session: Session, kind: type[Fault], params: dict[str, Any]) -> Fault:
+async def begin(session: Session, asked: FaultRequest) -> Fault:
     """Starts a fault. Raises ScenarioError if the moment does not allow it."""
     try:
-        return await session.blocks.begin(kind, params)
+        return await session.blocks.begin(asked)
     except Refused as refusal:
-        raise ScenarioError(f"{kind.name()} was refused: {refusal}") from refusal
+        raise ScenarioError(f"{asked.kind.name()} was refused: {refusal}") from refusal
 
 
 async def choose_fault(
@@ -118,23 +114,18 @@ async def choose_fault(
     members: Sequence[str],
     given: Mapping[str, Any],
     random: Random,
-) -> Choice:
+) -> FaultRequest:
     """Returns the fault that a test has named, and draws the parameters that it has left out."""
-    if isinstance(fault, str):
-        fault = kind_of(fault, given)
-    elif not (isinstance(fault, type) and issubclass(fault, Fault)):
-        raise ScenarioError(f"a fault is a name or a subclass of Fault, not {fault!r}")
     if given.keys() & {"seconds", "start"}:
         raise ScenarioError("a fault lasts as long as its block: call `sleep` in it")
-    names = list(session.target.members)
-    kind = for_cluster_of(len(names), when_named(fault, session.target.capabilities))
-    _require(session, kind)
+    target, kind = session.target, _ready_for(session, fault, given)
     if members:
         given = {**given, "members": await session.resolve(*members)}
-    params = params_of(kind, given, names, random)
-    if kind is Power and "syncs" not in given and not await session.may_get_writes():
-        params["syncs"] = AT_ONCE  # waiting for a sync would only let the store save the test's last write
-    return kind, params
+    when_idle = declaration_of(kind).when_idle if is_built_in(kind) else {}
+    asked = request(kind, given, list(target.members), target.capabilities, random)
+    if when_idle.keys() - given.keys() and not await session.may_get_writes():
+        asked.params.update({**when_idle, **given})
+    return asked
 
 
 async def choose_toxic(
@@ -144,19 +135,18 @@ async def choose_toxic(
     attributes: Mapping[str, int],
     stream: str,
     toxicity: float,
-) -> Choice:
+) -> FaultRequest:
     """Returns the fault that puts this toxic on the link to one member, or between two."""
     if len(members) not in (1, 2):
         raise ScenarioError(
             "a toxic takes one member, for the link of its clients, or two for one between them"
         )
-    kind = ClientToxic if len(members) == 1 else PeerToxic
-    _require(session, kind)
+    kind = _ready_for(session, ClientToxic if len(members) == 1 else PeerToxic, {})
     names = await session.resolve(*members)
     if len(set(names)) < len(names):
         raise ScenarioError(f"there is no link from {names[0]} to itself")
     try:
-        return kind, {
+        params = {
             "members": names,
             "type": type,
             "attributes": check_attributes(type, attributes),
@@ -165,14 +155,15 @@ async def choose_toxic(
         }
     except InvalidToxic as error:
         raise ScenarioError(str(error)) from error
+    return FaultRequest(kind, params)
 
 
-def _require(session: Session, kind: type[Fault]) -> None:
-    """Raises ScenarioError unless this cluster allows the fault, and was started with what it needs."""
+def _ready_for(session: Session, fault: str | type[Fault], given: Mapping[str, Any]) -> type[Fault]:
+    """Returns the fault's class, if this cluster allows it and was started with what it needs."""
     target = session.target
-    if refusal := kind.refusal(target.capabilities, list(target.members)):
-        raise ScenarioError(refusal)
+    kind = allowed_kind(fault, given, list(target.members), target.capabilities)
     if lacking := lacks(target, needs_of_fault(kind)):
         raise ScenarioError(f"{kind.name()} {lacking}; name it among the `faults` of the test's mark")
     for name in kind.checks:
         find_check(name)
+    return kind

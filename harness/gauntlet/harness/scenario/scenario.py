@@ -17,8 +17,9 @@ from gauntlet.harness.engine.connecting.application import Application
 from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.engine.prepare import why_no_relay
 from gauntlet.harness.errors import ScenarioError
+from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import Fault
-from gauntlet.harness.faults.process import Kill
+from gauntlet.harness.faults.request import FaultRequest
 from gauntlet.harness.faults.resize import AddMember, RemoveMember
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
@@ -26,7 +27,7 @@ from gauntlet.harness.run import RunResult
 from gauntlet.harness.runner.drivers import Driver
 from gauntlet.harness.scenario import snapshots
 from gauntlet.harness.scenario.client import RecordedClient
-from gauntlet.harness.scenario.fault_block import Choice, FaultBlock, begin, choose_fault, choose_toxic
+from gauntlet.harness.scenario.fault_block import FaultBlock, begin, choose_fault, choose_toxic
 from gauntlet.harness.scenario.session import WAIT_SECONDS, Session
 from gauntlet.harness.scenario.verbs import Async, Mode, Sync, Verbs, verb
 from gauntlet.harness.targets import PROCESS, Target
@@ -176,7 +177,7 @@ class Scenario(Verbs[Mode]):
             partial(choose_toxic, self._session, members, type, attributes or {}, stream, toxicity)
         )
 
-    def _block(self, choose: Callable[[], Awaitable[Choice]]) -> FaultBlock:
+    def _block(self, choose: Callable[[], Awaitable[FaultRequest]]) -> FaultBlock:
         self._blocks.append(block := FaultBlock(self._session, choose))
         return block
 
@@ -204,7 +205,7 @@ class Scenario(Verbs[Mode]):
         if not (target.can(PROCESS) and target.members[name].peer_url):
             raise ScenarioError(f"members of {target.spec.short} cannot be removed")
         for fault in session.blocks.in_force:
-            heals_without_it = isinstance(fault, Kill) or (fault.links and not fault.takes_down)
+            heals_without_it = declaration_of(type(fault)).kills or (fault.links and not fault.takes_down)
             if name in fault.members and not heals_without_it:
                 raise ScenarioError(f"{name} cannot be removed before {fault.name()} has ended")
         await session.see_through(self._resize(RemoveMember, name))
@@ -212,7 +213,7 @@ class Scenario(Verbs[Mode]):
 
     async def _resize(self, kind: type[Fault], member: str) -> None:
         session, live = self._session, self._session.live
-        fault = await begin(session, kind, {"members": [member]})
+        fault = await begin(session, FaultRequest(kind, {"members": [member]}))
         try:
             await live.follow_members()
         finally:

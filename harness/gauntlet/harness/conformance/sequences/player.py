@@ -22,8 +22,9 @@ from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.faults.fault import Fault, Refused
 from gauntlet.harness.faults.machine import Power
 from gauntlet.harness.faults.network import Isolate
-from gauntlet.harness.faults.plan_file import params_of
 from gauntlet.harness.faults.process import Kill, Restart
+from gauntlet.harness.faults.registry import FaultSpecError
+from gauntlet.harness.faults.request import request as request_fault
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.transport import http as http1
@@ -275,14 +276,16 @@ class Player:
         raise Refused("it did not take over")
 
     async def _begin(self, kind: type[Fault], members: Sequence[str]) -> Fault:
-        names = list(self._target.members)
-        if refusal := kind.refusal(self._target.capabilities, names):
-            raise Refused(refusal)
         given: dict[str, Any] = {"members": list(members)}
         if kind is Power and not self._target.spec.features.virtual_time:
             given["again"] = -1  # no client writes during the second loss
-        params = params_of(kind, given, names, self._random)
-        return await self._blocks.begin(kind, params)
+        try:
+            asked = request_fault(
+                kind, given, list(self._target.members), self._target.capabilities, self._random
+            )
+        except FaultSpecError as error:
+            raise Refused(str(error)) from error
+        return await self._blocks.begin(asked)
 
     async def _end(self, fault: Fault) -> None:
         await self._blocks.end(fault)

@@ -36,7 +36,7 @@ from gauntlet.harness.engine.fault_choice import possible
 from gauntlet.harness.engine.load.usage import Usage
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder
-from gauntlet.harness.faults.application import AppCut
+from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import ROOT, FaultContext
 from gauntlet.harness.faults.triggered import PATIENCE
 from gauntlet.harness.records.rundir import RunDirectory
@@ -106,7 +106,7 @@ class Application:
         self._copies += (process(name, n, plan.application) for n, name in enumerate(plan.copy_names, 1))
         for name, command in ((WRITER, plan.writer), (VERIFIER, plan.verify)):
             self._helpers |= {name: process(name, 0, ("sh", "-c", command))} if command else {}
-        if any(issubclass(kind, AppCut) for kind in possible(plan, self._run.faults)):
+        if any(declaration_of(kind).copy_links for kind in possible(plan, self._run.faults)):
             log = log_of(self._directory.path, "toxiproxy")
             self._links = await stack.enter_async_context(
                 own_links(self._copies, self._members, plan.toxiproxy, log, self._say)

@@ -22,12 +22,12 @@ from typing import Any, Final
 from gauntlet.harness.engine import stimuli
 from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.base import Nemesis
-from gauntlet.harness.faults import FaultContext
+from gauntlet.harness.faults import FaultContext, aiming
+from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.episode import FAIL, FOLLOWER, LEADER, OTHER, Episode, Fail, Trap
+from gauntlet.harness.faults.injector import Inject
 from gauntlet.harness.faults.plan import PlannedFault
-from gauntlet.harness.faults.process import Kill, Pause, Restart, until_it_serves
-from gauntlet.harness.faults.recovery import SnapshotRecovery
-from gauntlet.harness.faults.schedule import Inject
+from gauntlet.harness.faults.process import until_it_serves
 from gauntlet.harness.records.schema import Played
 from gauntlet.harness.tools.tasks import ended, raise_errors, wait_until
 from gauntlet.workloads.maintenance import Maintenance
@@ -172,11 +172,11 @@ class Episodes(Nemesis):
         seconds = hold
         for name in episode.do:
             kind = self._faults.get(name)
-            if kind and issubclass(kind, Kill):
+            if kind and declaration_of(kind).kills:
                 break
             seconds += self._patience(name)
             if kind and kind.only_holds:  # as a pause, which outlasts the trap
-                seconds += self._election * max(stimuli.ELECTIONS)
+                seconds += self._election * max(aiming.ELECTIONS)
         return seconds
 
     def _patience(self, action: str) -> float:
@@ -191,8 +191,7 @@ class Episodes(Nemesis):
             return inject(PlannedFault(next(self._ids), Fail, 0.0, 0.0, params), context)
         if kind is None and self._random.random() < ELSEWHERE:
             member = self._random.choice(list(self._members))
-        # The stimulus may hold the member. Two faults of one disk would mend each other's damage.
-        if played.sprung and kind and issubclass(kind, (Kill, Pause, Restart, SnapshotRecovery)):
+        if played.sprung and kind and declaration_of(kind).takes_held_members:  # the stimulus may hold it
             context = replace(context, down=context.down - {member})
         return self._begin(name, member, inject, context, at_once=episode.stimulus in self._faults)
 
@@ -204,7 +203,7 @@ class Episodes(Nemesis):
             return self._beside(self._take(name, member))
         others = [other for other in self._members if other != member]
         members = [member, *self._random.sample(others, len(others))]
-        planned = stimuli.aimed(kind, next(self._ids), members, self._random, self._election)
+        planned = aiming.aimed(kind, next(self._ids), members, self._random, self._election)
         crashes = kind.takes_down and not kind.only_holds
         return inject(replace(planned, end=0.0) if at_once and crashes else planned, context)
 

@@ -22,7 +22,7 @@ from gauntlet.harness.faults.shell.connection import Shell, filled
 from gauntlet.harness.faults.shell.hold import Hold, Steps
 from gauntlet.harness.faults.shell.machine import Machine, Wanted, survey
 from gauntlet.harness.records.examination import ListedMember
-from gauntlet.harness.targets.base import COMMANDS, SHELL, TargetError, examination_of
+from gauntlet.harness.targets.base import SHELL, TargetError, examination_of
 
 if TYPE_CHECKING:
     from gauntlet.harness.faults.quorum import Roll
@@ -254,6 +254,6 @@ BY_SHELL: Final[Mapping[type[Fault], type[Fault]]] = {
 }
 
 
-def when_named(kind: type[Fault], capabilities: Iterable[str]) -> type[Fault]:
-    """Returns what a fault that the user has named is on a target with these capabilities."""
-    return BY_SHELL.get(kind, kind) if COMMANDS in capabilities else kind
+def by_shell(kind: type[Fault]) -> type[Fault]:
+    """Returns what a fault that the user has named is on an external cluster."""
+    return BY_SHELL.get(kind, kind)

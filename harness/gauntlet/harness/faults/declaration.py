@@ -1,0 +1,60 @@
+"""What a built-in fault declares to the harness, beyond the public attributes of `Fault`.
+
+    @declares(short_log=True)
+    class TornFile(Damaging): ...
+
+A subclass inherits the declaration. It is one private record, so that users' subclasses lose no name to it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, TypeVar
+
+Kind = TypeVar("Kind", bound=type)
+
+_ATTRIBUTE: Final = "_gauntlet_declaration"
+
+
+@dataclass(frozen=True, slots=True)
+class Declaration:
+    links: Collection[str] = ()
+    """The kinds of links that it breaks, beyond those that its `needs` implies."""
+    short_log: bool = False
+    """Whether members have to keep a short log, so that they write and send snapshots."""
+    few_files: bool = False
+    """Whether members have to start with a low limit of open files."""
+    copy_links: bool = False
+    """Whether each copy of the run's command needs links of its own."""
+    names_a_copy: bool = False
+    """Whether its parameter `copy` names a copy of the run's command."""
+    triggered: bool = False
+    """Whether the command's traffic decides its moment."""
+    runs_commands: bool = False
+    """Whether it runs a user's own commands."""
+    kills: bool = False
+    """Whether it begins by ending its members' processes without warning."""
+    takes_held_members: bool = False
+    """Whether it can hit a member that another fault holds. Two faults of one disk cannot, because they
+    would repair each other's damage."""
+    when_idle: Mapping[str, Any] = field(default_factory=dict)
+    """Parameters to use in place of the drawn ones while nobody writes."""
+
+
+def declaration_of(kind: type) -> Declaration:
+    return getattr(kind, _ATTRIBUTE, None) or Declaration()
+
+
+def declares(**fields: Any) -> Callable[[Kind], Kind]:
+    """Returns a class decorator that sets these fields of the fault's `Declaration`."""
+
+    def declare(kind: Kind) -> Kind:
+        setattr(kind, _ATTRIBUTE, replace(declaration_of(kind), **fields))
+        return kind
+
+    return declare
+
+
+def is_built_in(kind: type) -> bool:
+    return kind.__module__.startswith(f"{__package__}.")

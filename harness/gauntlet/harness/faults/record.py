@@ -1,0 +1,70 @@
+"""The line of faults.jsonl for a fault that the run has injected."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any, Protocol
+
+from gauntlet.harness.faults.fault import Fault, as_meant, ignored_causes
+from gauntlet.harness.targets.power import stops_of
+
+
+class Clock(Protocol):
+    def ns(self) -> int:
+        """Nanoseconds since the run began."""
+
+
+class Writer(Protocol):
+    def write(self, value: dict[str, Any]) -> None: ...
+
+    def flush(self) -> None: ...
+
+
+def record_of(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> dict[str, Any]:
+    def ns(moment: float | None) -> int | None:
+        """`end` is now."""
+        return None if moment is None else end - round((asyncio.get_running_loop().time() - moment) * 1e9)
+
+    meant = as_meant(fault)
+    record = {
+        "id": fault.id,
+        "name": fault.name(),
+        "kind": fault.kind,
+        "about": fault.about(),
+        "words": words_of(fault),
+        "start_ns": start,
+        "end_ns": start if "refused" in evidence else end,
+        "targets": fault.links or fault.members,
+        "measured": meant.measured,
+        "files": meant.files,
+        "paused": fault.paused,
+        "effects": None if (declared := meant.declared()) is None else [str(each) for each in declared],
+        "spans": {member: list(map(ns, span)) for member, span in meant.spans.items()},
+        "only_holds": fault.only_holds,
+        "keeps_leader": fault.keeps_leader,
+        "noticeable": fault.noticeable,
+        "checks": list(fault.checks),
+        "restarts": fault.takes_down and not (fault.only_holds or fault.paused),
+        "params": dict(fault.params),
+        "evidence": {**evidence, "proof": "; ".join(fault.proof)},
+    }
+    held = fault.members if fault.takes_down else []
+    stops = [
+        {"member": name, "start_ns": ns(stopped), "end_ns": ns(continued)}
+        for name in held
+        if name in fault.target.members
+        for stopped, continued in stops_of(fault.target.members[name])
+        if (ns(continued) or 0) > start
+    ]
+    if stops:
+        record["stops"] = stops
+    if ignored := ignored_causes(fault):
+        record["ignored"] = ignored
+    return record
+
+
+def words_of(fault: Fault) -> str:
+    """Its name, while it is not known who is meant."""
+    known = fault.members or "members" not in fault.params
+    return fault.words() if known else fault.name()
