@@ -163,6 +163,8 @@ class Run:
     """What an application did after each phase of faults, as in members.json."""
     facts: Facts | None = field(default=None, kw_only=True)
     """What is known of the cluster and of each member's settings. A run that is made by hand has none."""
+    stalls: Sequence[tuple[str, int, int]] = field(default=(), kw_only=True)
+    """Which member of Gauntlet's own cluster was silent from when to when, although no fault stopped it."""
     distinct_members: bool = field(default=False, kw_only=True)
     """True if every endpoint of an external cluster led to one member for the whole run, and no two
     endpoints led to the same member. It is false behind a load balancer."""

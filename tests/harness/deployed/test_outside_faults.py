@@ -49,7 +49,7 @@ def observed(monkeypatch, tmp_path):
                 )
             faults.close()
 
-        monkeypatch.setattr(outside, "start_time", start_time)
+        monkeypatch.setattr("gauntlet.harness.targets.examination.sighting.start_time", start_time)
         asyncio.run(main())
         return records
 

@@ -24,6 +24,7 @@ from gauntlet.harness.plan import NotPossible, Plan
 from gauntlet.harness.records.examination import Examination, ListedMember
 from gauntlet.harness.records.schema import FaultRecord, Members
 from gauntlet.harness.targets import TargetError
+from gauntlet.harness.targets.examination import sighting
 from gauntlet.workloads.suites import test_suites
 
 THREE, FIVE = (f"endpoints:{','.join(f'127.0.0.1:{port}' for port in range(1, size + 1))}" for size in (3, 5))
@@ -205,11 +206,11 @@ def test_a_fault_is_refused_exactly_if_only_a_missing_member_costs_the_quorum(si
         return any(2 * len(group) > size and not group & without for group in subsets(ids))
 
     async def is_refused(taken, down):
-        async def call_roll(_target):
+        async def call_roll(_context):
             return Roll(members, ids, set(), {ids[name] for name in ids.keys() - down}, set())
 
         monkeypatch.setattr(quorum, "call_roll", call_roll)
-        fault = type("Fault", (), {"id": "f1", "target": None, "context": FaultContext(None)})
+        fault = Pause("f1", {}, FaultContext(Mock(_gauntlet_election_timeout=None)))
         try:
             await quorum.protect_quorum(fault, list(taken), trust_unseen=False)
         except Refused:
@@ -229,14 +230,19 @@ def test_a_fault_is_refused_exactly_if_only_a_missing_member_costs_the_quorum(si
 def test_a_voter_without_an_endpoint_never_counts_as_up(size, listed, metric, by_command, monkeypatch):
     voters = [ListedMember(id, f"m{id}") for id in range(1, size + 1)]
     seen = {voter.name: Mock(header=pb.ResponseHeader(member_id=voter.id)) for voter in voters[:listed]}
-    peers = {"connected": set(range(size + 1)), "disconnected": set(range(listed + 1)), "absent": None}
-    lookout = AsyncMock(by_endpoint=seen, list_members=AsyncMock(return_value=voters))
+    connected = {"connected": size, "disconnected": listed, "absent": 0}[metric]
+    page = b"".join(
+        b'etcd_network_active_peers{Local="1",Remote="%d"} %d\n' % (id, id <= connected)
+        for id in range(2, size + 1)
+        if connected
+    )
+    observer = Mock(view=Mock(calls=seen, look=AsyncMock(return_value=seen)))
     monkeypatch.setattr(quorum, "PATIENCE_SECONDS", 0)
-    monkeypatch.setattr(quorum, "Lookout", lambda _target: lookout)
+    monkeypatch.setattr(quorum, "listed_members", AsyncMock(return_value=voters))
     monkeypatch.setattr(quorum, "examination_of", lambda _target: Examination())
-    monkeypatch.setattr(quorum, "look_at_all", AsyncMock(return_value=seen))
-    monkeypatch.setattr(quorum, "connected_peers", AsyncMock(return_value=peers[metric]))
-    fault = Pause("f1", {}, FaultContext(Mock(members=seen)))
+    monkeypatch.setattr(sighting, "get_page", AsyncMock(return_value=Mock(body=page)))
+    target = Mock(members=seen, _gauntlet_election_timeout=None)
+    fault = Pause("f1", {}, FaultContext(target, _gauntlet_observer=observer))
     protecting = quorum.protect_quorum(fault, ["m1"], trust_unseen=by_command)
 
     depends_on_others = listed - 1 <= size // 2

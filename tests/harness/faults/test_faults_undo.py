@@ -279,8 +279,9 @@ REPAIR = "freeze was not undone on m1"
 @pytest.mark.integration
 def test_the_last_line_and_cleanup_name_the_repair(target, tmp_path, monkeypatch, capsys, notes):
     monkeypatch.chdir(tmp_path)
-    for name in ("HEALTHY_SECONDS", "FOR_EACH_MEMBER", "UNDO_SECONDS"):
-        monkeypatch.setattr(f"gauntlet.harness.engine.phases.{name}", 0.1)
+    for name in ("RECOVERY_SECONDS", "FOR_EACH_MEMBER", "RECOVERY_TIMEOUTS"):
+        monkeypatch.setattr(f"gauntlet.harness.targets.deadlines.{name}", 0.1)
+    monkeypatch.setattr("gauntlet.harness.engine.load.under_faults.UNDO_SECONDS", 0.1)
     write_plan(tmp_path, f": --password={SECRET}; test -e back && rm frozen")
     assert call(["run", "--target", target, *LOAD, "--seed", "1", "--plan", "plan.toml", "--out", "run"]) == 2
     (note,) = notes.iterdir()
@@ -305,9 +306,11 @@ def test_the_last_line_and_cleanup_name_the_repair(target, tmp_path, monkeypatch
 
 SUITE = """
 import pytest
-from gauntlet.harness.engine import phases
+from gauntlet.harness.engine.load import under_faults
+from gauntlet.harness.targets import deadlines
 
-phases.HEALTHY_SECONDS = phases.FOR_EACH_MEMBER = phases.UNDO_SECONDS = 0.1
+deadlines.RECOVERY_SECONDS = deadlines.FOR_EACH_MEMBER = deadlines.RECOVERY_TIMEOUTS = 0.1
+under_faults.UNDO_SECONDS = 0.1
 
 @pytest.mark.gauntlet(phases="plan.toml", workload="kv", clients=2, rate=50, duration=0.5, seed=1)
 def test_that_expects_no_pass(gauntlet_run):

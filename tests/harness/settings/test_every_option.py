@@ -45,6 +45,7 @@ GROUPS = {
         {
             "mutant": "stale-reads",
             "nodes": 5,
+            "serve_timeout": 90.0,
             "flags": ("--max-txn-ops=200", "--pre-vote=false"),
             "env": ("TZ=UTC",),
             "auth": True,

@@ -57,12 +57,13 @@ def judge_leaders(run: Run, election_ms: int, tally: Tally) -> None:
                 f"leads, in term {term}, and each time another member did too: in the end {successor}, in "
                 f"term {its_term}. An election timeout is at most {election_ms} ms."
             )
-            faults = {
-                cause.fault: None
-                for cause in environment(run).causes
-                if cause.member == member and cause.start <= times[-1] and cause.served >= times[0]
-            }
-            suffered = ({"fault": fault, "member": member} for fault in faults)
+            effects: dict[str, set[str]] = defaultdict(set)
+            for cause in environment(run).causes:
+                if cause.member == member and cause.start <= times[-1] and cause.served >= times[0]:
+                    effects[cause.fault].add(str(cause.effect))
+            suffered = (
+                {"fault": fault, "member": member, "effects": sorted(effects[fault])} for fault in effects
+            )
             label, records = Code.REPLACED_LEADER_DID_NOT_STEP_DOWN, (seen[0], seen[-1], *suffered)
             tally.fail(Finding("leaders", label, text, records, at_ns=times[-1]))
 

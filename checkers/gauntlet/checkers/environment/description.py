@@ -91,6 +91,11 @@ class Environment:
         self.settings = Settings.of(run)
         self.leadership = Leadership(run)
         self.causes = [cause for record in run.faults for cause in causes_of(record)]
+        self.stalls = [
+            Cause(Effect.STALL, member, start, end, end, "a stall", exact=False)
+            for member, start, end in run.stalls
+        ]
+        """Nobody caused these, so they excuse nothing. They can be the circumstances of a known bug."""
         self.own_faults = sum(CARRIED not in record for record in run.faults)  # and no other epoch's
         self._knows_members, self._members = run.knows_members, {each.member for each in run.headers}
         self._windows: dict[tuple[frozenset[Effect], str], Windows] = {}
@@ -139,6 +144,15 @@ class Environment:
                 spans += self.leadership.while_leading(link.peer, _until_reconnected(link))
             self._interruptions[member] = Windows(spans)
         return self._interruptions[member]
+
+    @cached_property
+    def deposed_in_a_stall(self) -> list[Cause]:
+        """The observed stalls of a leader during which another may have taken over."""
+        return [
+            stall
+            for stall in self.stalls
+            if self.leadership.was_deposed(stall.member, stall.start, stall.end)
+        ]
 
     def lost_power(self, start: int, end: int) -> bool:
         """Did every member that the run knows of lose power in that time?"""
@@ -207,7 +221,7 @@ def _until_reconnected(cause: Cause) -> Span:
 def environment(run: Run) -> Environment:
     """Built once, unless a program changes what it is built from."""
     setup = (run.facts, run.flags, run.election_ms, run.knows_members)
-    source = (list(run.faults), run.leader_changes, run.leaders, setup)
+    source = (list(run.faults), run.leader_changes, run.leaders, run.stalls, setup)
     if run.derived.get(Settings) != source:
         run.derived[Settings], run.derived[Environment] = source, Environment(run)
     built: Environment = run.derived[Environment]

@@ -46,6 +46,10 @@ class Effect(StrEnum):
     """Nothing but requests, which are in the history."""
     UNDECLARED = "undeclared"
     """Anything."""
+    DISK_WAIT = "disk-wait"
+    """Beside `STALL`: what it waits for is its disk. Only known bugs ask for this."""
+    OUTPUT_WAIT = "output-wait"
+    """Beside `STALL`: what it waits for is its log output. Only known bugs ask for this."""
 
 
 class Cause(NamedTuple):
@@ -78,6 +82,12 @@ class Cause(NamedTuple):
 _OF_LINKS: Final = {"network": Effect.PARTITION, "client": Effect.CLIENTS}  # by kind
 _OF_MEMBERS: Final = ("network", "process", "recovery", "machine", "admin")
 _BY_NAME: Final = {"clock": Effect.CLOCK, "stalled-disk": Effect.STALL, "stalled-database": Effect.LAG}
+# Earlier releases did not record these effects.
+_WAITS: Final = {
+    "stalled-disk": Effect.DISK_WAIT,
+    "slow-disk": Effect.DISK_WAIT,
+    "unread-log": Effect.OUTPUT_WAIT,
+}
 
 
 def causes_of(record: Mapping[str, Any]) -> Iterator[Cause]:
@@ -101,6 +111,8 @@ def causes_of(record: Mapping[str, Any]) -> Iterator[Cause]:
         whole = whole._replace(declared=False)
         yield whole._replace(deposes=kind != "client" and not record.get("keeps_leader"))
         effects = list(_undeclared(record))
+    if (wait := _WAITS.get(whole.fault)) and wait not in effects:
+        effects.append(wait)
     for effect in effects:
         rate = record.get("params", {}).get("rate", 1) if effect is Effect.CLOCK else 1
         for member, peer in {end: None for target in targets for end in _ends(str(target), effect)}:

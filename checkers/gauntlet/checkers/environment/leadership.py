@@ -85,6 +85,10 @@ class Leadership:
                 parts.append(Span(start, end, span.cause))
         return parts
 
+    def was_deposed(self, member: str, start: int, end: int) -> bool:
+        """Returns whether the member may have led at the start, and have been replaced by the end."""
+        return self.changes.touches(start, end) and bool(self.while_leading(member, Span(start, start)))
+
     def without_progress(self, start: int, end: int) -> Iterator[tuple[int, int]]:
         """The parts of that time in which no write shows that the cluster could commit."""
         first = bisect_left(self._commits, start, key=lambda each: each.call_time_ns)

@@ -14,6 +14,8 @@ from operator import itemgetter
 from typing import Final
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import Explanation
@@ -22,6 +24,7 @@ from porcupine.history import Operation
 _OF_RECIPES: Final = ("lock", "election")
 OF_RESPONSES: Final = ("etcd", "watch", "lease", "auth", "cluster", "responses", "liveness", *_OF_RECIPES)
 """The checks that judge single responses."""
+_AFTER_A_PAUSE: Final = "-after-pause"  # ends the codes of what a deposed leader does as it wakes
 _OF_MEMBERS: Final = ("logs", "members")
 _OF_NO_RESPONSE: Final = (  # or of several, any of which may be the wrong one
     Code.REFUSED_WRITE_APPLIED.id,
@@ -51,7 +54,7 @@ class Accuser:
     that joined later."""
 
     def __init__(self, run: Run, members: Iterable[str] = ()) -> None:
-        self._leaders = run.leaders
+        self._leaders, self._environment = run.leaders, environment(run)
         self.operations: dict[int, Operation] = {operation.id: operation for operation in run.history}
         self._served_by = {header.id: header.member for header in run.headers}
         self._served_by |= {failure.id: failure.member for failure in run.failures}
@@ -70,6 +73,8 @@ class Accuser:
             return ""
         if finding.get("guarantee") == "hashes":  # only a majority tells which one is wrong
             return ""
+        if finding["check"] == "lease" and finding.get("code", "").endswith(_AFTER_A_PAUSE):
+            return self._deposed_asleep(finding.get("at_ns", 0))
         records = (record.get("member") for record in reversed(finding.get("records") or ()))
         for name in (finding.get("part"), *records):
             if name in self.members:
@@ -80,6 +85,16 @@ class Accuser:
             return self._responsible(finding, numbers[-2] if has_proof else numbers[-1])
         named = [member for member in self.members if names(finding.get("text", ""), member)]
         return named[0] if len(named) == 1 else ""
+
+    def _deposed_asleep(self, before: int) -> str:
+        """Returns the last leader that was replaced while it stood still, or an empty name."""
+        around, leadership = self._environment, self._environment.leadership
+        causes = [
+            cause
+            for cause in (*around.of({Effect.PAUSE, Effect.STALL}), *around.stalls)
+            if cause.start <= before and leadership.was_deposed(cause.member, cause.start, cause.end)
+        ]
+        return max(causes, key=lambda cause: cause.start).member if causes else ""
 
     def _responsible(self, finding: Explanation, number: int) -> str:
         """The leader renews leases, reports their TTL and lets them expire, whichever member was asked."""

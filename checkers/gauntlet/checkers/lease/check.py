@@ -161,19 +161,22 @@ def _under_faults(bounds: Bounds, around: Environment) -> Bounds:
         return [each for each in around.leadership.elections if cause.start < each.end < cause.end]
 
     clocks, pauses, stalls = ([*around.of({each})] for each in (Effect.CLOCK, Effect.PAUSE, Effect.STALL))
+    woken = [
+        (each.end if each.exact else deposed[0].end, each.end)
+        for each in (*pauses, *stalls)
+        if (deposed := deposals(each))
+    ]
+    stalled = [(each.member, deposed.start, each.end) for each in stalls for deposed in deposals(each)]
+    for stall in around.deposed_in_a_stall:
+        woken.append((stall.end, stall.end))
+        stalled.append((stall.member, stall.start, stall.end))
     return replace(
         bounds,
         leaps=tuple(
             (each.start, each.end, int(max(0, 1 - each.rate) * (each.end - each.start))) for each in clocks
         ),
-        woken=tuple(
-            (each.end if each.exact else deposed[0].end, each.end)
-            for each in (*pauses, *stalls)
-            if (deposed := deposals(each))
-        ),
-        stalled=tuple(
-            (each.member, deposed.start, each.end) for each in stalls for deposed in deposals(each)
-        ),
+        woken=tuple(woken),
+        stalled=tuple(stalled),
     )
 
 

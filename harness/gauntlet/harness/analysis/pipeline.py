@@ -12,6 +12,7 @@ from typing import Any
 from gauntlet.checkers import certificates
 from gauntlet.checkers.application.check import HOLDERS
 from gauntlet.checkers.check import Checker
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.guarantees import Finding, Known
 from gauntlet.checkers.history import Run, read
@@ -62,6 +63,7 @@ from gauntlet.harness.records.schema import (
     members_of,
     requested_faults_of,
     results_of,
+    stalls_of,
 )
 from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.settings.instrumentation import named_in_vain
@@ -327,6 +329,7 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
     )
     seen = (each for each in directory.leaders() if isinstance(each.get("at_ns"), int))
     run.leaders = [(each["at_ns"], str(each.get("member") or "")) for each in seen]
+    run.stalls = [(stall.stalled, stall.since_ns, stall.at_ns) for stall in stalls_of(directory)]
     if facts.election_ms is not None:  # by the slowest clock
         rates = (each.params.get("rate", 1) for each in faults if each.name == "clock")
         run.election_ms = round(facts.election_ms / min([1, *rates]))
@@ -390,7 +393,7 @@ def _known(plan: Plan, facts: Facts, faults: list[FaultRecord], logs: Path, run:
     cuts = [
         (member, each.start_ns)
         for each in faults
-        if each.name == "bit-flip" and any(name.endswith(".wal") for name in each.files)
+        if _damages_files(each) and any(name.endswith(".wal") for name in each.files)
         for member in each.targets
         if took_damage_for_an_end(logs / f"{member}.log")
     ]
@@ -415,6 +418,11 @@ def _known(plan: Plan, facts: Facts, faults: list[FaultRecord], logs: Path, run:
 
     unidentified = {version: bugs_of(version) for version in facts.unidentified_versions}
     return Lookalikes(known, unidentified, versions, run, lives)
+
+
+def _damages_files(fault: FaultRecord) -> bool:
+    """Records of the first releases declare no effects."""
+    return fault.name == "bit-flip" if fault.effects is None else Effect.DAMAGE in fault.effects
 
 
 def _new_terms(run: Run) -> list[int]:

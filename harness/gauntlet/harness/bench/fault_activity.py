@@ -18,6 +18,7 @@ from gauntlet.harness.faults.registry import BUILT_IN, FaultSpecError
 from gauntlet.harness.faults.request import allowed_kind, request
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.capabilities import FAILPOINTS
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.session import CALL_SECONDS
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import Client
@@ -63,7 +64,7 @@ class FaultActivity(Activity):
         random = Random(f"{scene.sizes.seed}/{self.name()}")
         asked = request(self.fault, {}, members, scene.target.capabilities, random)
         context = FaultContext(scene.target, self._observer.current, self._connect, as_root=self._as_root)
-        injector = Injector(context, self._records)
+        injector = Injector(context, self._records, deadlines_of(scene.target).recovery)
         async with injector.one_phase(RunClock()) as inject:
             await inject(asked.planned("f1", 0.0, scene.seconds), context)
         record = next(record for record in injector.records if record["id"] == "f1")

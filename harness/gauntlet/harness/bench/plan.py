@@ -64,6 +64,7 @@ class BenchPlan:
     key_size: tuple[int, ...] = ()  # bytes; without any, keys are not padded
     auth: bool = False
     turns: str = AUTO
+    serve_timeout: float = 0.0
 
     @property
     def alternates(self) -> bool:
@@ -122,6 +123,7 @@ class BenchPlan:
             auth=auth,
             toxiproxy=self.toxiproxy,
             seed=self.seed,
+            serve_timeout=self.serve_timeout,
             **terms,
         )
 

@@ -20,6 +20,7 @@ from gauntlet.harness.bench.meter import Cost, forget_peak, process_cost
 from gauntlet.harness.bench.requests import LONGEST, snapshot
 from gauntlet.harness.targets import PROCESS, Target, TargetError
 from gauntlet.harness.targets.base import LOCAL_FILES
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.local_member import LocalMember
 from gauntlet.harness.tools.spawn import spawn, tail
 from gauntlet.workloads.membership import cluster
@@ -83,7 +84,7 @@ class Restart(Timed):
         await leader.terminate()
         begin = time.monotonic()
         await leader.restart()
-        await _until(leader.is_healthy)
+        await _until(leader.is_healthy, _patience(scene.target))
         return {"seconds": time.monotonic() - begin}
 
 
@@ -116,7 +117,7 @@ class Restore(Timed):
                 raise TargetError(f"the snapshot cannot be restored: {' '.join(tail(log, 2))}")
             await member.restart()
         for member in members:
-            await _until(member.is_healthy)
+            await _until(member.is_healthy, _patience(scene.target))
         return {"seconds": time.monotonic() - begin, "cpu": _children_cpu() - cpu}
 
 
@@ -136,7 +137,7 @@ class Failover(Timed):
         )
         found = time.monotonic() - begin
         await leader.restart()
-        await target.wait_healthy(LONGEST)
+        await target.wait_healthy(_patience(target))
         return {"seconds": found}
 
 
@@ -193,11 +194,11 @@ class Join(Timed):
         begin = time.monotonic()
         await spare.join(cluster(added.members, spare))
         await _when_allowed(to, MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=added.member.ID))
-        await _until(spare.is_healthy)
+        await _until(spare.is_healthy, _patience(scene.target))
         found = time.monotonic() - begin
         await _when_allowed(to, MEMBER_REMOVE, pb.MemberRemoveRequest(ID=added.member.ID))
         await spare.leave()
-        await target.wait_healthy(LONGEST)
+        await target.wait_healthy(_patience(target))
         return {"seconds": found}
 
 
@@ -224,13 +225,18 @@ async def _when_allowed(to: Http2Channel, path: str, request: Message) -> bytes:
         await asyncio.sleep(5 * LOOK)
 
 
-async def _until(healthy: Callable[[float], Awaitable[bool]]) -> None:
+def _patience(target: Target) -> float:
+    """Returns the seconds for a member to serve. A large store takes longer than any that a run makes."""
+    return max(LONGEST, deadlines_of(target).recovery)
+
+
+async def _until(healthy: Callable[[float], Awaitable[bool]], seconds: float) -> None:
     try:
-        async with asyncio.timeout(LONGEST):
+        async with asyncio.timeout(seconds):
             while not await healthy(LOOK_SECONDS):  # noqa: ASYNC110 - a process tells nobody when it serves
                 await asyncio.sleep(LOOK)
     except TimeoutError:
-        raise TargetError(f"a member does not serve after {LONGEST:.0f} s") from None
+        raise TargetError(f"a member does not serve after {seconds:.0f} s") from None
 
 
 async def _first_write(channels: list[Http2Channel], request: bytes) -> None:

@@ -40,6 +40,7 @@ from gauntlet.harness.settings.spec import Kind, TargetSpec, Version
 from gauntlet.harness.settings.terms import Terms, new_run_prefix, probe_key
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.base import MemberDied, TargetError, TargetSpecError
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.identity import identified_versions
 from gauntlet.harness.tools.machine import require_posix
 from gauntlet.harness.transport import http as http1
@@ -48,8 +49,6 @@ from gauntlet.workloads.logins import LOGIN_SECONDS
 
 NEWEST = Version(99)  # of a target that tells no version: it is held to every promise
 _EXITED = 0.2  # seconds from a broken connection until the end of its process is known
-_THERE = 10.0  # seconds that somebody's cluster is given to answer: it runs already or it does not
-_START_SECONDS = 60.0
 _TOKEN_SECONDS = 15.0  # for which cases begin with the same token, unless it is refused
 _PATIENT = ("--election-timeout=3000",)  # no case expects an election, and a busy machine would bring one
 ROOT, PASSWORD = "root", "root-password"
@@ -71,6 +70,7 @@ class Arena:
         terms: Terms | None = None,
         root: str = "",
         traits: Sequence[str] = (),
+        serve_timeout: float = 0.0,
     ) -> None:
         """root: the run's prefix, where this target is compared with a confined one."""
         self._terms = terms = terms or Terms()
@@ -88,7 +88,7 @@ class Arena:
         self.etcd_versions: list[str] = []
         self._directory = directory
         own_terms = replace(terms, prefix=self.root or terms.prefix)
-        self._options = Options(spec, toxiproxy=toxiproxy, **asdict(own_terms))
+        self._options = Options(spec, toxiproxy=toxiproxy, serve_timeout=serve_timeout, **asdict(own_terms))
         self.whole = True  # of all of etcd's API
         self._token: str | None = None
         self._next_login = 0.0
@@ -250,7 +250,6 @@ class Arena:
             patient | of_the_case,
             folder,
             proxied=False,
-            start_timeout=_START_SECONDS if self.ours else _THERE,
             **({} if self.ours else {"say": _say}),
         )
         if lacking := lacks(target, of_the_case):
@@ -300,7 +299,7 @@ async def _restart(target: Target) -> None:
     for member in target.members.values():
         await member.kill()
         await member.restart()
-    await target.wait_healthy(_THERE)
+    await target.wait_healthy(deadlines_of(target).recovery)
 
 
 async def revoke_all(client: EtcdClient) -> None:

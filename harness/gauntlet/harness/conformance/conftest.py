@@ -33,11 +33,14 @@ class Bench:
         seed: int,
         terms: Terms | None = None,
         profile: Profile | None = None,
+        serve_timeout: float = 0.0,
     ) -> None:
         self._runner = Runner()
         self.profile = profile or Profile()
-        self._arena = Arena(spec, folder, toxiproxy, terms, traits=self.profile.all_traits)
-        self._search, self._seed = Search([spec], toxiproxy), seed
+        self._arena = Arena(
+            spec, folder, toxiproxy, terms, traits=self.profile.all_traits, serve_timeout=serve_timeout
+        )
+        self._search, self._seed = Search([spec], toxiproxy, serve_timeout=serve_timeout), seed
 
     def run(self, case: Case) -> Result:
         if case.draw:
@@ -79,7 +82,15 @@ def conformance_bench(
     plan = Plan(seed=secrets.randbelow(2**31)).changed(resolved.values)
     resolved.note_unused(plan)
     folder = tmp_path_factory.mktemp("conformance")
-    bench = Bench(plan.target, folder, plan.toxiproxy, plan.seed, plan.terms, read_profile(plan.profile))
+    bench = Bench(
+        plan.target,
+        folder,
+        plan.toxiproxy,
+        plan.seed,
+        plan.terms,
+        read_profile(plan.profile),
+        plan.serve_timeout,
+    )
     try:
         yield bench
     finally:

@@ -402,6 +402,7 @@ async def run_suite(
     terms: Terms | None = None,
     profile: Profile | None = None,
     on_failure: Tell = _quiet,
+    serve_timeout: float = 0.0,
 ) -> Outcome:
     """All the cases; `tell` is called after each. The results come in the order of the cases.
 
@@ -421,7 +422,7 @@ async def run_suite(
     is_simulated = any(feature.virtual_time for feature in features)
     if is_simulated or not all(feature.managed for feature in features):
         jobs = 1
-    search = Search(specs, toxiproxy)
+    search = Search(specs, toxiproxy, serve_timeout=serve_timeout)
     terms, profile = terms or Terms(), profile or Profile()
     if is_simulated and (not sequences or profile != Profile()):
         raise TargetSpecError("a simulated target takes only the area sequences, without a profile")
@@ -437,7 +438,15 @@ async def run_suite(
         folder = directory or temporary
         lanes = [
             [
-                Arena(spec, folder / f"{job}-{number}", toxiproxy, terms, root, profile.all_traits)
+                Arena(
+                    spec,
+                    folder / f"{job}-{number}",
+                    toxiproxy,
+                    terms,
+                    root,
+                    profile.all_traits,
+                    serve_timeout,
+                )
                 for number, spec in enumerate(specs)
             ]
             for job in range(min(jobs, max(1, len(work))))

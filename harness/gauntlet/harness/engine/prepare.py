@@ -54,7 +54,6 @@ from gauntlet.workloads.registry import UnknownWorkload, checks
 from gauntlet.workloads.workload import Workload
 from porcupine.subclasses import as_meant
 
-START_SECONDS = 30.0  # until every member serves
 STANDING_SPARES = 2
 SHORT_SIMULATED_LOG = ("--snapshot-count=40", "--snapshot-catchup-entries=5")
 
@@ -81,8 +80,8 @@ class PreparedRun:
 
     @property
     def has_faults(self) -> bool:
-        """Whether faults are planned, or a scenario may inject some."""
-        return bool(self.faults.faults) or self.nemesis.kind is NemesisKind.SCRIPT
+        """Whether faults are scheduled or named in episodes, or a script may inject some."""
+        return bool(self.faults.faults or faults_named(self.plan)) or self.nemesis.kind is NemesisKind.SCRIPT
 
     @property
     def overtime(self) -> str:
@@ -190,7 +189,6 @@ def _provide_for(plan: Plan, needs: Needs, members: Path, observer: Observer) ->
         plan,
         needs,
         members,
-        start_timeout=START_SECONDS,
         say=observer.say,
         story=observer.story,
         verbose=observer.verbose,

@@ -9,6 +9,7 @@ from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.episode import FAIL
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.plan import LONG
+from gauntlet.harness.faults.request import variant_of
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan, PlanError, option_of
 from gauntlet.harness.targets import PROCESS, Target
 from gauntlet.workloads.maintenance import Maintenance
@@ -31,7 +32,9 @@ def steps(plan: Plan, target: Target) -> list[str]:
 
 def faults(plan: Plan) -> dict[str, type[Fault]]:
     """A user's class is known once --faults names it."""
-    return known_faults() | {kind.name(): kind for kind in parse_faults(plan.faults or "none")}
+    known = known_faults() | {kind.name(): kind for kind in parse_faults(plan.faults or "none")}
+    is_external = not plan.spec.features.managed
+    return {name: variant_of(kind, plan.nodes, is_external) for name, kind in known.items()}
 
 
 def faults_named(plan: Plan) -> list[type[Fault]]:

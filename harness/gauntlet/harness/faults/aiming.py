@@ -6,6 +6,7 @@ from random import Random
 from typing import Any, Final
 
 from gauntlet.harness.faults.admin import Repeated
+from gauntlet.harness.faults.declaration import is_built_in
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.haste import sometimes_hasty
 from gauntlet.harness.faults.plan import PlannedFault
@@ -31,4 +32,5 @@ def aimed(kind: type[Fault], id: str, members: list[str], random: Random, electi
         alone = issubclass(kind, ProcessFault) and random.random() < ALONE
         params["members"] = members[: 1 if alone else len(params["members"])]
     seconds = election * random.choice(DOWN if issubclass(kind, (Kill, Restart)) else ELECTIONS)
-    return PlannedFault(id, kind, 0.0, min(seconds, kind.seconds[1]), sometimes_hasty(kind, params, random))
+    longest = kind.seconds[1] * max(1.0, election) if is_built_in(kind) else kind.seconds[1]
+    return PlannedFault(id, kind, 0.0, min(seconds, longest), sometimes_hasty(kind, params, random))

@@ -19,7 +19,7 @@ from typing import Any, Self
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
 from gauntlet.harness.faults.injector import Inject, Injector
 from gauntlet.harness.faults.plan import HeldFault
-from gauntlet.harness.faults.record import Clock
+from gauntlet.harness.faults.protocols import Clock
 from gauntlet.harness.faults.request import FaultRequest
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tools.tasks import ended, shielded

@@ -63,7 +63,7 @@ class Command(Fault):
         super().__init__(id, params, context)
         self._undos: dict[str, Undo] = {}  # by member, until they have succeeded
         self._unproven: list[str] = []  # those whose `proves` failed before
-        self._symptoms = Symptoms(self.target)
+        self._symptoms = Symptoms(context)
         self._healed_before: set[str] = set()  # the ids of other faults
         self._felt = False
 

@@ -33,6 +33,7 @@ from gauntlet.harness.faults.process import until_it_responds, until_it_serves
 from gauntlet.harness.provision.needs import ALL_LINKS
 from gauntlet.harness.targets.base import LOCAL_FILES, RESTORED, NotServing
 from gauntlet.harness.targets.data import DATABASE
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.links import PEER, with_spares
 from gauntlet.harness.targets.programs import release
 from gauntlet.harness.targets.restoration import Restoration
@@ -158,7 +159,7 @@ class Disaster(Fault):
 
     async def _serve(self, member: LocalMember) -> None:
         wait = until_it_responds if is_hasty(self.params) else until_it_serves
-        if not await wait(member, SECONDS):
+        if not await wait(member, max(SECONDS, deadlines_of(self.target).recovery)):
             log = "\n".join(member.log_tail())
             raise NotServing(f"{member.name} does not serve after {self.name()}", log, member.name)
         await self._admit_clients(member)

@@ -18,10 +18,13 @@ from typing import Any, Final, Self
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults.fault import Fault, Refused
+from gauntlet.harness.faults.roles import FOLLOWER as FOLLOWER
+from gauntlet.harness.faults.roles import LEADER as LEADER
 from gauntlet.harness.plan import PlanError
 from gauntlet.harness.targets.base import PROCESS
 
-LEADER, FOLLOWER, OTHER = ROLES = ("leader", "follower", "other")
+OTHER: Final = "other"  # the role of a second follower
+ROLES: Final = (LEADER, FOLLOWER, OTHER)
 MOST_VISITS: Final = 64  # that etcd counts
 FAIL: Final = "fail"
 _ERRORS: Final = {  # by the file operation; most that open a file need no space

@@ -8,7 +8,7 @@ Rules:
 1. The first sentence of the docstring says what the fault does: the command line, the page and the record of
    a run show it. The name is that of the class: ClientCut is `client-cut`.
 2. `draw` is pure: a seeded random and the names of the members in, JSON values out. Their units stand in
-   their names. Where it says `leader`, that is whoever leads when the fault starts.
+   their names. `leader` and `follower` stand for a member that has this role when the fault starts.
 3. start -> took_effect -> heal, each once; heal may come any time after start began, also when start failed
    halfway, and leaves nothing of the fault behind. It may be called again after it raised.
 4. That a fault was applied is one thing, that it took effect another: took_effect compares what can be seen
@@ -28,20 +28,23 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
 
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.declaration import is_built_in
+from gauntlet.harness.faults.roles import FOLLOWER, ROLES, assign_roles, wait_for_leader
+from gauntlet.harness.faults.roles import LEADER as LEADER
 from gauntlet.harness.targets.base import (
     Target,
     examination_of,
 )
 from gauntlet.harness.targets.capabilities import Capabilities
+from gauntlet.harness.targets.deadlines import deadlines_of
 
 if TYPE_CHECKING:
     from gauntlet.harness.application.moments import Moments
     from gauntlet.harness.application.process import Copy
+    from gauntlet.harness.faults.member_observer import MemberObserver
     from gauntlet.harness.targets.links import Links
     from gauntlet.workloads.client import Client
 
-LEADER: Final = "leader"  # among the members in params
-LEADER_SECONDS: Final = 3.0  # until somebody leads
+LEADER_SECONDS: Final = 3.0  # until somebody leads, where no leader has ever been seen
 ROOT: Final = "root"  # the user, its role and its password, on clusters of ours
 MEMBERS: Final = "members"
 USERS: Final = "users"
@@ -115,6 +118,7 @@ class FaultContext:
     """Whether a fault may take the quorum of an external cluster because another member is missing."""
     look_at: Callable[[str], Awaitable[None]] = _no_look
     """Reads a member's state into the history. For one that still runs, and that healing will restart."""
+    _gauntlet_observer: MemberObserver | None = None  # the run's; a program with its own schedule has none
 
     def need_all_members(self) -> None:
         """Raises `Refused` while a fault holds any."""
@@ -265,21 +269,44 @@ class Fault(ABC):
         await self.target.members[name].pause()
 
     async def _meant(self) -> list[str]:
-        """Where the leader is named beside itself, somebody else takes that place."""
+        """Returns the members for its roles. A leader that is named beside its role counts as a follower."""
         named = list(self.params.get("members", ()))
-        if LEADER not in named:
+        if not any(name in ROLES for name in named):
             return named
         leader = await self._leader()
-        others = [name for name in self.target.members if name not in named and name != leader]
-        return [leader, *(others.pop(0) if name == leader else name for name in named if name != LEADER)]
+        members = list(self.target.members)
+        if FOLLOWER in named:
+            held = self.context.down.union(*self.context.holding.values())
+            members.sort(key=lambda name: name in held)
+        elif not is_built_in(type(self)):  # users' classes have always got the leader first
+            named.sort(key=lambda name: name != LEADER)
+        if LEADER in named:
+            named = [FOLLOWER if name == leader else name for name in named]
+        if (assigned := assign_roles(named, leader, members)) is None:
+            raise Refused("the cluster has too few followers")
+        return assigned
 
-    async def _leader(self, within: float = LEADER_SECONDS, other_than: str | None = None) -> str:
-        deadline = asyncio.get_running_loop().time() + within
-        while (leader := self.context.leader()) is None or leader == other_than:
-            if asyncio.get_running_loop().time() >= deadline:
-                raise Refused(_why_no_leader(self.target))
-            await asyncio.sleep(0.1)
+    async def _leader(self, within: float | None = None, other_than: str | None = None) -> str:
+        """Waits for a leader, by default for as long as an election takes. Raises Refused."""
+        leader = await observed_leader(self.context, within, other_than)
+        if leader is None or leader == other_than:
+            raise Refused(_why_no_leader(self.target))
         return leader
+
+
+async def observed_leader(
+    context: FaultContext, seconds: float | None = None, other_than: str | None = None
+) -> str | None:
+    """Waits as `wait_for_leader` does, for the member that claims to lead in the highest term."""
+
+    async def claimant() -> str | None:
+        return context.leader()
+
+    if seconds is None:
+        observer = context._gauntlet_observer
+        has_leaders = other_than or (observer is not None and observer.has_seen_a_leader)
+        seconds = deadlines_of(context.target).election if has_leaders else LEADER_SECONDS
+    return await wait_for_leader(claimant, seconds, other_than)
 
 
 def ignored_causes(fault: Fault | type[Fault]) -> str:

@@ -28,7 +28,8 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.command import Command, not_undone
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
 from gauntlet.harness.faults.plan import HeldFault, PlannedFault
-from gauntlet.harness.faults.record import Clock, Writer, record_of, words_of
+from gauntlet.harness.faults.protocols import Clock, Writer
+from gauntlet.harness.faults.record import record_of, words_of
 from gauntlet.harness.faults.replacements import Replacements
 from gauntlet.harness.faults.shell.faults import ShellFault
 from gauntlet.harness.targets.errors import TargetError
@@ -44,7 +45,7 @@ Inject = Callable[[PlannedFault, FaultContext], "asyncio.Task[None]"]
 
 
 class Injector:
-    def __init__(self, context: FaultContext, writer: Writer, recovery: float = 30.0) -> None:
+    def __init__(self, context: FaultContext, writer: Writer, recovery: float) -> None:
         """recovery: seconds that the cluster has to serve again after each phase."""
         self.records: list[dict[str, Any]] = []
         self.recovered_ns: int | None = None  # when every member last served again after a phase

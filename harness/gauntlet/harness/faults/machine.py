@@ -32,12 +32,12 @@ from gauntlet.harness.targets.base import (
     Member,
     TargetError,
 )
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.power import PowerFailure, lose_power_in
 from gauntlet.harness.tools.tasks import shielded
 
 AT_ONCE: Final = -1  # as the `syncs` of `power`: it waits for no sync
-DECIDED_SECONDS: Final = 15.0  # until a member with damaged files serves or has ended
-HURRIED_SECONDS: Final = 3.0  # the same for a last look, as in a run that is cancelled
+HURRIED_SECONDS: Final = 3.0  # for a last look at a member with damaged files, as in a cancelled run
 STALLED_KEY: Final = "/gauntlet/stalled"
 OWN_FILES: Final = 1000  # that the harness keeps for itself, beside a crowd
 KNOCKING: Final = 100  # clients of a crowd who come at one moment
@@ -197,7 +197,7 @@ class Damaging(Replacing):
         member = self.target.members[self.members[0]]
         others = [each for each in self.target.members.values() if each is not member]
         for _ in range(PATIENCE):
-            await self.__wait(member, DECIDED_SECONDS)
+            await self.__wait(member, deadlines_of(self.target).restart)
             if self.__decided:
                 break
             if all([await each.is_healthy() for each in others]):  # so it does not wait for a leader
@@ -281,7 +281,7 @@ class LostDisk(Replacing):
 class SlowDisk(Fault):
     """One member's disk delays its writes."""
 
-    causes = (Effect.STALL,)
+    causes = (Effect.STALL, Effect.DISK_WAIT)
     kind = "machine"
     only_holds = True
     needs = DISK
@@ -352,7 +352,7 @@ class StalledDisk(Stalling):
     from memory. Where only the log has this disk, nothing ever waits for the database, and it answers more.
     """
 
-    causes = (Effect.STALL,)
+    causes = (Effect.STALL, Effect.DISK_WAIT)
     seconds = (3.0, 8.0)
 
     @classmethod
@@ -392,7 +392,7 @@ class StalledDatabase(Stalling):
 class UnreadLog(Fault):
     """One member's log output is blocked, so the member stalls when it next logs a line."""
 
-    causes = (Effect.STALL,)
+    causes = (Effect.STALL, Effect.OUTPUT_WAIT)
     kind = "machine"
     only_holds = True
     needs = TRACED

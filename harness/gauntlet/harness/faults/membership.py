@@ -13,6 +13,7 @@ from gauntlet.harness.faults.administrator import SECONDS, Administrator, NotYet
 from gauntlet.harness.faults.fault import FaultContext
 from gauntlet.harness.faults.process import until_it_serves
 from gauntlet.harness.targets.base import Member, NotServing
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.programs import release
 
 JOINS: Final = 20
@@ -28,7 +29,7 @@ class _Change:
         self._target = context.target
         self._hasty = hasty
         self._admin = Administrator(context, without=member, hasty=hasty)
-        self._seconds = SECONDS
+        self._seconds = max(SECONDS, deadlines_of(context.target).restart)
 
     async def _until_done(self, step: Callable[[], Awaitable[None]], change: str) -> None:
         """Repeats the step until it succeeds, or raises NotServing. `change` is "replaced" or "removed".

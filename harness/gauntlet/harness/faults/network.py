@@ -41,8 +41,7 @@ BASELINE = 2.0  # seconds for an answer when nothing is in its way
 LATE_BASELINE = 15.0  # seconds more in a scenario, if the member stands still by itself
 PATIENCE = 0.8  # seconds until it counts as stalled, when something is
 SILENT = 0.1  # seconds for which answers are lost before a connection breaks
-ELECTED = 6.0  # seconds until members have another leader, at the most
-TWO_LEADERS = 1.0  # seconds that the old one stays cut off then, at the least
+TWO_LEADERS = 1.0  # seconds that a replaced leader stays cut off, at the least
 LEAST_DELAY = 1.0  # ms: who is delayed by less feels nothing
 Probe = dict[str, Any]
 Effect = tuple[Link, Sequence[Toxic] | None]  # None switches the link off
@@ -564,7 +563,7 @@ class StaleCandidate(LinkFault):
             await self._bring_back(name)
         await self.target.links.release(self._lag)
         with suppress(Refused):
-            await self._leader(within=ELECTED, other_than=leader)
+            await self._leader(other_than=leader)
             await asyncio.sleep(TWO_LEADERS)
 
     def effects(self) -> Iterable[Effect]:
@@ -618,7 +617,7 @@ class StaleLeader(LinkFault):
         led = self.context.leader() == name
         await self.pause(name)
         with suppress(Refused):
-            successor = await self._leader(within=ELECTED, other_than=name)
+            successor = await self._leader(other_than=name)
             self._successor = successor if led else None
         await asyncio.sleep(float(self.params["oversleep_seconds"]))
         await wake(self.target.members[name])

@@ -1,6 +1,6 @@
 """Faults that somebody else injects into an external cluster, such as Chaos Mesh, Pumba or an operator.
 
-They are read from the statuses that the observer of leaders gets, and are recorded like the run's own. So
+They are read from the statuses that the observer of members gets, and are recorded like the run's own. So
 they are causes for the checks, and never count as faults that took effect.
 
 | name              | what was seen of a member                                 | it may have been        |
@@ -27,13 +27,13 @@ from typing import Any, Final, NamedTuple
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.environment.effects import OUTSIDE, Cause, Effect, causes_of
-from gauntlet.harness.faults.record import Clock, Writer
+from gauntlet.harness.faults.protocols import Clock, Writer
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.examination.sighting import (
     ASK_SECONDS,
+    StartTimes,
     is_disconnection,
     is_silence,
-    start_time,
 )
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.workloads.workload import together
@@ -98,7 +98,7 @@ class OutsideFaults:
         self._target, self._clock, self._writer, self._own = target, clock, writer, own
         self._numbers = itertools.count(1)
         self._absences: dict[str, _Absence] = {}
-        self._start_times: dict[str, int] = {}
+        self._start_times = StartTimes(target)
         self._broken_streams: dict[str, int] = {}  # since when, in ns
         self._last_well = dict.fromkeys(target.members, clock.ns())
         self._leader, self._led_in = "", 0  # who was last seen to lead while it was well
@@ -109,7 +109,7 @@ class OutsideFaults:
 
     async def begin(self) -> None:
         for name in self._target.members:
-            self._start_times[name] = await start_time(self._target, name)
+            await self._start_times.has_changed(name)
 
     async def hold_streams(self) -> None:
         """Runs until it is cancelled. The streams watch no key."""
@@ -197,10 +197,7 @@ class OutsideFaults:
     async def _end_absence(self, name: str) -> None:
         absence, end_ns = self._absences.pop(name), self._clock.ns()
         if absence.disconnections or absence.silences or absence.broke_its_stream:
-            before, now = self._start_times[name], await start_time(self._target, name)
-            self._start_times[name] = now
-            if before and now:
-                absence.restarted = now != before
+            absence.restarted = await self._start_times.has_changed(name)
         self._write(self._record(name, absence), end_ns)
 
     def _record(self, name: str, absence: _Absence) -> Record | None:

@@ -18,11 +18,11 @@ from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused, as_meant
 from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, TargetError
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.programs import FOLLOWS, REFERENCE
 
 AGREED_SECONDS: Final = 60.0  # until the cluster can go back to an older release: it looks every four
 GRACE: Final = 10.0  # seconds for a member to end
-SERVES_SECONDS: Final = 15.0  # until it serves again, before the next one is stopped
 
 
 class ProcessFault(Fault):
@@ -74,12 +74,12 @@ class ProcessFault(Fault):
     async def bring_back(self, name: str) -> None: ...
 
 
-async def until_it_serves(member: Member, seconds: float = SERVES_SECONDS) -> bool:
+async def until_it_serves(member: Member, seconds: float) -> bool:
     """False if it has ended, or takes too long."""
     return await _until(member, member.is_healthy, seconds, pause=0.1)
 
 
-async def until_it_responds(member: Member, seconds: float = SERVES_SECONDS) -> bool:
+async def until_it_responds(member: Member, seconds: float) -> bool:
     """Waits for the member's first response, as a hasty procedure does. Returns False if the member has
     ended, or takes too long."""
     return await _until(member, member.ask_version, seconds, pause=0.02)
@@ -171,9 +171,10 @@ class Restart(ProcessFault):
         self.change(member)
         if self.params["rolling"]:
             await self.bring_back(name)
+            seconds = deadlines_of(self.target).restart
             if is_hasty(self.params):
-                await until_it_responds(member)
-            elif await until_it_serves(member):
+                await until_it_responds(member, seconds)
+            elif await until_it_serves(member, seconds):
                 as_meant(self).spans[name] = began, now()
 
     def change(self, member: Member) -> None:

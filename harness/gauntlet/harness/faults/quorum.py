@@ -11,15 +11,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Sequence
-from contextlib import aclosing
 from dataclasses import dataclass
 from typing import Final
 
 from gauntlet.harness.errors import printable
-from gauntlet.harness.faults.fault import Fault, Refused, as_meant
+from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
+from gauntlet.harness.faults.member_observer import view_of
 from gauntlet.harness.records.examination import UNSEEN_VOTERS, ListedMember
-from gauntlet.harness.targets.base import Target, examination_of
-from gauntlet.harness.targets.examination.sighting import Lookout, connected_peers, look_at_all
+from gauntlet.harness.targets.base import examination_of
+from gauntlet.harness.targets.examination.sighting import listed_members, unconnected
 
 PATIENCE_SECONDS: Final = 4.0  # for an election, or for a member that is just coming back
 ALLOW: Final = "--allow-quorum-loss (in pytest: --gauntlet-allow-quorum-loss)"
@@ -62,9 +62,9 @@ async def protect_quorum(fault: Fault, taken: Sequence[str], trust_unseen: bool)
     """
     context, now = fault.context, asyncio.get_running_loop().time
     context.holding[fault.id] = list(taken)
-    deadline = now() + PATIENCE_SECONDS
+    deadline = now() + max(PATIENCE_SECONDS, 2 * (fault.target._gauntlet_election_timeout or 0.0))
     while True:
-        roll = await call_roll(fault.target)
+        roll = await call_roll(context)
         held = {name for members in context.holding.values() for name in members}
         if context.may_lose_quorum or roll.loses_quorum(held, ()):
             return roll
@@ -91,13 +91,13 @@ def _why_refused(roll: Roll, missing: set[int]) -> str:
     return f"it would take the quorum, because {' and '.join(reasons)}"
 
 
-async def call_roll(target: Target) -> Roll:
+async def call_roll(context: FaultContext) -> Roll:
     """Looks at every endpoint once."""
-    earlier = examination_of(target)
-    sightings = await look_at_all(target)
-    serving = [name for name, sighting in sightings.items() if sighting.serves]
-    async with aclosing(Lookout(target)) as lookout:
-        members = await lookout.list_members(lookout.by_endpoint[serving[0]]) if serving else []
+    target, earlier = context.target, examination_of(context.target)
+    async with view_of(target, context._gauntlet_observer) as view:
+        sightings = await view.look()
+        serving = [name for name, sighting in sightings.items() if sighting.serves]
+        members = await listed_members(view.calls[serving[0]]) if serving else []
     ids = {}
     for name, sighting in sightings.items():
         known = earlier.endpoint(name)
@@ -108,7 +108,6 @@ async def call_roll(target: Target) -> Roll:
     elsewhere = {member.id for member in members if not member.learner} - up - set(ids.values())
     if not (elsewhere and serving):
         return Roll(members, ids, responding, up, set())
-    connected = await connected_peers(target, serving)
-    if connected is None:
-        return Roll(members, ids, responding, up, elsewhere)
-    return Roll(members, ids, responding, up, elsewhere & connected)
+    return Roll(
+        members, ids, responding, up, elsewhere.difference(await unconnected(target, serving, elsewhere))
+    )

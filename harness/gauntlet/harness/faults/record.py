@@ -4,21 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any, Protocol
+from typing import Any
 
 from gauntlet.harness.faults.fault import Fault, as_meant, ignored_causes
-from gauntlet.harness.targets.power import stops_of
-
-
-class Clock(Protocol):
-    def ns(self) -> int:
-        """Nanoseconds since the run began."""
-
-
-class Writer(Protocol):
-    def write(self, value: dict[str, Any]) -> None: ...
-
-    def flush(self) -> None: ...
+from gauntlet.harness.targets.base import CLOCK
+from gauntlet.harness.targets.stops import stops_of
 
 
 def record_of(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> dict[str, Any]:
@@ -49,7 +39,7 @@ def record_of(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -
         "params": dict(fault.params),
         "evidence": {**evidence, "proof": "; ".join(fault.proof)},
     }
-    held = fault.members if fault.takes_down else []
+    held = fault.members if fault.takes_down or fault.needs == CLOCK else []
     stops = [
         {"member": name, "start_ns": ns(stopped), "end_ns": ns(continued)}
         for name in held

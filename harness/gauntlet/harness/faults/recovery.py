@@ -17,6 +17,7 @@ from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.process import wake
 from gauntlet.harness.targets.base import PATIENCE, PEER_NETWORK, Member
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.links import PEER, peer_links_of
 from gauntlet.harness.tools.tasks import ended
 
@@ -186,7 +187,7 @@ class SnapshotRecovery(Fault):
     async def _catch_up(self) -> None:
         """Until the member has received a snapshot, or has all without one."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(BACK_SECONDS):
+            async with asyncio.timeout(max(BACK_SECONDS, deadlines_of(self.target).restart)):
                 caught_up = False
                 while not (self._installed or caught_up):
                     await asyncio.sleep(0.1)

@@ -11,14 +11,16 @@ from random import Random
 from typing import Any, NamedTuple
 
 from gauntlet.checkers.environment.effects import Effect
-from gauntlet.harness.errors import unknown
+from gauntlet.harness.errors import counted, unknown
 from gauntlet.harness.faults.administrator import HASTY
 from gauntlet.harness.faults.command import Command
-from gauntlet.harness.faults.fault import LEADER, Causes, Fault
+from gauntlet.harness.faults.declaration import is_built_in
+from gauntlet.harness.faults.fault import Causes, Fault
 from gauntlet.harness.faults.haste import PROCEDURES
 from gauntlet.harness.faults.legacy import for_cluster_of
 from gauntlet.harness.faults.plan import PlannedFault
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
+from gauntlet.harness.faults.roles import FOLLOWER, LEADER, ROLES
 from gauntlet.harness.faults.shell.faults import Cut, ShellFault, by_shell
 from gauntlet.harness.targets.base import COMMANDS
 
@@ -145,7 +147,7 @@ def _wanted(kind: type[Fault], name: str, value: Any, usual: Sequence[Any], memb
     if isinstance(value, bool):
         return ""
     if isinstance(value, list):
-        return _of_members(kind, value, usual, members)
+        return _of_members(kind, name, value, usual, members)
     if isinstance(value, str):  # one word that is always drawn stands in for any
         words = sorted(set(usual))
         return f"one of {', '.join(words)}" if 1 < len(words) <= FEW and value not in words else ""
@@ -156,16 +158,25 @@ def _wanted(kind: type[Fault], name: str, value: Any, usual: Sequence[Any], memb
     return ""
 
 
-def _of_members(kind: type[Fault], value: list[Any], usual: Sequence[Any], members: Sequence[str]) -> str:
+def _of_members(
+    kind: type[Fault], name: str, value: list[Any], usual: Sequence[Any], members: Sequence[str]
+) -> str:
     """The same for a list, or a list of lists."""
     seen = [name for each in usual for name in _flat(each)]
     if not all(name in (*members, LEADER) for name in seen):
         return ""
-    names, possible = _flat(value), [*members, *[LEADER] * (LEADER in seen or isinstance(usual[0][0], str))]
-    if not names or any(name not in possible or names.count(name) > 1 for name in names):
+    names, possible = _flat(value), list(members)
+    if name == "members":
+        possible += ROLES
+    elif not is_built_in(kind) and (LEADER in seen or isinstance(usual[0][0], str)):
+        possible.append(LEADER)  # which the user's class may resolve by itself
+    is_repeated = any(names.count(member) > 1 for member in names if member != FOLLOWER)
+    if not names or is_repeated or any(member not in possible for member in names):
         return f"some of {possible}"
     if len(names) > len(members):
         return f"at most {len(members)} members"
+    if names.count(FOLLOWER) == len(members):
+        return f"at most {counted(len(members) - 1, FOLLOWER)}"
     shapes = {_shape(each) for each in usual}
     at_will = issubclass(kind, Command | ShellFault) and not issubclass(kind, Cut)
     any_number = (len(shapes) > 1 or at_will) and not any(_shape(value))

@@ -21,7 +21,7 @@ from gauntlet.harness.faults.fault import FaultContext, as_meant
 from gauntlet.harness.faults.injector import Injector
 from gauntlet.harness.faults.legacy import also_with_target
 from gauntlet.harness.faults.plan import SECOND_TURN, FaultPlan, Phase, PlannedFault
-from gauntlet.harness.faults.record import Clock, Writer
+from gauntlet.harness.faults.protocols import Clock, Writer
 
 _BEFORE_A_SECOND_TURN = 0.5  # seconds of quiet
 _LAST_QUIET = 1.5  # seconds, of a drawn plan that has taken longer than its duration

@@ -15,20 +15,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from gauntlet.harness.targets.base import Target
-from gauntlet.harness.targets.examination.sighting import Sighting, look_at_all, start_time
+from gauntlet.harness.faults.fault import FaultContext
+from gauntlet.harness.faults.member_observer import view_of
+from gauntlet.harness.targets.examination.sighting import Sighting, StartTimes
 
 
 class Symptoms:
     """Compares the members with how they were at `begin`."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, context: FaultContext) -> None:
         self.seen: dict[str, str] = {}
         """The strongest symptom of each member that has one, in words."""
-        self._target = target
+        self._context = context
         self._members: Sequence[str] = ()
         self._before: dict[str, Sighting] = {}
-        self._start_times: dict[str, int] = {}
+        self._start_times = StartTimes(context.target)
         self._silent: set[str] = set()
         self._restarted: set[str] = set()
 
@@ -39,23 +40,27 @@ class Symptoms:
 
     async def begin(self, members: Sequence[str]) -> None:
         self._members = members
-        self._before = await look_at_all(self._target)
+        self._before = await self._look_at_all()
         for name in self._members:
             if self._before[name].serves:
-                self._start_times[name] = await start_time(self._target, name)
+                await self._start_times.has_changed(name)
 
     async def look(self, is_alone: Callable[[], bool]) -> None:
         """`is_alone` says whether no other fault has held members since `begin`."""
-        sightings = await look_at_all(self._target)
+        sightings = await self._look_at_all()
         self._note(sightings, is_alone())
-        for name, before in self._start_times.items():
+        for name in self._members:
             if (
-                before
+                self._before[name].serves
                 and sightings[name].responds
-                and await start_time(self._target, name) not in (0, before)
+                and await self._start_times.has_changed(name)
             ):
                 self._restarted.add(name)
                 self.seen[name] = "its process has another start time"
+
+    async def _look_at_all(self) -> dict[str, Sighting]:
+        async with view_of(self._context.target, self._context._gauntlet_observer) as view:
+            return await view.look()
 
     def _note(self, sightings: dict[str, Sighting], is_alone: bool) -> None:
         term = max(sighting.known_status.raftTerm for sighting in sightings.values())

@@ -251,9 +251,9 @@ def crashed_before_it_served(occasion: Occasion) -> bool:
 def failed_at(site: str) -> Precondition:
     """A trap has made a file operation of the member fail, at a site whose name begins like this."""
     return lambda occasion: any(
-        fault.get("name") == "fail"
+        "error" in fault.get("params", ())
+        and str(fault["params"].get("site")).startswith(site)
         and fault["evidence"]["applied"]
-        and fault["params"]["site"].startswith(site)
         and _member(occasion) in fault["targets"]
         for fault in occasion.run.faults
     )
@@ -350,13 +350,14 @@ def read_during_a_pause(occasion: Occasion) -> bool:
     read = _last_operation(occasion)
     if read is None or sent.change(read) or _is_single(occasion.run):
         return False
-    stood_still = environment(occasion.run).windows({Effect.PAUSE, Effect.STALL})
-    return stood_still.touches(read.call_time_ns - LAG, read.return_time_ns or NEVER)
+    around, since, until = environment(occasion.run), read.call_time_ns - LAG, read.return_time_ns or NEVER
+    stood_still = (*around.of({Effect.PAUSE, Effect.STALL}), *around.stalls)
+    return any(cause.start <= until and since <= cause.served for cause in stood_still)
 
 
-def leader_had(*faults: str) -> Precondition:
-    """The finding about a leader lists the faults that it had itself meanwhile."""
-    return lambda occasion: any(record.get("fault") in faults for record in occasion.finding.records)
+def leader_had(effect: Effect) -> Precondition:
+    """The finding about a leader lists the faults that it had itself meanwhile, with their effects."""
+    return lambda occasion: any(effect in record.get("effects", ()) for record in occasion.finding.records)
 
 
 # ---- watches ----
@@ -451,7 +452,7 @@ def leader_stood_still(occasion: Occasion) -> bool:
         cause.start <= until
         and since <= cause.end
         and around.leadership.changes.touches(cause.start, cause.served)
-        for cause in around.of({Effect.PAUSE, Effect.STALL})
+        for cause in (*around.of({Effect.PAUSE, Effect.STALL}), *around.deposed_in_a_stall)
     )
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 from typing import Final
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.harness.known_bugs import asks, lagging_leader, preconditions, sent, shows
 from gauntlet.harness.known_bugs.entry import KnownBug as KnownBug
@@ -205,14 +206,14 @@ KNOWN_BUGS: Final = (
         "a replaced leader with a stalled disk still claims to lead",
         "3.4-",
         shows.codes(Code.REPLACED_LEADER_DID_NOT_STEP_DOWN),
-        preconditions.leader_had("stalled-disk", "slow-disk"),
+        preconditions.leader_had(Effect.DISK_WAIT),
     ),
     KnownBug(
         "etcd#22326",
         "blocked log output hangs a member, and a replaced leader still claims to lead",
         "3.5-",
         shows.codes(Code.REPLACED_LEADER_DID_NOT_STEP_DOWN),
-        preconditions.leader_had("unread-log"),
+        preconditions.leader_had(Effect.OUTPUT_WAIT),
     ),
     KnownBug(
         "etcd#22140",

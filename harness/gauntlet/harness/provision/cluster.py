@@ -30,6 +30,7 @@ from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.settings.terms import Terms
 from gauntlet.harness.settings.validators import for_member
 from gauntlet.harness.targets import Target, TargetOptions, create_target
+from gauntlet.harness.targets.deadlines import start_deadline
 from gauntlet.harness.targets.endpoints import EndpointsTarget
 
 _NO_NEEDS: Final = Needs()
@@ -44,7 +45,7 @@ def provide(options: Options, needs: Needs = _NO_NEEDS, directory: Path = _NOWHE
 
     With options alone, the result serves to ask what such a cluster can do. `directory` is for the members'
     data and logs. `manner` has the fields of `TargetOptions` that are the caller's choice and not the
-    user's, such as `say` and `start_timeout`. Raises PlanError or TargetSpecError for a wrong description.
+    user's, such as `say`. Raises PlanError or TargetSpecError for a wrong description.
     """
     return create_target(options.target, replace(target_options(options, needs, directory), **manner))
 
@@ -67,6 +68,7 @@ def target_options(options: Options, needs: Needs = _NO_NEEDS, directory: Path =
         directory,
         member_flags=flags,
         member_env=env,
+        start_timeout=start_deadline(options),
         spares=needs.spares,
         short_log=needs.short_log,
         few_files=needs.few_files,

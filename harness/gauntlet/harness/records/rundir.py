@@ -362,7 +362,7 @@ class RunDirectory:
         return list(map(earlier.fault, self._whole(self.faults_file)))
 
     def leaders(self, type: str = "leader") -> list[dict[str, Any]]:
-        """The records of one type, `leader` or `rivals`; none where nobody looked."""
+        """The records of one type, `leader`, `rivals` or `stall`; none where nobody looked."""
         return [each for each in self._whole(self.leaders_file) if each.get("type", "leader") == type]
 
     def rivals(self) -> list[dict[str, Any]]:

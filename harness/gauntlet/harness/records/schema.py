@@ -36,6 +36,15 @@ class MemberStop(Struct):
     end_ns: int
 
 
+class Stall(Struct):
+    """A line of leaders.jsonl: the `stalled` member gave no status, although no fault had stopped it."""
+
+    stalled: str
+    since_ns: int
+    at_ns: int
+    carried: bool = False
+
+
 class FaultRecord(Struct):
     """A line of faults.jsonl, as far as the harness reads it. Checks get all of it, as `Run.faults`."""
 
@@ -468,6 +477,10 @@ def members_of(run: RunDirectory) -> Members:
 
 def faults_of(run: RunDirectory) -> list[FaultRecord]:
     return _typed(run.faults(), list[FaultRecord], run.faults_file)
+
+
+def stalls_of(run: RunDirectory) -> list[Stall]:
+    return _typed(run.leaders("stall"), list[Stall], run.leaders_file)
 
 
 def requested_faults_of(run: RunDirectory) -> list[RequestedFault]:

@@ -125,8 +125,11 @@ class Scenario(Verbs[Mode]):
         return await self._session.leader()
 
     @verb
-    async def wait_for_leader(self, *, other_than: str | None = None, timeout: float = WAIT_SECONDS) -> str:
-        """Waits until a member leads with a quorum behind it, and returns its name."""
+    async def wait_for_leader(self, *, other_than: str | None = None, timeout: float | None = None) -> str:
+        """Waits until a member leads with a quorum behind it, and returns its name.
+
+        By default it waits as long as the cluster may take to recover, which is at least 30 s.
+        """
         if other_than is not None:
             (other_than,) = await self._session.resolve(other_than)
         return await self._session.wait_for_leader(timeout, other_than)

@@ -20,20 +20,19 @@ from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.errors import HarnessError, ScenarioError, unknown
 from gauntlet.harness.faults.blocks import Blocks
-from gauntlet.harness.faults.shell.faults import ShellFault
+from gauntlet.harness.faults.roles import FOLLOWER, LEADER, assign_roles, wait_for_leader
 from gauntlet.harness.plan import DEFAULT
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.runner.drivers import Driver
 from gauntlet.harness.targets import Target
+from gauntlet.harness.targets.base import SHELL
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.workloads.client import Client
 
 T = TypeVar("T")
 
-LEADER: Final = "leader"
-FOLLOWER: Final = "follower"
 WAIT_SECONDS: Final = 30.0
-_LOOK_AGAIN: Final = 0.05
 _PATIENT_SECONDS: Final = 10.0
 # Seconds for a leader to confirm a read. One that is cut off uses them up, so a wait begins with few.
 _CONFIRMATION: Final = 3.0
@@ -224,16 +223,9 @@ class Session:
             self.check_name(member)
         if not {LEADER, FOLLOWER} & set(members):
             return list(members)
-        leader = await self.wait_for_leader()
-        free = [name for name in self.by_health() if name != leader and name not in members]
-        if members.count(FOLLOWER) > len(free):
+        names = assign_roles(members, await self.wait_for_leader(), self.by_health())
+        if names is None:
             raise ScenarioError(f"the cluster has too few followers for {', '.join(members)}")
-        names = []
-        for member in members:
-            if member == FOLLOWER:
-                names.append(free.pop(0))
-            else:
-                names.append(leader if member == LEADER else member)
         return names
 
     def by_health(self) -> list[str]:
@@ -280,7 +272,7 @@ class Session:
 
     async def _are_cut_apart(self, one: str, other: str) -> bool:
         faults, both_ways = self.blocks.in_force, {f"{one}>{other}", f"{other}>{one}"}
-        if any(isinstance(fault, ShellFault) and both_ways <= set(fault.links) for fault in faults):
+        if any(fault.needs == SHELL and both_ways <= set(fault.links) for fault in faults):
             return True
         if not both_ways <= {link for fault in faults for link in fault.links}:
             return False
@@ -288,18 +280,19 @@ class Session:
         states = [await links.state(links.peer(*ends)) for ends in ((one, other), (other, one))]
         return not any(state.enabled for state in states)
 
-    async def wait_for_leader(self, timeout: float = WAIT_SECONDS, other_than: str | None = None) -> str:
+    async def wait_for_leader(self, timeout: float | None = None, other_than: str | None = None) -> str:
         began = self.now()
-        while True:
-            waited = self.now() - began
-            seconds = _FIRST_CONFIRMATION + waited / 4
-            leader = await self.leader(seconds)
-            if leader is not None and leader != other_than:
-                return leader
-            if self.now() - began >= timeout:
-                found = f"{leader} still leads" if leader else "no leader with a quorum"
-                raise ScenarioError(f"{found} after {timeout:g} s{self.circumstances()}")
-            await asyncio.sleep(_LOOK_AGAIN)
+        if timeout is None:
+            timeout = deadlines_of(self.target).recovery
+
+        async def confirmed() -> str | None:
+            return await self.leader(_FIRST_CONFIRMATION + (self.now() - began) / 4)
+
+        leader = await wait_for_leader(confirmed, timeout, other_than)
+        if leader is None or leader == other_than:
+            found = f"{leader} still leads" if leader else "no leader with a quorum"
+            raise ScenarioError(f"{found} after {timeout:g} s{self.circumstances()}")
+        return leader
 
     def circumstances(self) -> str:
         """Returns the faults in force, as the end of a sentence."""

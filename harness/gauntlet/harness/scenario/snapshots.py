@@ -5,26 +5,26 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Final
 
 from gauntlet.api.errors import COMPACTED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.decoding import backups
 from gauntlet.checkers.etcd.calls import KV
 from gauntlet.harness.errors import RunFailed, ScenarioError
-from gauntlet.harness.scenario.session import WAIT_SECONDS, Session
+from gauntlet.harness.scenario.session import Session
 from gauntlet.harness.settings.terms import DISPOSABLE
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.restoration import Restoration
 from gauntlet.workloads.client import ALL
-
-_SERVES_SECONDS: Final = 60.0
 
 
 async def save(session: Session, member: str, path: Path) -> None:
     if session.live.run.plan.confined:
         raise ScenarioError(f"a snapshot has everybody's keys, so on this cluster it needs {DISPOSABLE}")
     async with session.borrowed(member, None, "") as client:
-        pieces = await client.collect("Maintenance/Snapshot", pb.SnapshotRequest(), timeout=WAIT_SECONDS)
+        pieces = await client.collect(
+            "Maintenance/Snapshot", pb.SnapshotRequest(), timeout=deadlines_of(session.target).recovery
+        )
     _write(path, b"".join(piece.blob for piece in pieces))
 
 
@@ -58,7 +58,7 @@ async def _restore(session: Session, snapshot: Path, token: str) -> None:
         for member in (*target.members.values(), *target.spares.values()):
             await member.leave()
         await restoration.start_members()
-    await target.wait_healthy(_SERVES_SECONDS)
+    await target.wait_healthy(deadlines_of(target).start)
     await session.start()
     await _compare(session, content)
 

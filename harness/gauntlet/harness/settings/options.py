@@ -419,6 +419,13 @@ class Options:
         "--allow-quorum-loss",
         "Inject a fault even if it costs the quorum because another member is already down.",
     )
+    serve_timeout: float = option(
+        0.0,
+        Scope.STARTUP,
+        "--serve-timeout TIME",
+        "Wait at least this long for members to start, recover or elect a leader.",
+        validate=validators.within(0, 86_400),
+    )
 
 
 OPTIONS: Final[dict[str, Option]] = {field.name: field.metadata["option"] for field in fields(Options)}

@@ -53,6 +53,7 @@ _FOR_CONFORMANCE: Final = (
     *names_in(Scope.STORE),
     *(term.name for term in fields(Terms)),
     "toxiproxy",
+    "serve_timeout",
     "seed",
 )
 

@@ -114,6 +114,7 @@ class TargetOptions:
     unlinked: frozenset[str] = frozenset()  # kinds of links (links.py) that no fault needs, and get no proxy
     episodes: bool = False  # the run decides the moments: simulated members crash at once
     shell: str = ""  # a command that opens a shell at a member of somebody's cluster
+    serve_timeout: float = 0.0  # seconds that every wait for the members gets at least (deadlines.py)
 
     def flags_of(self, member: str) -> list[str]:
         return [*self.flags, *self.member_flags.get(member, ())]
@@ -132,6 +133,8 @@ class Target(ABC):
     _gauntlet_ports: PortPool | None = None  # of `free_address`
     _gauntlet_examination: Examination | None = None  # the latest, of an external cluster
     _gauntlet_examination_is_used = False  # by a run
+    _gauntlet_election_timeout: float | None = None  # in seconds, if a run has learned it
+    _gauntlet_start_seconds: float | None = None  # until its members first served
 
     def __init__(self, name: str, options: TargetOptions) -> None:
         self.name = name  # as on the command line
@@ -351,6 +354,8 @@ class Target(ABC):
                 lift.cancel()
         if lift:
             self.delay_locks(True)
+        if self._gauntlet_start_seconds is None:
+            self._gauntlet_start_seconds = loop.time() - began
 
     async def _wait_member(self, member: Member, began: float, timeout: float) -> None:
         loop, allowed = asyncio.get_running_loop(), timeout

@@ -97,6 +97,7 @@ class Clock:
     def __init__(self) -> None:
         self.ahead = 0.0
         self.rate = 1.0
+        self.stops: list[tuple[float, float]] = []  # of the process, in the event loop's time
 
     @property
     def right(self) -> bool:
@@ -109,6 +110,8 @@ class Clock:
             raise TargetError(f"changing a clock needs {missing}")
         vdso = _vdso()
         assert vdso is not None
+        now = asyncio.get_running_loop().time
+        stopped_at = now()
         try:
             try:
                 await _until_outside(pid, vdso, rewritten=not self.right)
@@ -116,6 +119,7 @@ class Clock:
             finally:
                 if not paused():
                     os.kill(pid, signal.SIGCONT)
+                    self.stops.append((stopped_at, now()))
         except (OSError, StopIteration) as error:
             raise TargetError(f"the clock of process {pid} cannot be changed: {error}") from error
 

@@ -56,6 +56,7 @@ from gauntlet.harness.targets.programs import (
     MemberPlan,
     Program,
 )
+from gauntlet.harness.targets.stops import Stops
 from gauntlet.harness.tools.spawn import Child, spawn, tail
 from gauntlet.harness.tools.tasks import shielded
 
@@ -405,12 +406,13 @@ class LocalDisk(SharedPowerDisk, StallingDisk, HostDisk, RestorableDisk):
         await self._tracer.undisturbed()
 
 
-class LocalClock(Clock):
+class LocalClock(Clock, Stops):
     """The clock that a local process reads. It stays wrong across restarts."""
 
     def __init__(self, process: LocalProcess) -> None:
         self._process = process
         self._clock = PatchedClock()
+        self.stops = self._clock.stops
 
     async def set_clock(self, ahead: float, rate: float) -> None:
         before = self._clock.ahead, self._clock.rate

@@ -6,11 +6,12 @@ from __future__ import annotations
 
 import asyncio
 from abc import abstractmethod
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from gauntlet.harness.targets.member import Member, find_part
 from gauntlet.harness.targets.parts import VolatileDisk
+from gauntlet.harness.targets.stops import Stops
 
 
 class PowerFailure:
@@ -52,11 +53,8 @@ class PowerFailure:
             await asyncio.sleep(0.001)
 
 
-class SharedPowerDisk(VolatileDisk):
+class SharedPowerDisk(VolatileDisk, Stops):
     """A disk that can lose its power together with those of other members."""
-
-    stops: Sequence[tuple[float, float]] = ()
-    """From when to when the member was stopped in order to be armed, in the event loop's time."""
 
     async def lose_power(self, syncs: int) -> str:
         return await self.lose_power_in(PowerFailure(), syncs)
@@ -72,9 +70,3 @@ async def lose_power_in(failure: PowerFailure, member: Member, syncs: int) -> st
     if disk is None or type(member).lose_power is not Member.lose_power:
         return await member.lose_power(syncs)
     return await disk.lose_power_in(failure, syncs)
-
-
-def stops_of(member: Member) -> Sequence[tuple[float, float]]:
-    """Returns when the member stood still before each loss of power, as `SharedPowerDisk.stops`."""
-    disk = find_part(member, SharedPowerDisk)
-    return disk.stops if disk else ()

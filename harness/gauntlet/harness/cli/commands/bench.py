@@ -72,7 +72,7 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
 @cluster(
     "--delay", type=Duration(unit=0.001), default=_BENCH.delay, help="One-way delay of each link; 5 is 5ms."
 )
-@plan_options("tls", "auth", "toxiproxy", group="Cluster")
+@plan_options("tls", "auth", "toxiproxy", "serve_timeout", group="Cluster")
 @plan_options(*TERMS)
 @_list(
     "--load",

@@ -31,7 +31,7 @@ PRINTED = Path("-")  # as the file of --json
 
 
 @command()
-@plan_options("target", "toxiproxy", group="Options")
+@plan_options("target", "toxiproxy", "serve_timeout", group="Options")
 @option(
     "--against",
     metavar="TARGET",
@@ -142,7 +142,7 @@ def conformance(
         for name, flag in of_cases.items():
             if settings.is_typed(name) and (name, json) != ("json", PRINTED):
                 settings.pass_over_option(flag, only_cases)
-        return _take_random_steps([target, *others], random, seed, toxiproxy, json == PRINTED)
+        return _take_random_steps([target, *others], random, options, json == PRINTED)
     console = Console(stderr=json == PRINTED)
 
     progress, counts = console.status("starting"), Counter[str]()
@@ -166,6 +166,7 @@ def conformance(
         against=against,
         seed=seed,
         toxiproxy=toxiproxy,
+        serve_timeout=options.serve_timeout,
         terms=Terms.of(options),
         jobs=jobs or JOBS,
         tell=tell,
@@ -217,16 +218,16 @@ def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> lis
     return found if areas or globs else found + probes((*profile.traits, *profile.lacks))
 
 
-def _take_random_steps(targets: Sequence[str], steps: int, seed: int, toxiproxy: str, as_json: bool) -> int:
+def _take_random_steps(targets: Sequence[str], steps: int, options: Options, as_json: bool) -> int:
     """0 when every response was as the model says, and the same on both targets if there are two."""
     from gauntlet.harness.conformance.arena import NotPossible
     from gauntlet.harness.conformance.sequences.search import Search, run_random
     from gauntlet.harness.tools.tasks import run_until_interrupted
 
+    seed = options.seed
+    search = Search(targets, options.toxiproxy, across_releases=True, serve_timeout=options.serve_timeout)
     try:
-        found = run_until_interrupted(
-            run_random(Search(targets, toxiproxy, across_releases=True), steps, seed)
-        )
+        found = run_until_interrupted(run_random(search, steps, seed))
     except NotPossible as error:
         raise HarnessError(f"--random is not possible here: {error}") from error
     if as_json:

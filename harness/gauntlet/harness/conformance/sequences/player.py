@@ -25,7 +25,9 @@ from gauntlet.harness.faults.network import Isolate
 from gauntlet.harness.faults.process import Kill, Restart
 from gauntlet.harness.faults.registry import FaultSpecError
 from gauntlet.harness.faults.request import request as request_fault
+from gauntlet.harness.faults.roles import wait_for_leader
 from gauntlet.harness.targets.base import TargetError
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.transport import http as http1
 from gauntlet.workloads.client import ALL, PATHS, Avoided, Client, put
@@ -36,7 +38,6 @@ from gauntlet.workloads.workload import together
 FAULTS: Final[dict[str, type[Fault]]] = {"kill": Kill, "power": Power, "restart": Restart, "isolate": Isolate}
 MOST_MISSED: Final = 1000  # entries that are written so that a member needs a snapshot
 _WRITERS: Final = 10  # of those
-_LEADER_SECONDS: Final = 15.0
 _EMPTY_STORE_BYTES: Final = 200 << 10  # at the most; a new one has 16 KiB
 _LOAD_BYTES: Final = 3000  # of a value: several sectors, so that a write can be torn
 _LOOK_AGAIN: Final = 0.05
@@ -262,18 +263,19 @@ class Player:
     # Faults.
 
     async def _lead(self, member: str) -> None:
-        now = asyncio.get_running_loop().time
-        deadline = now() + _LEADER_SECONDS
-        while now() < deadline:
+        async def takes_over() -> str | None:
             with suppress(RpcError):
                 status = await self._ask("Maintenance/Status", member)
-                if status.leader == status.header.member_id:
-                    return
-                if leader := (await self._live.members.sample()).member:
-                    await self._ask("Maintenance/MoveLeader", leader, targetID=status.header.member_id)
-                    continue
-            await asyncio.sleep(_LOOK_AGAIN)
-        raise Refused("it did not take over")
+                own = status.header.member_id
+                if status.leader != own and (leader := (await self._live.members.sample()).member):
+                    await self._ask("Maintenance/MoveLeader", leader, targetID=own)
+                    status = await self._ask("Maintenance/Status", member)
+                if status.leader == own:
+                    return member
+            return None
+
+        if not await wait_for_leader(takes_over, deadlines_of(self._target).restart):
+            raise Refused("it did not take over")
 
     async def _begin(self, kind: type[Fault], members: Sequence[str]) -> Fault:
         given: dict[str, Any] = {"members": list(members)}

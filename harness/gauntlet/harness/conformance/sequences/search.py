@@ -63,6 +63,7 @@ class Search:
     shrink_seconds: float = SHRINK_SECONDS
     versions: dict[str, str] = field(default_factory=dict)
     """By target, once it has run."""
+    serve_timeout: float = 0.0
 
     @property
     def is_comparison(self) -> bool:
@@ -92,7 +93,9 @@ class Search:
         trials = []
         for target in self.targets:
             # A store that is compared with etcd may copy its bugs.
-            trial = await try_script(script, target, self.toxiproxy, as_etcd=self.is_comparison)
+            trial = await try_script(
+                script, target, self.toxiproxy, as_etcd=self.is_comparison, serve_timeout=self.serve_timeout
+            )
             trials.append(trial)
             self.versions[target] = trial.version
             if trial.verdict is Verdict.INVALID:

@@ -32,7 +32,6 @@ from porcupine.search import Verdict
 
 NEEDS_ALL_SERVICES: Final = "sequences need all of etcd's services"
 _CALL_SECONDS: Final = 10.0
-_START_SECONDS: Final = 60.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +54,9 @@ class Trial:
         return f"{self.target} ({self.version})"
 
 
-async def try_script(script: Script, target: str, toxiproxy: str = "auto", as_etcd: bool = False) -> Trial:
+async def try_script(
+    script: Script, target: str, toxiproxy: str = "auto", as_etcd: bool = False, serve_timeout: float = 0.0
+) -> Trial:
     """NotPossible if the target cannot be made to take the steps; TargetError if it does not start.
 
     `as_etcd`: the store may have the known bugs of the version that it reports, whatever program it is.
@@ -67,6 +68,7 @@ async def try_script(script: Script, target: str, toxiproxy: str = "auto", as_et
         nodes=script.nodes,
         seed=script.seed,
         toxiproxy=toxiproxy,
+        serve_timeout=serve_timeout,
         timeout=_CALL_SECONDS,
         workload=NO_WORKLOAD,
         faults="none",
@@ -128,7 +130,7 @@ def _cluster_for(script: Script, plan: Plan, folder: Path) -> Target:
     )
     # In simulated time, `episodes` gives a quick network, quick disks and immediate crashes.
     is_quick = features.virtual_time and not script.aims_crashes
-    cluster = provide(plan, needs, folder, start_timeout=_START_SECONDS, episodes=is_quick)
+    cluster = provide(plan, needs, folder, episodes=is_quick)
     if lacking := lacks(cluster, needs):
         raise NotPossible(lacking)
     return cluster

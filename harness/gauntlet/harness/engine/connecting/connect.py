@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager
-from typing import Any, Final
+from typing import Any
 
 from gauntlet.checkers.facts import Facts
 from gauntlet.harness.confinement.claim import Claim, claimed
@@ -17,6 +17,7 @@ from gauntlet.harness.engine.connecting.application import Application
 from gauntlet.harness.engine.connecting.clients import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.connecting.compaction_probe import CompactionProbe
 from gauntlet.harness.engine.connecting.connections import WATCH_SECONDS, Connections
+from gauntlet.harness.engine.connecting.election_timeout import election_timeout
 from gauntlet.harness.engine.connecting.facts import gather_facts, member_flags
 from gauntlet.harness.engine.connecting.journal import Journal
 from gauntlet.harness.engine.connecting.live_run import LiveRun
@@ -31,25 +32,21 @@ from gauntlet.harness.engine.observer import Stop
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.faults.fault import FaultContext
-from gauntlet.harness.faults.leader import LeaderObserver
+from gauntlet.harness.faults.member_observer import MemberObserver
 from gauntlet.harness.faults.outside import OutsideFaults
 from gauntlet.harness.faults.schedule import Schedule
+from gauntlet.harness.faults.stalls import Stalls
 from gauntlet.harness.known_bugs.matching import avoided_by_disks
 from gauntlet.harness.records.schema import Examined
 from gauntlet.harness.records.versions import versions
 from gauntlet.harness.settings.terms import probe_key
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.examination.start import examine_again
 from gauntlet.harness.targets.member import avoid_bugs
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.tasks import ended
 from msgspec import to_builtins
 from msgspec.structs import replace
-
-HEALTHY_SECONDS = 30.0  # until every member serves after faults
-FOR_EACH_MEMBER = 10.0  # the same in a larger cluster: one that starts may wait for each other in turn
-ELECTIONS = 6  # the same in election timeouts: one round takes up to two, and votes may split
-KEEP_ALIVE_SECONDS = 35.0  # more for simulated etcd: only its probe tells it of a peer without power
-STATUS_SECONDS: Final = 0.5  # for a member to say who leads, beside its latency
 
 
 async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncExitStack) -> LiveRun:
@@ -59,10 +56,6 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
     guard = claim.guard if claim else None
     await stack.enter_async_context(_counting_resources(run, journal))
     facts = await _learn_facts(run, journal)
-    patience = max(HEALTHY_SECONDS, FOR_EACH_MEMBER * plan.nodes)
-    if plan.spec.features.controls_goroutines:
-        patience += KEEP_ALIVE_SECONDS
-    patience = max(patience, ELECTIONS * (facts.election_ms or 0) / 1000)
     application = None
     if plan.relayed:
         application = Application(run, journal.epochs.root, journal.members, journal.observer.say)
@@ -87,8 +80,8 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
     await stop.unless(connections.log_in())
     await stop.unless(connections.store.start(WATCH_SECONDS))
 
-    timeout = STATUS_SECONDS + max(facts.latency_ms.values(), default=0) / 1000
-    members = LeaderObserver(connections.witnesses(), clock, journal.leaders, timeout=timeout)
+    target._gauntlet_election_timeout = await stop.unless(election_timeout(run, facts, connections.direct))
+    members = MemberObserver(target, connections.witnesses(), run.prefix, clock, journal.leaders)
     trials = Trials(run, facts, journal, clients, connections, load, observed, members, clock)
     audit = Audit(Steps(run, load, clients, observed, connections.scope, recorder.reveal), trials)
     if run.nemesis.follows_other_runs:  # what they have left is unknown to the checks until it is listed
@@ -106,13 +99,14 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
         as_root=clients.as_root,
         may_lose_quorum=plan.allow_quorum_loss,
         look_at=audit.glance,
+        _gauntlet_observer=members,
     )
     if application:
         stack.push_async_callback(application.close)
         await application.listen(recorder, clients.numbers, load.usage, connections.store)
         await _start_application(application, run, journal, stop)
         context = application.added_to(context)
-    schedule = Schedule(run.faults, context, journal.faults, patience)
+    schedule = Schedule(run.faults, context, journal.faults, deadlines_of(target).recovery)
     recorder.now_and_then = lambda: _checkpoint(journal, recorder, load, schedule.unwritten(clock.ns()))
     observing = await _observe(run, members, schedule, journal, clock, stack)
     return LiveRun(
@@ -136,7 +130,6 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
         context=context,
         schedule=schedule,
         end_compaction_probe=end_probe,
-        patience=patience,
     )
 
 
@@ -244,7 +237,7 @@ async def _start_application(
 
 async def _observe(
     run: PreparedRun,
-    members: LeaderObserver,
+    members: MemberObserver,
     schedule: Schedule,
     journal: Journal,
     clock: RunClock,
@@ -260,7 +253,12 @@ async def _observe(
         await outside.begin()
         stack.callback(outside.close)
         stack.push_async_callback(ended, asyncio.create_task(outside.hold_streams()))
-        members.listener, schedule.from_outside = outside.note, outside.in_force
+        members.listeners.append(outside.note)
+        schedule.from_outside = outside.in_force
+    elif not run.plan.spec.features.virtual_time:
+        stalls = Stalls(run.target, clock, journal.leaders)
+        stack.callback(stalls.close)
+        members.listeners.append(stalls.note)
     observing = asyncio.create_task(members.run(), name="leader")
     stack.push_async_callback(ended, observing)
     journal.view.leader = members.current

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from typing import Final
+from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
@@ -18,10 +18,11 @@ from gauntlet.harness.engine.connecting.clients import ClientPool
 from gauntlet.harness.engine.connecting.store_watch import StoreWatch
 from gauntlet.harness.engine.final_checks.aftermath import READ_ATTEMPTS
 from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.faults.member_observer import Witness
 from gauntlet.harness.settings.terms import probe_key
-from gauntlet.harness.targets.base import StatusClient
 from gauntlet.harness.targets.capabilities import PROCESS
-from gauntlet.workloads.client import ALL, Client
+from gauntlet.workloads.client import ALL, PATHS, Client
+from google.protobuf.message import Message
 
 WATCH_SECONDS: Final = 3.0  # until a member lets the store be read, so that it can be watched
 
@@ -57,9 +58,8 @@ class Connections:
         endpoints = self._target.direct_endpoints
         return {name: self._clients.of(self.open(endpoint), name) for name, endpoint in endpoints.items()}
 
-    def witnesses(self) -> Mapping[str, StatusClient]:
-        clients = {name: _Witness(self.direct[name], self.watchers[name]) for name in self.direct}
-        return self._target.witnesses(clients)
+    def witnesses(self) -> Mapping[str, Witness]:
+        return {name: _Witness(self.direct[name], self.watchers[name]) for name in self.direct}
 
     async def follow_members(self) -> None:
         """Keeps connections to the members that the cluster has now."""
@@ -106,20 +106,25 @@ def _scope_of(run: PreparedRun) -> tuple[bytes, bytes]:
 
 @dataclass(frozen=True, slots=True)
 class _Witness:
-    """Asks a member who leads, unrecorded, with the token of a client. A watch outlives its token, so that
+    """Calls a member, unrecorded, with the token of a client. A watch outlives its token, so that
     client would not notice when it is lost."""
 
     connection: EtcdClient
     client: Client
 
-    async def status(self, *, timeout: float | None = None) -> pb.StatusResponse:
+    async def status(self, *, timeout: float | None = None) -> Any:
+        return await self.call("Maintenance/Status", pb.StatusRequest(), timeout)
+
+    async def call(self, rpc: str, request: Message, seconds: float | None) -> Any:
+        token = self.connection.token
         try:
-            return await self.connection.status(timeout=timeout)
+            return await self.connection.call(PATHS[rpc], request, timeout=seconds)
         except RpcError as error:
-            self.client.refused(error.message)
-            if not self.client.needs_token:
-                raise
+            if token == self.connection.token:  # else another call has already dealt with it
+                self.client.refused(error.message)
+                if not self.client.needs_token:
+                    raise
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout):  # the other members are asked meanwhile
+            async with asyncio.timeout(seconds):  # the other members are asked meanwhile
                 await self.client.keep_logged_in()
-        return await self.connection.status(timeout=timeout)
+        return await self.connection.call(PATHS[rpc], request, timeout=seconds)

@@ -22,7 +22,7 @@ from gauntlet.harness.engine.observer import Stop
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.faults.fault import FaultContext
-from gauntlet.harness.faults.leader import LeaderObserver
+from gauntlet.harness.faults.member_observer import MemberObserver
 from gauntlet.harness.faults.schedule import Schedule
 from gauntlet.workloads.client import Client
 
@@ -45,7 +45,7 @@ class LiveRun:
     clients: ClientPool
     connections: Connections
     load: Load
-    members: LeaderObserver
+    members: MemberObserver
     observing: asyncio.Task[None]
     """Runs `members`, and ends only with an error."""
     trials: Trials
@@ -56,12 +56,11 @@ class LiveRun:
     schedule: Schedule
     """The injector of all faults, with the run's timetable if it has one."""
     end_compaction_probe: Callable[[], Coroutine[Any, Any, None]]
-    patience: float
 
     async def follow_members(self) -> None:
         """Makes the observers and the load use the members that the cluster has now."""
         await self.connections.follow_members()
-        self.members.follow(self.connections.witnesses())
+        self.members.observe(self.connections.witnesses())
         await self.load.follow_members()
 
     def connect(self, member: str) -> Client:

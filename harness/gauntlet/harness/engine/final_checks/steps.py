@@ -24,6 +24,7 @@ from gauntlet.harness.engine.nemesis.base import Nemesis
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.capabilities import PROCESS
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.workloads.client import ALL
 
@@ -60,7 +61,7 @@ class FinalChecks:
     async def _recover(self) -> None:
         self._journal.phase("waiting until every member serves")
         began = self._live.clock.seconds()
-        seconds = SECOND_CHANCE if self._members.broke_off_unserved else self._live.patience
+        seconds = SECOND_CHANCE if self._members.broke_off_unserved else deadlines_of(self._target).recovery
         try:
             await self._unless_stopped(self._target.wait_healthy(seconds))
         except TargetError as error:

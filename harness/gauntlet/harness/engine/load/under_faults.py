@@ -15,6 +15,7 @@ from gauntlet.harness.engine.long_runs.borders import BACKLOG, Borders
 from gauntlet.harness.engine.nemesis.base import OVERTIME, Nemesis
 from gauntlet.harness.engine.observer import LOAD, Stopped
 from gauntlet.harness.engine.recorder import Pace, RunClock
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.tools.tasks import ended, raise_errors, wait_until
 
@@ -95,7 +96,7 @@ class LoadUnderFaults:
         borders = Borders(self._live, self._live.carry)
 
         async def divide() -> None:
-            await borders.run(self._live.patience)
+            await borders.run(deadlines_of(self._live.run.target).recovery)
             assert self._schedule.over is not None
             self._schedule.over.set()
 

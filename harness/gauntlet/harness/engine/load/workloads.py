@@ -212,9 +212,16 @@ class Load:
         if any(client.answered for client in self._unanswered or ()):
             self._unanswered = None
         answered, hidden = self._unanswered is None, [*self.hidden]
+        # A step may set `needs` on its instance at any time.
         ignored = list(dict.fromkeys(filter(None, map(ignored_needs, self.workloads))))
         return Clients(
-            [*self._own], answered, self.probes + hidden, self._prompt, hidden, self.evidence.missing, ignored
+            [*self._own],
+            answered,
+            self.probes + hidden,
+            self._prompt,
+            hidden,
+            self.evidence.missing,
+            ignored,
         )
 
 
@@ -235,7 +242,7 @@ def _beside(run: PreparedRun) -> list[type[Workload]]:
     if not (run.workloads and run.target.can(PROCESS) and run.target.whole):
         return lasting
     judged = {*Probe.checks} <= {*checks(run.workloads), *run.plan.checks}
-    probed = judged and run.faults.faults and not run.plan.spec.features.virtual_time
+    probed = judged and run.has_faults and not run.plan.spec.features.virtual_time
     return [
         *[Maintenance] * (not run.plan.unattended),
         *(Probe for _ in run.target.members if probed),

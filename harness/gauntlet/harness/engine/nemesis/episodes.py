@@ -25,10 +25,12 @@ from gauntlet.harness.engine.nemesis.base import Nemesis
 from gauntlet.harness.faults import FaultContext, aiming
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.episode import FAIL, FOLLOWER, LEADER, OTHER, Episode, Fail, Trap
+from gauntlet.harness.faults.fault import observed_leader
 from gauntlet.harness.faults.injector import Inject
 from gauntlet.harness.faults.plan import PlannedFault
 from gauntlet.harness.faults.process import until_it_serves
 from gauntlet.harness.records.schema import Played
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.tools.tasks import ended, raise_errors, wait_until
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.workload import has_begun, steps_of, take_step
@@ -43,7 +45,6 @@ ELSEWHERE: Final = 0.3  # the share of actions by steps that go to any member
 TRIES: Final = 4  # of a step that finds nothing to do
 LINES_A_SECOND: Final = 12  # of the history, that cost as much CPU as a second of an idle cluster
 BRIEF_ENDS: Final = 0.8  # the share of runs; a full end costs as much as several episodes
-_LOOK_AGAIN: Final = 0.05
 
 
 class Episodes(Nemesis):
@@ -55,6 +56,8 @@ class Episodes(Nemesis):
         self.ends_briefly = Random(f"{self._plan.seed}:brief end").random() < BRIEF_ENDS
         self._faults = stimuli.faults(self._plan)
         self._election = 0.5 if self._plan.spec.features.virtual_time else 1.0  # seconds
+        if (timeout := live.run.target._gauntlet_election_timeout or 0.0) > 1.0:
+            self._election = timeout
         self._ids = (f"f{number}" for number in itertools.count(1))
         self._tasks: list[asyncio.Task[Any]] = []
         self._random = Random(0)
@@ -124,11 +127,8 @@ class Episodes(Nemesis):
     async def _roles(self) -> dict[str, str]:
         """A member has several in a cluster of fewer than three."""
         names = self._random.sample(list(self._members), len(self._members))
-        for _ in range(round(4 * self._election / _LOOK_AGAIN) * self._live.run.target.whole):
-            if self._live.context.leader():
-                break
-            await asyncio.sleep(_LOOK_AGAIN)
-        names.sort(key=lambda name: name != self._live.context.leader())
+        leader = await observed_leader(self._live.context, None if self._live.run.target.whole else 0.0)
+        names.sort(key=lambda name: name != leader)
         return {LEADER: names[0], FOLLOWER: names[:2][-1], OTHER: names[:3][-1]}
 
     async def _stimulate_and_act(
@@ -220,7 +220,7 @@ class Episodes(Nemesis):
         kind = self._faults.get(name)
         await asyncio.wait([stimulus], timeout=None if kind else STIMULUS_SECONDS)
         if kind and kind.takes_down:
-            await until_it_serves(self._members[member])
+            await until_it_serves(self._members[member], deadlines_of(self._live.run.target).restart)
         await asyncio.sleep(LINGER_SECONDS)
 
     def _beside(self, work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:

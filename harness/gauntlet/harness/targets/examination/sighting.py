@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Sequence
-from contextlib import aclosing, suppress
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from gauntlet.api.errors import Code, RpcError
@@ -27,6 +28,9 @@ _ACTIVE_PEER: Final = re.compile(
     rb'^etcd_network_active_peers\{Local="([0-9a-f]+)",Remote="([0-9a-f]+)"\} 1(?:\.0)?$', re.M
 )
 _OF_A_MEMBER: Final = "etcdserver: "
+
+Call = Callable[[str, Message, float], Awaitable[Any]]
+"""Sends a request of the named RPC to one member, and waits for so many seconds. Raises RpcError."""
 
 
 def is_silence(outcome: object) -> bool:
@@ -50,15 +54,31 @@ async def start_time(target: Target, endpoint: str) -> int:
     return await target.members[endpoint].metric(b"process_start_time_seconds")
 
 
-async def connected_peers(target: Target, endpoints: Sequence[str]) -> set[int] | None:
-    """Returns the IDs at both ends of their connections to peers, or None if none has that metric."""
+class StartTimes:
+    """Tells a restart from a pause, by when each member's process has started."""
+
+    def __init__(self, target: Target) -> None:
+        self._target = target
+        self._known: dict[str, int] = {}
+
+    async def has_changed(self, endpoint: str) -> bool | None:
+        """Returns whether the member has restarted since its start time was last read, or None if it has not
+        told that twice."""
+        before = self._known.get(endpoint)
+        now = self._known[endpoint] = await start_time(self._target, endpoint)
+        return now != before if before and now else None
+
+
+async def unconnected(target: Target, endpoints: Sequence[str], ids: Collection[int]) -> list[int]:
+    """Returns those of these members to which no endpoint has a connection, as far as their metrics tell."""
     pages = []
     for name in endpoints:
         with suppress(OSError):
             pages.append((await get_page(target.members[name], "/metrics")).body)
     if not any(b"etcd_network_active_peers" in page for page in pages):
-        return None
-    return {int(end, 16) for page in pages for ends in _ACTIVE_PEER.findall(page) for end in ends}
+        return []
+    connected = {int(end, 16) for page in pages for ends in _ACTIVE_PEER.findall(page) for end in ends}
+    return [member for member in ids if member not in connected]
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,8 +136,42 @@ class Sighting:
         return self.read, self.local_read, self.status
 
 
+async def sight(call: Call, key: bytes, seconds: float) -> Sighting:
+    """Asks a member for its status, and reads the key there in both ways."""
+    (status, _), (local_read, local_seconds), (read, read_seconds) = await asyncio.gather(
+        _timed(call, "Maintenance/Status", pb.StatusRequest(), seconds),
+        _timed(call, "KV/Range", pb.RangeRequest(key=key, serializable=True), seconds),
+        _timed(call, "KV/Range", pb.RangeRequest(key=key), seconds),
+    )
+    return Sighting(status, local_read, read, local_seconds, read_seconds)
+
+
+async def listed_members(call: Call) -> list[ListedMember]:
+    """Returns the members that this one knows of, or none if it does not tell."""
+    listed, _ = await _timed(call, "Cluster/MemberList", pb.MemberListRequest(), ASK_SECONDS)
+    if isinstance(listed, RpcError):
+        return []
+    if not any(member.ID for member in listed.members):
+        return []  # A gRPC proxy lists itself, without an ID.
+    return [
+        ListedMember(member.ID, member.name, member.isLearner, [*member.peerURLs], [*member.clientURLs])
+        for member in listed.members
+    ]
+
+
+async def _timed(call: Call, rpc: str, request: Message, seconds: float) -> tuple[Any, float]:
+    """Returns the response or the error, and the seconds that it took."""
+    now = asyncio.get_running_loop().time
+    began = now()
+    try:
+        outcome = await call(rpc, request, seconds)
+    except RpcError as error:
+        outcome = error
+    return outcome, now() - began
+
+
 class Lookout(Session):
-    """A session that looks at members. It only reads, and only the probe key."""
+    """A session that looks at members outside a run. It only reads, and only the probe key."""
 
     def __init__(self, target: Target) -> None:
         super().__init__(target)
@@ -125,50 +179,14 @@ class Lookout(Session):
         self._key = probe_key(target.options.prefix)
 
     async def look(self, client: EtcdClient, seconds: float = ASK_SECONDS) -> Sighting:
-        (status, _), (local_read, local_seconds), (read, read_seconds) = await asyncio.gather(
-            self._timed(client, "Maintenance/Status", pb.StatusRequest(), seconds),
-            self._timed(client, "KV/Range", pb.RangeRequest(key=self._key, serializable=True), seconds),
-            self._timed(client, "KV/Range", pb.RangeRequest(key=self._key), seconds),
-        )
-        return Sighting(status, local_read, read, local_seconds, read_seconds)
+        return await sight(partial(self.call_within, client), self._key, seconds)
 
     async def list_members(self, client: EtcdClient) -> list[ListedMember]:
-        """Returns the members that this one knows of, or none if it does not tell."""
-        listed, _ = await self._timed(client, "Cluster/MemberList", pb.MemberListRequest(), ASK_SECONDS)
-        if isinstance(listed, RpcError):
-            return []
-        if not any(member.ID for member in listed.members):
-            return []  # A gRPC proxy lists itself, without an ID.
-        return [
-            ListedMember(member.ID, member.name, member.isLearner, [*member.peerURLs], [*member.clientURLs])
-            for member in listed.members
-        ]
+        return await listed_members(partial(self.call_within, client))
 
-    async def _timed(
-        self, client: EtcdClient, rpc: str, request: Message, seconds: float
-    ) -> tuple[Any, float]:
-        """Returns the response or the error, and the seconds that it took."""
-        now = asyncio.get_running_loop().time
-        began = now()
+    async def call_within(self, client: EtcdClient, rpc: str, request: Message, seconds: float) -> Any:
         try:
             async with asyncio.timeout(seconds):
-                outcome = await self.call_at(client, rpc, request)
-        except RpcError as error:
-            outcome = error
+                return await self.call_at(client, rpc, request)
         except TimeoutError:
-            outcome = RpcError(Code.DEADLINE_EXCEEDED, f"no response within {seconds:.0f} s")
-        return outcome, now() - began
-
-
-async def look_at_all(target: Target) -> dict[str, Sighting]:
-    """Looks at every endpoint at once, through new connections.
-
-    A member counts as silent after a second, and the round trips of a connection with TLS.
-    """
-
-    async def look(name: str) -> Sighting:
-        latency = examination_of(target).endpoint(name).latency_ms / 1000
-        return await lookout.look(lookout.by_endpoint[name], 1.0 + 5 * latency)
-
-    async with aclosing(Lookout(target)) as lookout:
-        return dict(zip(target.members, await asyncio.gather(*map(look, target.members)), strict=True))
+            raise RpcError(Code.DEADLINE_EXCEEDED, f"no response within {seconds:.0f} s") from None

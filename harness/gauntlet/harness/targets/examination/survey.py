@@ -25,7 +25,7 @@ from gauntlet.harness.records.examination import (
 )
 from gauntlet.harness.targets.base import Member, Target
 from gauntlet.harness.targets.examination.connection import why_unreachable
-from gauntlet.harness.targets.examination.sighting import Lookout, Sighting, connected_peers
+from gauntlet.harness.targets.examination.sighting import Lookout, Sighting, unconnected
 
 CONNECTIONS: Final = 8  # to each endpoint; a balancer that draws among three then hides once in 2,000 times
 ROUNDS: Final = 2  # of reads after the first
@@ -251,13 +251,11 @@ async def _missing_elsewhere(found: Examination, target: Target) -> list[Problem
     elsewhere = [voter.id for voter in found.voters if voter.id not in found.reached]
     if not (elsewhere and all(endpoint.serves for endpoint in found.endpoints)):
         return []
-    connected = await connected_peers(target, list(target.members))
     return [
         Problem(
             Severity.WARNING,
             f"{found.name_of(member_id)} is missing: no endpoint has a connection to it",
             "start it or remove it, because the cluster now tolerates one failure fewer",
         )
-        for member_id in elsewhere
-        if connected is not None and member_id not in connected
+        for member_id in await unconnected(target, list(target.members), elsewhere)
     ]

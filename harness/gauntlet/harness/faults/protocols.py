@@ -1,0 +1,16 @@
+"""What the injector and the observers need in order to write their records."""
+
+from __future__ import annotations
+
+from typing import Any, Protocol
+
+
+class Clock(Protocol):
+    def ns(self) -> int:
+        """Nanoseconds since the run began."""
+
+
+class Writer(Protocol):
+    def write(self, value: dict[str, Any]) -> None: ...
+
+    def flush(self) -> None: ...

@@ -1,0 +1,56 @@
+"""How long Gauntlet waits for a cluster, in every command. `--serve-timeout` raises all of these."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from gauntlet.harness.settings.options import Options
+from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.targets.base import Target
+
+START_SECONDS: Final = 60.0
+RECOVERY_SECONDS = 30.0
+FOR_EACH_MEMBER = 10.0  # seconds of a recovery, because a member that starts may wait for each other in turn
+RESTART_SECONDS: Final = 15.0
+ELECTION_SECONDS: Final = 6.0
+# A candidate stands within two election timeouts, and its first round may come too early for the voters.
+ELECTION_TIMEOUTS: Final = 5
+RECOVERY_TIMEOUTS: Final = 6  # one round takes up to two, and votes may split
+ASSUMED_ELECTION_TIMEOUT: Final = 5.0  # seconds; that of k3s, RKE2 and Kubespray
+KEEP_ALIVE_SECONDS: Final = 35.0  # for simulated etcd: only its probe tells it of a peer that has lost power
+
+
+class Deadlines(NamedTuple):
+    """All are seconds."""
+
+    start: float
+    """Until every member of a new or restored cluster serves."""
+    recovery: float
+    """Until every member serves after faults."""
+    restart: float
+    """Until one restarted member serves, before a fault takes its next step."""
+    election: float
+    """Until a quorum has a leader and serves."""
+
+
+def start_deadline(options: Options) -> float:
+    """An external cluster runs already, so it only has to recover from whatever happened before."""
+    is_managed = TargetSpec.parse(options.target).features.managed
+    return max(START_SECONDS if is_managed else RECOVERY_SECONDS, options.serve_timeout)
+
+
+def deadlines_of(target: Target) -> Deadlines:
+    """Returns what follows from the cluster's size, its election timeout, and how long it took to start."""
+    timeout = target._gauntlet_election_timeout or ASSUMED_ELECTION_TIMEOUT
+    least = target.options.serve_timeout
+    restart = max(least, 2 * (target._gauntlet_start_seconds or 0.0))
+    recovery = max(RECOVERY_SECONDS, FOR_EACH_MEMBER * target.options.nodes)
+    if target.spec.features.controls_goroutines:
+        recovery += KEEP_ALIVE_SECONDS
+    recovery = max(recovery, RECOVERY_TIMEOUTS * timeout, restart)
+    return Deadlines(
+        start=max(target.options.start_timeout, recovery),
+        recovery=recovery,
+        restart=max(RESTART_SECONDS, ELECTION_TIMEOUTS * timeout, restart),
+        election=max(ELECTION_SECONDS, ELECTION_TIMEOUTS * timeout, least),
+    )
