@@ -250,6 +250,7 @@ class Code(StrEnum):
     OBSERVER_STALLED = "observer went silent"
     WATCH_STALLED = "watch went silent"
     REQUIRE_LEADER_IGNORED = "stream that requires a leader stayed open without one"
+    NO_FAILOVER = "no failover"
 
     # members
     CRASH_IN_LOG = "crash"

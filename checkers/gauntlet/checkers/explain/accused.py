@@ -27,6 +27,7 @@ OF_RESPONSES: Final = ("etcd", "watch", "lease", "auth", "cluster", "responses",
 _AFTER_A_PAUSE: Final = "-after-pause"  # ends the codes of what a deposed leader does as it wakes
 _OF_MEMBERS: Final = ("logs", "members")
 _OF_NO_RESPONSE: Final = (  # or of several, any of which may be the wrong one
+    Code.NO_FAILOVER.id,
     Code.REFUSED_WRITE_APPLIED.id,
     Code.REVISION_WITHOUT_WRITE.id,
     Code.TWO_CLUSTER_IDS.id,

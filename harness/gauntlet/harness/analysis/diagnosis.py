@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import cache
 from typing import Any
 
 from gauntlet.checkers.explain.diagnosis import Diagnosis, diagnose
@@ -12,7 +13,7 @@ from gauntlet.checkers.registry import applied, find
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.parts import APPLICATION
-from gauntlet.harness.analysis.timed_logs import read_logs
+from gauntlet.harness.analysis.timed_logs import INSTALLS_SNAPSHOT, read_logs
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.records.rundir import RunDirectory
@@ -22,7 +23,6 @@ from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict
 
 DIAGNOSIS = "diagnosis"  # the key in results.json
-_INSTALLS_SNAPSHOT = b"] restored snapshot ["  # Raft's line, in the logs of etcd and of the node
 
 
 def diagnosis_in(results: Mapping[str, Any]) -> Diagnosis | None:
@@ -42,10 +42,12 @@ def lead_up(diagnosis: Diagnosis, members: Members, end_ns: int) -> tuple[int, i
 def diagnose_run(directory: RunDirectory, run: Run, checks: Sequence[CheckResult]) -> Diagnosis | None:
     """Returns the diagnosis of these checks, with what the directory has of the members' hashes and logs."""
     members = members_of(directory)
+    logs = cache(lambda: read_logs(directory.path, members))
 
     def snapshots(member: str) -> list[int]:
-        lines = read_logs(directory.path, members).lines
-        return [line.at_ns for line in lines if line.member == member and _INSTALLS_SNAPSHOT in line.raw]
+        return [
+            line.at_ns for line in logs().lines if line.member == member and INSTALLS_SNAPSHOT in line.raw
+        ]
 
     hashes = members.hashes.members if members.hashes else {member: {} for member in members.versions}
     return diagnose(run, checks, hashes, snapshots)

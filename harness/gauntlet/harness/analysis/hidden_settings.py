@@ -74,6 +74,7 @@ _OF_FINDINGS: Final = {
         Code.WRONG_GRANTED_TTL,
         Code.REPLACED_LEADER_DID_NOT_STEP_DOWN,
         Code.REQUIRE_LEADER_IGNORED,
+        Code.NO_FAILOVER,
         Code.MEMBER_NOT_RECOVERED,
     ),
 }

@@ -16,7 +16,7 @@ from gauntlet.checkers.service.silence import (
 )
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.cluster import Cluster
-from gauntlet.harness.records.schema import EARLIER_SPEED, FaultRecord, Trial
+from gauntlet.harness.records.schema import EARLIER_SPEED, FaultRecord, QuorumTrial, Trial
 from msgspec import to_builtins
 
 LEADERLESS = 6  # election time-outs; etcd ends streams after three or four
@@ -31,10 +31,13 @@ LEADERLESS = 6  # election time-outs; etcd ends streams after three or four
     delivers="an open watch catches up with the events that its member has sent to others, and an "
     "observer with its election",
     require_leader="a member without a leader ends the streams that require one (fault: leaderless)",
+    failover="a quorum that the faults have left up and connected serves within the deadline of an election",
 )
 def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     members = cluster.members
     trials = [each for each in members.trials if not each.not_owed]
+    for quorum in members.quorums:
+        _check_quorum(quorum, tally)
     for trial in trials:
         _check_trial(trial, tally)
     if (members.trials or members.border) and members.workload:
@@ -95,6 +98,22 @@ def _check_trial(trial: Trial, tally: Tally) -> None:
     text += " It was served once the cluster was written to." * trial.helped
     records = [to_builtins(trial)]
     tally.fail(Finding(guarantee, code, text, records, at_ns=trial.at_ns, part=trial.member, brief=brief))
+
+
+def _check_quorum(trial: QuorumTrial, tally: Tally) -> None:
+    tally.saw("failover", excuse="a slow machine" if trial.doubt else "")
+    if trial.doubt:
+        tally.doubt("failover", f"{trial.failure}, but {trial.doubt}")
+    elif not trial.served:
+        text = (
+            f"There was {trial.failure}. They are a quorum, and no fault hit them or the links between them."
+            f" Meanwhile they served local reads within {trial.control_seconds * 1000:.0f} ms, and began no"
+            " new term."
+        )
+        brief = trial.failure.removeprefix("no failover: ")
+        tally.fail(
+            Finding("failover", Code.NO_FAILOVER, text, [to_builtins(trial)], at_ns=trial.at_ns, brief=brief)
+        )
 
 
 def _check_leaderless(fault: FaultRecord, election_ms: int | None, tally: Tally) -> None:

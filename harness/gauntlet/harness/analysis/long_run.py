@@ -13,6 +13,7 @@ from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
 from gauntlet.harness.analysis.account import account
 from gauntlet.harness.analysis.totals import added_up
 from gauntlet.harness.analysis.unexamined import reservations
+from gauntlet.harness.analysis.went_through import in_total
 from gauntlet.harness.errors import counted
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan
@@ -119,6 +120,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         diagnosis=deciding.diagnosis,
         reservations=reservations(members, faults, requested),
         requested_faults=requested,
+        went_through=in_total([epoch.went_through for epoch in every if epoch.went_through]),
     )
 
 

@@ -39,6 +39,7 @@ from gauntlet.harness.analysis.parts import APPLICATION, exit_hints, parts
 from gauntlet.harness.analysis.undecided import why_undecided
 from gauntlet.harness.analysis.unexamined import reservations
 from gauntlet.harness.analysis.verdict import decide
+from gauntlet.harness.analysis.went_through import went_through
 from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
@@ -208,7 +209,7 @@ def judge(
     absent = {
         "logs": not facts.managed,
         "guard": cluster.members.guard is None,
-        "liveness": not (cluster.members.trials or cluster.members.border),
+        "liveness": not (cluster.members.trials or cluster.members.quorums or cluster.members.border),
         "members": cluster.members.border,
         "hashes": cluster.members.border,
     }
@@ -231,6 +232,7 @@ def judge(
         unused = plan.relayed and not (run.processes or run.undecoded or plan.scripted)
         has_parts = bool(run.processes) if plan.scripted else plan.relayed
         weakened, hints = weakened_rules(facts, run), _hints(facts, run, checked.values())
+        happened = went_through(directory, run, cluster, facts)
         if lend:
             lend(run)
         # Only a diagnosis needs the history again. Otherwise the collector's first act would be to walk it.
@@ -271,6 +273,7 @@ def judge(
         absent=cluster.members.absent,
         reservations=reservations(cluster.members, cluster.faults, requested),
         requested_faults=requested,
+        went_through=happened,
     )
     if by_part and by_part.blamed == "store":
         results.explanation = first_explanation(each for each in found if each.name != APPLICATION)

@@ -28,6 +28,12 @@ def why_undecided(
         return Undecided("the run was interrupted", ["let it run to its end"])
     if cluster.members.not_undone:  # which explains whatever else is unknown
         return Undecided(f"the schedule of faults broke off: {cluster.members.faults_broke_off}")
+    if failed := next((trial for trial in cluster.members.quorums if trial.doubt), None):
+        advice = [
+            "their logs, and the links between them",
+            f"a longer wait, if they are only slow: --serve-timeout {_round(2 * failed.seconds)}",
+        ]
+        return Undecided(f"{failed.failure}; {failed.doubt}", advice)
     if unused:
         advice = ["a client that sends requests to $ETCDCTL_ENDPOINTS"]
         if plan.standing and plan.workload != NO_WORKLOAD:

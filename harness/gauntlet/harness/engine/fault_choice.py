@@ -16,6 +16,7 @@ from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.engine.stimuli import check_episodes, faults_named
 from gauntlet.harness.faults import FaultPlan, Phase, make_plan, parse_faults
 from gauntlet.harness.faults.declaration import declaration_of
+from gauntlet.harness.faults.failover import with_a_failover
 from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault, as_meant
 from gauntlet.harness.faults.plan import LONG, SERVES_AGAIN
 from gauntlet.harness.faults.plan_file import read_plan
@@ -62,7 +63,10 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
     missing = [name for name in varying if name in faults.refused]
     if missing or {*varying} - {*named}:
         plan = replace(plan, left_out=",".join(unwanted + missing) or "none")
-    return plan, replace(faults, refused=refused, phases=_with_a_quiet_stretch(plan, faults))
+    faults = replace(faults, refused=refused, phases=_with_a_quiet_stretch(plan, faults))
+    # The last faults of a longer run may heal without load, and an application's must not be covered up.
+    keeps_its_end = plan.duration >= LONG_SECONDS or bool(plan.application)
+    return plan, with_a_failover(faults, _kinds(plan), member_names(target), keeps_its_end)
 
 
 def _begins_decisively(plan: Plan) -> bool:

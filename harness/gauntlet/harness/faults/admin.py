@@ -14,7 +14,16 @@ from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator, NotYet, hastily, is_hasty
-from gauntlet.harness.faults.fault import MEMBERS, ROOT, USERS, Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.fault import (
+    MEMBERS,
+    ROOT,
+    USERS,
+    Fault,
+    FaultContext,
+    Params,
+    Refused,
+    came_into_force,
+)
 from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.targets.base import FILES, PROCESS, NotServing
 from gauntlet.harness.tools.tasks import ended
@@ -240,6 +249,7 @@ class Grow(AdminFault):
         if len(spares) < wanted:
             raise Refused(f"the cluster was started with room for {len(spares)} more members, not {wanted}")
         self.members = [each.name for each in spares[:wanted]]
+        came_into_force(self)
         try:
             for spare in spares[:wanted]:
                 self._newcomers.append(newcomer := Newcomer(spare, self.context, is_hasty(self.params)))

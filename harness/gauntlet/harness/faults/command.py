@@ -24,7 +24,7 @@ from typing import Any, ClassVar, Final
 
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.declaration import declares
-from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused, came_into_force
 from gauntlet.harness.targets.base import COMMANDS, TargetError
 from gauntlet.harness.text.redaction import redact, redact_bytes, remember_arguments
 from gauntlet.harness.tools.spawn import spawn, tail
@@ -100,6 +100,7 @@ class Command(Fault):
         for name in self.members:
             self._undos[name] = self._prepare_undo(name)
             await self._must("do", name)
+        came_into_force(self)
         await self.took_effect()
 
     async def took_effect(self) -> bool:

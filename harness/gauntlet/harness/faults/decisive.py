@@ -24,7 +24,7 @@ from gauntlet.harness.faults.recovery import SnapshotRecovery
 
 ALL_CRASH: Final = 1 / 3  # the share of runs
 DOWN_SECONDS: Final = (0.3, 1.0)
-ISOLATED_SECONDS: Final = (2.8, 3.4)  # an election takes up to two
+ISOLATED_SECONDS: Final = (2.8, 3.4)  # at least: failover.py makes it last until the election is over
 LAG_SECONDS: Final = 0.2  # so that either candidate may be the first to time out
 
 

@@ -33,8 +33,14 @@ class Declaration:
     """Whether the command's traffic decides its moment."""
     runs_commands: bool = False
     """Whether it runs a user's own commands."""
+    only_the_leader: bool = False
+    """Whether it hits the leader, whichever member it is given."""
     kills: bool = False
     """Whether it begins by ending its members' processes without warning."""
+    stops_gracefully: bool = False
+    """Whether the members that it restarts are asked to end. Otherwise each counts as a crash."""
+    severs_links: bool = False
+    """Whether nothing passes on its `links`, which part the members into sides."""
     takes_held_members: bool = False
     """Whether it can hit a member that another fault holds. Two faults of one disk cannot, because they
     would repair each other's damage."""

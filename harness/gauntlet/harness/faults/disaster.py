@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.administrator import SECONDS, Administrator, NotYet, hastily, is_hasty
 from gauntlet.harness.faults.declaration import declares
-from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused, came_into_force
 from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.faults.process import until_it_responds, until_it_serves
 from gauntlet.harness.provision.needs import ALL_LINKS
@@ -78,6 +78,7 @@ class Disaster(Fault):
         self.context.down.update(self.members)
         self.context.load.clear()
         await self._plant()
+        came_into_force(self)
         with TemporaryDirectory(dir=self.target.options.directory) as scratch:
             try:
                 source = await self._lose_quorum(preferred)

@@ -16,7 +16,7 @@ from typing import Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused, came_into_force
 from gauntlet.harness.faults.process import Kill
 from gauntlet.harness.faults.recovery import BACK_SECONDS, KEYS, SnapshotRecovery
 from gauntlet.harness.targets.base import FAILPOINTS, Member, TargetError
@@ -152,6 +152,7 @@ class SleepAt(Fault):
                 self._armed.append((member, point))
                 with _arming():
                     await member.failpoints.arm(point, terms)
+                    came_into_force(self)
                     async with asyncio.timeout(REACH_SECONDS):
                         await _lead_to(point, member.name, self.context)
 

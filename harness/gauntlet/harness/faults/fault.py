@@ -21,7 +21,7 @@ from __future__ import annotations
 import asyncio
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
@@ -53,6 +53,9 @@ APPLICATION: Final = "application"  # a capability of runs that wrap a command
 T = TypeVar("T")
 Causes = tuple[Effect, ...] | None
 Params = Mapping[str, Any]  # JSON values only; drawn by the plan, recorded as they are
+AwaitQuorum = Callable[["Fault", Collection["Fault"], bool], Coroutine[Any, Any, None]]
+"""Takes a fault, a live view of all that are active, and whether a write is needed. Returns once the members
+that the faults have left alone serve. Raises TargetError if they are a quorum, and do not."""
 
 
 class Refused(Exception):
@@ -119,6 +122,7 @@ class FaultContext:
     look_at: Callable[[str], Awaitable[None]] = _no_look
     """Reads a member's state into the history. For one that still runs, and that healing will restart."""
     _gauntlet_observer: MemberObserver | None = None  # the run's; a program with its own schedule has none
+    _gauntlet_await_quorum: AwaitQuorum | None = None  # likewise
 
     def need_all_members(self) -> None:
         """Raises `Refused` while a fault holds any."""
@@ -179,6 +183,7 @@ class Fault(ABC):
     """Numbers for the checks, by name."""
     files: list[str]
     """The names of the files that it has damaged."""
+    _gauntlet_in_force_at: float | None = None  # see `came_into_force`
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         self.id = id
@@ -292,6 +297,18 @@ class Fault(ABC):
         if leader is None or leader == other_than:
             raise Refused(_why_no_leader(self.target))
         return leader
+
+
+def came_into_force(fault: Fault) -> float:
+    """Notes that the fault acts on the cluster from now on, unless it did so before. Returns since when, in
+    the event loop's time.
+
+    Its planned length counts from there. The injector calls this when `start` returns, so only a fault that
+    goes on within `start` has to: a procedure at its first step, or a fault that then waits for its proof.
+    """
+    if fault._gauntlet_in_force_at is None:
+        fault._gauntlet_in_force_at = asyncio.get_running_loop().time()
+    return fault._gauntlet_in_force_at
 
 
 async def observed_leader(

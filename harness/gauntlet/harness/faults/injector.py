@@ -14,31 +14,33 @@ Rules:
    load goes on, and for at least the time of a recovery. Then the phase fails, and the rest is left to
    `keep_undoing`.
 9. The replacement of a hung Toxiproxy is recorded with the faults of its phase (replacements.py).
-10. A fault through a shell lasts as planned from when it is in force, because a login can take longer.
+10. A fault lasts as planned from when it is in force, however late that is.
+11. If the quorum that the faults leave does not serve in time, all are healed at once, and none begins again.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.command import Command, not_undone
-from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
-from gauntlet.harness.faults.plan import HeldFault, PlannedFault
+from gauntlet.harness.faults.fault import AwaitQuorum, Fault, FaultContext, Refused, came_into_force
+from gauntlet.harness.faults.plan import FailoverFault, HeldFault, PlannedFault
 from gauntlet.harness.faults.protocols import Clock, Writer
-from gauntlet.harness.faults.record import record_of, words_of
+from gauntlet.harness.faults.record import crashed_by, processes_of, record_of, words_of
 from gauntlet.harness.faults.replacements import Replacements
-from gauntlet.harness.faults.shell.faults import ShellFault
+from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.text.redaction import redact_json
-from gauntlet.harness.tools.tasks import ended, shielded
+from gauntlet.harness.tools.tasks import ended, raise_errors, shielded, wait_until
 from gauntlet.harness.tools.watchdog import retry_pauses
 
 _HEALING = 2.0  # seconds that it may take
 _HEAL_TRIES = 3
+_AFTER_A_FAILOVER = 1.0  # seconds in which clients can meet both the old leader and the new one
 _LOOK_AGAIN = 0.05
 
 Inject = Callable[[PlannedFault, FaultContext], "asyncio.Task[None]"]
@@ -61,6 +63,7 @@ class Injector:
         self._active: dict[str, Fault] = {}
         self._begun: dict[str, int] = {}  # ns, by the ID of an active fault
         self._written = 0  # of the records
+        self._no_failover: TargetError | None = None
         self._replacements = Replacements(context)
 
     @property
@@ -120,6 +123,8 @@ class Injector:
             for record in self.records[first:]:
                 record["served_ns"] = self.recovered_ns
             self.after_phase(self.records[first:])
+            if self._no_failover:
+                raise self._no_failover
         finally:
             for record in self.records[first:]:
                 self._writer.write(redact_json(record))
@@ -152,23 +157,35 @@ class Injector:
                 return
             if not await self._wait(_LOOK_AGAIN):
                 return
-            begin = clock.ns() - int(planned.start * 1e9)  # so that it lasts as long as was planned
+        if self._no_failover:
+            raise self._no_failover
+        if isinstance(planned, FailoverFault) and context._gauntlet_observer:
+            await context._gauntlet_observer.sample()  # the leader that was last seen may be none any more
         fault = planned.fault(planned.id, planned.params, context)
         start = clock.ns()
         evidence: dict[str, Any] = {"applied": False, "took_effect": False}
         self._active[planned.id], self._begun[planned.id] = fault, start
+        processes = processes_of(self._target)
+
+        async def prove() -> None:
+            evidence["took_effect"] = await fault.took_effect()
+            if crashed := crashed_by(fault, processes, evidence["took_effect"]):
+                evidence["crashed"] = crashed
+
+        async def cut_short() -> None:
+            try:
+                await prove()
+            finally:
+                for task in phase:
+                    task.cancel()
+
         try:
             await fault.start()
             evidence["applied"] = True
-            if isinstance(fault, ShellFault):
-                begin = clock.ns() - int(planned.start * 1e9)
-            if isinstance(planned, HeldFault):
-                await planned.hold(fault)
-            else:
-                await self._until(clock, begin + int(planned.end * 1e9))
+            await self._keep_in_force(planned, fault, cut_short)
             while outlasted := _outlasted(planned.fault, phase, (clock.ns() - begin) / 1e9):
                 await asyncio.wait(outlasted)
-            evidence["took_effect"] = await fault.took_effect()
+            await prove()
             if evidence["took_effect"] and sum(not task.done() for task in phase) == 1:
                 self._before_healing_the_last(planned)
         except Refused as refusal:
@@ -184,6 +201,40 @@ class Injector:
                 await self._undo(fault, clock, start, evidence)
             else:
                 await shielded(self._heal(fault, clock, start, evidence))
+
+    async def _keep_in_force(
+        self, planned: PlannedFault, fault: Fault, cut_short: Callable[[], Awaitable[None]]
+    ) -> None:
+        """Returns when the fault has lasted long enough. `cut_short` ends the phase if no quorum serves."""
+        now, seconds = asyncio.get_running_loop().time, planned.end - planned.start
+        end = came_into_force(fault) + seconds
+        await_quorum, until_failover = (
+            fault.context._gauntlet_await_quorum,
+            isinstance(planned, FailoverFault),
+        )
+
+        async def watch(await_quorum: AwaitQuorum) -> None:
+            try:
+                await await_quorum(fault, self._active.values(), until_failover)
+            except TargetError as error:
+                self._no_failover = error
+                await cut_short()
+
+        watches = []
+        has_no_end = isinstance(planned, HeldFault | FailoverFault)
+        if await_quorum and (has_no_end or seconds >= deadlines_of(self._target).election):
+            watches.append(asyncio.create_task(watch(await_quorum), name="failover"))
+        try:
+            if until_failover and watches:
+                await wait_until(lambda: watches[0].done() or (self.over and self.over.is_set()))
+                end = max(end, now() + _AFTER_A_FAILOVER)
+            if isinstance(planned, HeldFault):
+                await planned.hold(fault)
+            else:
+                await self._wait(max(0.0, end - now()))
+        finally:
+            await ended(*watches)
+        raise_errors(watches)
 
     def _before_healing_the_last(self, planned: PlannedFault) -> None:
         """Is called when a fault that took effect is the only one left of its phase."""

@@ -15,7 +15,15 @@ from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator, hastily, is_hasty
 from gauntlet.harness.faults.declaration import declares
-from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused, as_meant
+from gauntlet.harness.faults.fault import (
+    MEMBERS,
+    Fault,
+    FaultContext,
+    Params,
+    Refused,
+    as_meant,
+    came_into_force,
+)
 from gauntlet.harness.faults.membership import Replacement
 from gauntlet.harness.faults.process import Kill, ProcessFault, until_it_serves
 from gauntlet.harness.targets.base import (
@@ -168,6 +176,7 @@ class Damaging(Replacing):
     async def take_down(self, name: str) -> None:
         member = self.target.members[name]
         await member.kill()
+        came_into_force(self)
         self._done = await self.damage(member)
         as_meant(self).files.extend(filter(None, [member.damaged_file]))
         self.proof.append(self._done or f"{name} has no such file, and was only killed")
@@ -262,6 +271,7 @@ class LostDisk(Replacing):
         member = self.target.members[name]
         self._replacement = Replacement(member, self.context, is_hasty(self.params))
         await member.kill()
+        came_into_force(self)
         try:
             await self._replacement.remove()
             self.proof.append(f"{name} was {self._replacement.removed:x}, which is no member any more")
@@ -330,6 +340,7 @@ class Stalling(ProcessFault):
         member = self.target.members[name]
         self._before = member.disk_counts().held
         await self.stall(member)
+        came_into_force(self)
         with suppress(RpcError):  # gives it something to sync, whatever the clients do
             await self.context.connect(name).put(STALLED_KEY, self.id)
 
@@ -407,6 +418,7 @@ class UnreadLog(Fault):
         member = _running(self)
         self._before = member.disk_counts().held
         await member.hold_log(True)
+        came_into_force(self)
         with suppress(RpcError):
             await self._make_it_print(member.name)
 
@@ -463,6 +475,7 @@ class Clock(Fault):
         except OSError as error:
             raise Refused(f"{self.who} does not report its time") from error
         await shielded(self._move(member))
+        came_into_force(self)
         self._felt = await self._look()
 
     async def _move(self, member: Member) -> None:

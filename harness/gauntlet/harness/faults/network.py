@@ -13,6 +13,7 @@ from random import Random
 from typing import Any, ClassVar
 
 from gauntlet.checkers.environment.effects import Effect as Harm
+from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import (
     LEADER,
     Causes,
@@ -20,6 +21,7 @@ from gauntlet.harness.faults.fault import (
     FaultContext,
     Params,
     Refused,
+    came_into_force,
     some_of,
 )
 from gauntlet.harness.faults.process import wake
@@ -83,6 +85,7 @@ class LinkFault(Fault):
         if self.context.scripted and self.__is_stalled_without_a_fault():
             self._before = await self._probe(LATE_BASELINE)
         await self.apply()
+        came_into_force(self)
         self._felt = await self._look()
 
     def __is_stalled_without_a_fault(self) -> bool:
@@ -236,6 +239,7 @@ class Mute(Cut):
         return f"{target} cannot hear {source}"
 
 
+@declares(severs_links=True)
 class Isolate(LinkFault):
     """Members are cut off from all others; their clients still reach them."""
 
@@ -249,6 +253,7 @@ class Isolate(LinkFault):
         return f"{self.who} isolated"
 
 
+@declares(severs_links=True)
 class Split(LinkFault):
     """The cluster is partitioned into two halves."""
 
@@ -269,6 +274,7 @@ class Split(LinkFault):
         return f"{', '.join(left)} split from {', '.join(right)}"
 
 
+@declares(severs_links=False)
 class Bridge(Split):
     """Two halves reach each other only through the one member between them."""
 
@@ -554,6 +560,7 @@ class StaleCandidate(LinkFault):
         self.context.need_all_members()
         leader, stale, *others = self.members
         await self.target.links.block(self._lag, self.around([stale]))
+        came_into_force(self)
         await asyncio.sleep(self.params["lag_seconds"])
         await self.begin()
         self._restarting = others
@@ -590,6 +597,7 @@ class StaleCandidate(LinkFault):
         return f"{leader} isolated as {stale} comes back"
 
 
+@declares(severs_links=True, only_the_leader=True)
 class StaleLeader(LinkFault):
     """The leader is paused until another is elected, and resumes in isolation.
 

@@ -77,6 +77,14 @@ class HeldFault(PlannedFault):
 
 
 @dataclass(frozen=True, slots=True)
+class FailoverFault(PlannedFault):
+    """A fault of the leader. It lasts until another leader has taken a write, and at least as planned."""
+
+    def as_json(self) -> dict[str, Any]:
+        return PlannedFault.as_json(self) | {"until": "failover"}
+
+
+@dataclass(frozen=True, slots=True)
 class Phase:
     """`quiet`: seconds before its faults begin."""
 

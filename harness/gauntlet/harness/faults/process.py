@@ -15,7 +15,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator, NotYet, hastily, is_hasty
 from gauntlet.harness.faults.declaration import declares
-from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused, as_meant
+from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused, as_meant, came_into_force
 from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, TargetError
 from gauntlet.harness.targets.deadlines import deadlines_of
@@ -148,7 +148,7 @@ class Pause(ProcessFault):
         return f"{self.who} paused"
 
 
-@declares(takes_held_members=True)
+@declares(takes_held_members=True, stops_gracefully=True)
 class Restart(ProcessFault):
     """Members are stopped gracefully (SIGTERM) and restarted, together or in turn."""
 
@@ -166,6 +166,7 @@ class Restart(ProcessFault):
         member = self.target.members[name]
         now = asyncio.get_running_loop().time
         as_meant(self).spans[name] = (began := now()), None
+        came_into_force(self)
         code = await member.terminate(GRACE)
         self.proof.append(f"{name} ended with {code}")
         self.change(member)

@@ -6,8 +6,10 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
+from gauntlet.harness.faults.declaration import declaration_of, is_built_in
 from gauntlet.harness.faults.fault import Fault, as_meant, ignored_causes
-from gauntlet.harness.targets.base import CLOCK
+from gauntlet.harness.faults.roles import LEADER
+from gauntlet.harness.targets.base import CLOCK, Target
 from gauntlet.harness.targets.stops import stops_of
 
 
@@ -49,9 +51,34 @@ def record_of(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -
     ]
     if stops:
         record["stops"] = stops
-    if ignored := ignored_causes(fault):
+    if is_built_in(type(fault)) and (in_force_ns := ns(fault._gauntlet_in_force_at)) is not None:
+        record["in_force_ns"] = max(start, in_force_ns)  # a user's class may act at any time within `start`
+    if ignored := ignored_causes(fault) or _ignored_members(fault):
         record["ignored"] = ignored
     return record
+
+
+def _ignored_members(fault: Fault) -> str:
+    """Returns a clause if the fault takes the leader whatever it is given, and was given another member."""
+    if not (declaration_of(type(fault)).only_the_leader and fault.members):
+        return ""
+    others = [name for name in fault.params.get("members", ()) if name not in (LEADER, *fault.members)]
+    return f"{fault.name()} hit the leader, and not {', '.join(others)}" if others else ""
+
+
+def processes_of(target: Target) -> dict[str, int | None]:
+    return {name: member.pid for name, member in target.members.items()}
+
+
+def crashed_by(fault: Fault, before: Mapping[str, int | None], took_effect: bool) -> list[str]:
+    """Returns the members whose processes the fault has ended without warning. `before` has their IDs."""
+    declaration = declaration_of(type(fault))
+    if declaration.kills and took_effect:
+        return list(fault.members)
+    if declaration.stops_gracefully or not fault.takes_down or fault.only_holds:
+        return []
+    now = processes_of(fault.target)
+    return [name for name in fault.members if before.get(name) not in (None, now.get(name))]
 
 
 def words_of(fault: Fault) -> str:

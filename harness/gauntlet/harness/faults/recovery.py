@@ -14,7 +14,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator
 from gauntlet.harness.faults.declaration import declares
-from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused
+from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused, came_into_force
 from gauntlet.harness.faults.process import wake
 from gauntlet.harness.targets.base import PATIENCE, PEER_NETWORK, Member
 from gauntlet.harness.targets.deadlines import deadlines_of
@@ -81,6 +81,7 @@ class SnapshotRecovery(Fault):
         self._begun = True
         self.context.down.add(member.name)
         await self._leave()
+        came_into_force(self)
         if self.params.get("new_leader"):
             await self.__move_the_lead([each.name for each in others])
         missed = await self._write(others, held + int(self.params["more_entries"]))

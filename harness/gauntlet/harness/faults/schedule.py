@@ -6,6 +6,7 @@ Rules:
    effect. A kind that is `owed` gets its first turn all the same.
 3. A named fault that has not taken effect yet, and that was refused or overlapped others, gets one more turn
    right after its phase, alone.
+4. The fault that waits for a failover is always owed, and gets a second turn if it was refused.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from typing import Any
 from gauntlet.harness.faults.fault import FaultContext, as_meant
 from gauntlet.harness.faults.injector import Injector
 from gauntlet.harness.faults.legacy import also_with_target
-from gauntlet.harness.faults.plan import SECOND_TURN, FaultPlan, Phase, PlannedFault
+from gauntlet.harness.faults.plan import SECOND_TURN, FailoverFault, FaultPlan, Phase, PlannedFault
 from gauntlet.harness.faults.protocols import Clock, Writer
 
 _BEFORE_A_SECOND_TURN = 0.5  # seconds of quiet
@@ -79,23 +80,27 @@ class Schedule(Injector):
         return True
 
     def _second_turns(self, phase: Phase) -> list[PlannedFault]:
-        """Returns the turns that rule 3 adds for those faults of the phase that have ended."""
+        """Returns the turns that rules 3 and 4 add for those faults of the phase that have ended."""
         turns: dict[str, PlannedFault] = {}
         for planned in phase.faults:
-            if planned.name not in self.plan.named:
-                continue
-            tried = {
-                record["id"]: record["evidence"] for record in self.records if record["name"] == planned.name
-            }
-            if planned.id not in tried or any(id.endswith(SECOND_TURN) for id in tried):
-                continue
-            was_hindered = "refused" in tried[planned.id] or len(phase.faults) > 1
-            if was_hindered and not any(evidence["took_effect"] for evidence in tried.values()):
+            if self._has_missed_its_turn(planned, phase):
                 again = replace(
                     planned, id=planned.id + SECOND_TURN, start=0.0, end=planned.end - planned.start
                 )
                 turns.setdefault(planned.name, again)
         return list(turns.values())
+
+    def _has_missed_its_turn(self, planned: PlannedFault, phase: Phase) -> bool:
+        latest = (record["evidence"] for record in reversed(self.records) if record["id"] == planned.id)
+        evidence = next(latest, None)
+        if evidence is None or evidence["took_effect"]:
+            return False
+        if isinstance(planned, FailoverFault) and "refused" in evidence and self._context.leader():
+            return True
+        if planned.name not in self.plan.named or not ("refused" in evidence or len(phase.faults) > 1):
+            return False
+        turns = (record for record in self.records if record["name"] == planned.name)
+        return not any(turn["evidence"]["took_effect"] or turn["id"].endswith(SECOND_TURN) for turn in turns)
 
     def _took_effect(self) -> bool:
         return any(record["evidence"]["took_effect"] for record in self.records)
@@ -115,7 +120,9 @@ class Schedule(Injector):
         faults = tuple(
             planned
             for planned in phase.faults
-            if quiet + planned.end + as_meant(planned.fault).overhead <= left or planned.name in owed
+            if quiet + planned.end + as_meant(planned.fault).overhead <= left
+            or planned.name in owed
+            or isinstance(planned, FailoverFault)
         )
         return Phase(quiet if faults else 0.0, faults)
 

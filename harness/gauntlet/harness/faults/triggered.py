@@ -21,7 +21,7 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.admin import KEY
 from gauntlet.harness.faults.administrator import Administrator
 from gauntlet.harness.faults.declaration import declares
-from gauntlet.harness.faults.fault import APPLICATION, Causes, Fault, Refused
+from gauntlet.harness.faults.fault import APPLICATION, Causes, Fault, Refused, came_into_force
 from gauntlet.harness.targets.base import PEER_NETWORK
 from gauntlet.harness.targets.capabilities import Capabilities
 from gauntlet.harness.targets.links import peer_links_of
@@ -83,6 +83,7 @@ class Triggered(Fault):
 
     def begin(self, copy: str) -> None:
         """The moment has come."""
+        came_into_force(self)
         self.moments.debts.before_fault()
         self._hit, self.links = copy, [f"{copy}>{member}" for member in self.target.members]
         self.spans = dict.fromkeys(self.target.members, (asyncio.get_running_loop().time(), None))

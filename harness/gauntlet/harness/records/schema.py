@@ -26,6 +26,7 @@ class Evidence(Struct):
     refused: str | None = None
     error: str = ""
     proof: str = ""
+    crashed: list[str] = []  # members whose processes it ended without warning
 
 
 class MemberStop(Struct):
@@ -68,10 +69,16 @@ class FaultRecord(Struct):
     unplanned: bool = False  # it came from outside, or a hung Toxiproxy was replaced
     spans: dict[str, list[int | None]] = {}  # by member, where it hit that for only a part of its time
     stops: list[MemberStop] = []
-    ignored: str = ""  # a clause, if its `causes` declared nothing
+    ignored: str = ""  # a clause, if its `causes` declared nothing, or its `members` were not used
+    in_force_ns: int | None = None  # when it began to act, if that is known
 
     def __post_init__(self) -> None:
         self.words = self.words or self.name
+
+    @property
+    def since_ns(self) -> int:
+        """From when it may have acted. Before that, it waited for a leader or took its baseline."""
+        return self.start_ns if self.in_force_ns is None else self.in_force_ns
 
 
 class FaultOutcome(StrEnum):
@@ -180,6 +187,56 @@ class Trial(Struct):
         return not (self.served or self.not_owed)
 
 
+class QuorumTrial(Struct):
+    """A fault left these `members` up and connected. They were asked to serve for `seconds` until `at_ns`.
+
+    `doubt` says why a failure may not be the store's fault.
+    """
+
+    fault: str
+    words: str
+    members: list[str]
+    at_ns: int
+    seconds: float
+    served: bool
+    control_seconds: float = 0.0
+    doubt: str = ""
+
+    @property
+    def failure(self) -> str:
+        names = " and ".join(filter(None, [", ".join(self.members[:-1]), *self.members[-1:]]))
+        return printable(f"no failover: with {self.words}, {names} did not serve for {self.seconds:.0f} s")
+
+
+class WentThrough(Struct):
+    """What happened to the cluster in a run. A count is None where it cannot be seen.
+
+    A failover is a change of the leader while a fault or a stall held the old one.
+    """
+
+    failovers: int = 0
+    longest_failover_seconds: float | None = None
+    leaders_replaced: int | None = None
+    crashes: int = 0
+    snapshots_installed: int | None = None
+    stalled: list[str] = []  # members that were silent for a while without a fault
+
+    def __str__(self) -> str:
+        if self.failovers:
+            said = [
+                f"{counted(self.failovers, 'failover')} (longest {self.longest_failover_seconds or 0:.1f} s)"
+            ]
+        elif self.leaders_replaced is None:
+            said = ["no leader was seen"]
+        else:
+            said = ["no failover" if self.leaders_replaced else "no leader was replaced"]
+        said.append("1 crash" if self.crashes == 1 else f"{self.crashes:,} crashes")
+        if self.snapshots_installed is not None:
+            said.append(f"{counted(self.snapshots_installed, 'snapshot')} installed")
+        stalls = f"; stalled without a fault: {', '.join(self.stalled)}" if self.stalled else ""
+        return printable(", ".join(said) + stalls)
+
+
 class Leftover(Struct):
     member: str
     resource: str
@@ -286,6 +343,7 @@ class Members(Struct):
     not_undone: list[str] = []  # for each member that a user's command has left broken, how to repair it
     absent: list[str] = []  # members that a test had taken down before the run
     examination: Examination | None = None  # of an external cluster, before the load
+    quorums: list[QuorumTrial] = []
 
     def to_json(self) -> dict[str, Any]:
         """Earlier releases expect an optional part to be absent, not null."""
@@ -298,7 +356,7 @@ class Members(Struct):
             "border",
             "episodes",
         )
-        optional += ("recovered", "stopped_after", "not_undone", "absent", "examination")
+        optional += ("recovered", "stopped_after", "not_undone", "absent", "examination", "quorums")
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 
@@ -393,6 +451,7 @@ class Results(Struct):
     diagnosis: dict[str, Any] | None = None  # the fields of `checkers.explain.diagnosis.Diagnosis`
     grave_bugs: dict[str, str] = {}  # by a finding's code or a crash's message: the listed bug that it fits
     requested_faults: list[RequestedFault] = []
+    went_through: WentThrough | None = None
 
     @property
     def setup_notes(self) -> list[str]:

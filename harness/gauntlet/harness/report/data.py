@@ -307,7 +307,7 @@ def fault_spans(run: RunFiles) -> list[Record]:
             "id": fault.id,
             "words": fault.words,
             "kind": fault.kind,
-            "from": fault.start_ns // 1000,
+            "from": fault.since_ns // 1000,
             "to": (fault.end_ns or run.end_ns) // 1000,
             "refused": bool(fault.evidence.refused),
             "took_effect": fault.evidence.took_effect,

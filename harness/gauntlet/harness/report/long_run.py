@@ -43,6 +43,8 @@ def body(run: RunFiles) -> str:
 def _banner(run: RunFiles, links: dict[int, str]) -> str:
     said, results = lead(run), run.results
     more = f"<p>{text(' '.join(said.reasons))}</p>" if said.reasons else ""
+    if results.went_through:
+        more += f"<p>Went through: {text(results.went_through)}.</p>"
     more += f"<p>Epochs: {text(epoch_words(results))}."
     if deciding := results.deciding_epoch:
         more += f' <a href="{links[deciding.number]}">Open the report of epoch {deciding.number}</a>.'

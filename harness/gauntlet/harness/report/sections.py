@@ -33,6 +33,8 @@ def banner(run: RunFiles) -> str:
     more = f"<p>{text(' '.join(said.reasons))}</p>" if said.reasons else ""
     if run.diagnosis and (rows := list(run.diagnosis.rows())):
         more += facts(rows)
+    if run.results.went_through:
+        more += f"<p>Went through: {text(run.results.went_through)}.</p>"
     if "interrupted" in (run.plan.get("state"), run.results.state):
         more += "<p>The run was interrupted; this is what it had recorded by then.</p>"
     if said.verdict == "unknown" and machine_words(run):
@@ -217,7 +219,7 @@ def _faults(run: RunFiles) -> Iterator[_Event]:
     for fault in run.faults:
         if fault.evidence.refused:
             continue
-        yield _Event(fault.start_ns, 0, "fault", "fault", f"{text(fault.words)}: begins")
+        yield _Event(fault.since_ns, 0, "fault", "fault", f"{text(fault.words)}: begins")
         if fault.end_ns is not None:
             yield _Event(fault.end_ns, 1, "fault", "fault", f"{text(fault.words)}: healed")
 

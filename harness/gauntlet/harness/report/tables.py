@@ -197,7 +197,7 @@ def _faults(run: RunFiles) -> str:
 
 
 def _fault(run: RunFiles, fault: FaultRecord, recovery: float | None) -> str:
-    start, end, evidence = fault.start_ns, fault.end_ns, fault.evidence
+    start, end, evidence = fault.since_ns, fault.end_ns, fault.evidence
     about = f"{fault.about.removesuffix('.')} ({fault.name})." if fault.about else f"{fault.name}."
     when, how, state, logged = "", f" {evidence.refused}", chip("not done", ""), ""
     if not evidence.refused:

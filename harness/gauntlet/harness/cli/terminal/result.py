@@ -137,6 +137,7 @@ def _summary(result: RunResult, plan: Mapping[str, Any]) -> Iterator[tuple[str, 
         if unplanned := results.faults.get("unplanned"):
             injected += f"; unplanned: {', '.join(unplanned)}"
         yield "faults", "; ".join([injected, *_service(results)])
+        yield from _went_through(results)
         if never:
             yield "never arose", ", ".join(never)
         if results.left_out:
@@ -171,6 +172,7 @@ def _details(result: RunResult, _plan: Mapping[str, Any]) -> Iterator[tuple[str,
         yield "calls", ", ".join(f"{kind} {by_kind[kind]:,}" for kind in kinds)
     if service := "; ".join(_service(results)):
         yield "service", service
+    yield from _went_through(results)
     if by_name := results.faults.get("by_name"):
         yield "injected", ", ".join(f"{name} {count}" for name, count in by_name.items())
     yield from map(_check, _checks(results))
@@ -183,6 +185,11 @@ def _details(result: RunResult, _plan: Mapping[str, Any]) -> Iterator[tuple[str,
     ]
     if times:
         yield "recovery", ", ".join(times)
+
+
+def _went_through(results: Results) -> Iterator[tuple[str, str]]:
+    if results.went_through:
+        yield "went through", str(results.went_through)
 
 
 def _service(results: Results) -> Iterator[str]:

@@ -28,6 +28,7 @@ from gauntlet.harness.engine.final_checks.observed import Observed
 from gauntlet.harness.engine.final_checks.trials import Trials
 from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.engine.long_runs.carry import Carry
+from gauntlet.harness.engine.nemesis.failover import FailoverWatch
 from gauntlet.harness.engine.observer import Stop
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder, RunClock
@@ -100,6 +101,7 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
         may_lose_quorum=plan.allow_quorum_loss,
         look_at=audit.glance,
         _gauntlet_observer=members,
+        _gauntlet_await_quorum=FailoverWatch(trials).await_quorum,
     )
     if application:
         stack.push_async_callback(application.close)

@@ -56,8 +56,14 @@ class Journal:
     def members_at(self, border: Border, clients: Clients) -> Members:
         """Returns the record of an epoch that ends here. What the workloads still lack may come later."""
         seen = {**self.members.machine, "end": self._machine()}
+        quorums, self.members.quorums = self.members.quorums, []  # each counts in one epoch
         return replace(
-            self.members, workload=replace(clients, missing=[]), machine=seen, died=[], border=border
+            self.members,
+            quorums=quorums,
+            workload=replace(clients, missing=[]),
+            machine=seen,
+            died=[],
+            border=border,
         )
 
     @property

@@ -2,8 +2,7 @@
 
 Rules:
 1. One service is asked of one member at a time, reads first, so that no other request helps it along.
-2. A request that is not served is tried again, with more patience. Meanwhile a control measures the machine:
-   local reads at every member, which go through no log, and syncs of the members' disk.
+2. A request that is not served is tried again, with more patience. Meanwhile a control measures the machine.
 3. Only then is the cluster written to, and the service tried once more.
 4. Where the control was slow or the leader changed, a failure says nothing, and all of it is repeated.
 5. Distance is no failure: each call of a trial gets its member's latency on top, and the control is measured
@@ -13,18 +12,17 @@ Rules:
 from __future__ import annotations
 
 import asyncio
-import os
-import tempfile
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
 
-from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.errors import RpcError
 from gauntlet.checkers.codes import Code as Violation
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.service.silence import LOSSES
 from gauntlet.checkers.service.stats import FAILURES
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.engine.final_checks.control import PROMPT, Control
 from gauntlet.harness.engine.final_checks.remedies import Ask, Remedies
 from gauntlet.harness.engine.final_checks.services import Service, Services
 from gauntlet.harness.engine.prepare import PreparedRun
@@ -32,22 +30,16 @@ from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.known_bugs.matching import affecting
 from gauntlet.harness.known_bugs.shows import NO_RESPONSE
 from gauntlet.harness.records.schema import EARLIER_SPEED, Trial
-from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.foreign import not_offered
-from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import Avoided
 from msgspec import to_builtins
 
 PATIENCE: Final = (1, 1, 3)  # of the tries, in multiples of the first
-LEAST_SECONDS: Final = 2.0  # of the first try
-PROMPT: Final = 8  # times as fast as that is a healthy control
 LATENCIES: Final = 2  # of its member, for each call: a write takes longer than the read that measured it
 ROUNDS: Final = 2
 CONFIRMATIONS: Final = 200  # requests after one has failed
 _PAUSE: Final = 0.1
-_SILENT: Final = (Code.DEADLINE_EXCEEDED, Code.UNAVAILABLE, Code.CANCELLED)
-_OF_A_MEMBER: Final = "etcdserver: "  # such an error is a response, and takes the time that it takes
 
 
 class _NotOwed(Exception):
@@ -74,9 +66,9 @@ class Liveness:
             clock,
         )
         self._remedies = remedies
-        self._seconds = max(LEAST_SECONDS, run.plan.timeout, PROMPT * (services.usage.fastest_write or 0))
+        self._control = Control(run, services.usage, controls)
+        self._seconds = self._control.patience
         self._examination = examination_of(run.target)
-        self._slowest = 0.0  # of the control
         self._failure = ""  # the last error of this round that says nothing of the request
         self._trials: list[Trial] = []
 
@@ -121,25 +113,22 @@ class Liveness:
 
     async def _round(self, service: Service, trial: Trial) -> None:
         began, term, failures = self._clock.seconds(), self._term(), 0
-        self._slowest, self._failure = 0.0, ""
+        self._failure = ""
         seconds = self._seconds + self._on_the_way(trial.member, service.calls)
-        control = asyncio.create_task(self._control(), name="liveness control")
-        try:
+        async with self._control.measuring():
             for patience in PATIENCE:
                 error = await self._try(service.ask, trial.member, patience * seconds + service.takes)
                 if not error:
                     break
                 trial.error, failures = error, failures + 1
-        finally:
-            await ended(control)
         trial.served, trial.seconds = not error, round(self._clock.seconds() - began, 3)
         if not failures:
             if not self._failure:
                 return
             trial.error = self._failure
         features, prompt = self._run.plan.spec.features, self._seconds / PROMPT
-        trial.control_seconds = round(self._slowest, 3)
-        healthy = self._slowest < prompt and term == self._term()
+        trial.control_seconds = round(self._control.slowest, 3)
+        healthy = self._control.was_prompt and term == self._term()
         if trial.served:
             at_once = trial.seconds < seconds + prompt + self._on_the_way(trial.member, 1)
             is_one_member = features.managed or self._examination.has_distinct_members
@@ -151,7 +140,7 @@ class Liveness:
         ]
         trial.helped = any(writes) and not await self._try(service.ask, trial.member, seconds + service.takes)
         # Of a disk that is not ours, only a write shows that it is not the reason.
-        disk = features.local_processes or features.virtual_time or (any(writes) and not trial.helped)
+        disk = self._control.covers_the_disk or (any(writes) and not trial.helped)
         trial.control_healthy = healthy and disk and self._services.usage.fastest_write is not None
         trial.served = trial.helped and not trial.control_healthy
 
@@ -183,28 +172,3 @@ class Liveness:
         if not_offered(error):
             return not self._run.target.whole
         return await self._remedies.excuse(error, ask, member)
-
-    async def _control(self) -> None:
-        """A round that is cut off counts with the time that it has taken."""
-        key = probe_key(self._run.plan.prefix)
-        round_trips = sum(endpoint.round_trip_ms for endpoint in self._examination.endpoints) / 1000
-        while True:
-            began = self._clock.seconds()
-            try:
-                await asyncio.sleep(_PAUSE)
-                for connection in self._controls.values():
-                    await connection.get(key, serializable=True, timeout=self._seconds)
-                if self._run.plan.spec.features.local_processes:
-                    await asyncio.to_thread(self._sync)
-            except (RpcError, OSError) as error:
-                if not isinstance(error, RpcError) or (
-                    error.code in _SILENT and not error.message.startswith(_OF_A_MEMBER)
-                ):
-                    self._slowest = self._seconds
-            finally:
-                self._slowest = max(self._slowest, self._clock.seconds() - began - _PAUSE - round_trips)
-
-    def _sync(self) -> None:
-        with tempfile.TemporaryFile(dir=self._run.target.options.directory, buffering=0) as file:
-            file.write(b"\0")
-            os.fsync(file.fileno())

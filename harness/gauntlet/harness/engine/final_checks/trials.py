@@ -17,7 +17,7 @@ from gauntlet.harness.engine.final_checks.services import Service, Services
 from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import RunClock
-from gauntlet.harness.faults.leader import LeaderObserver
+from gauntlet.harness.faults.member_observer import MemberObserver
 from gauntlet.harness.records.schema import Trial
 from gauntlet.workloads.client import Client
 
@@ -33,7 +33,7 @@ class Trials:
     connections: Connections
     load: Load
     observed: Observed
-    members: LeaderObserver
+    members: MemberObserver
     clock: RunClock
 
     def connect(self, area: str) -> Services:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.errors import printable
 from gauntlet.harness.faults import network, process
+from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
 from gauntlet.harness.faults.shell import firewall
 from gauntlet.harness.faults.shell.connection import Shell, filled
@@ -121,6 +122,7 @@ def _member_at(name: str, roll: Roll, context: FaultContext) -> ListedMember:
     return member
 
 
+@declares(kills=True)
 class Kill(ShellFault):
     """Members are killed (SIGKILL), and their supervisors restart them."""
 
@@ -194,6 +196,7 @@ class _Partition(ShellFault):
         self.links = sorted({*self.links, *links})
 
 
+@declares(severs_links=True)
 class Isolate(_Partition):
     """Members are cut off from all others; their clients still reach them."""
 

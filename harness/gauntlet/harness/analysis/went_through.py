@@ -1,0 +1,136 @@
+"""Counts what a run has put its cluster through: failovers, crashes and installed snapshots."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from gauntlet.checkers.environment.description import HOLDS, SECOND, environment
+from gauntlet.checkers.environment.effects import ANY, Cause, Effect, causes_of
+from gauntlet.checkers.facts import Facts
+from gauntlet.checkers.history import Run
+from gauntlet.checkers.run import CARRIED
+from gauntlet.harness.analysis.cluster import Cluster
+from gauntlet.harness.analysis.timed_logs import INSTALLS_SNAPSHOT
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.schema import FaultRecord, Stall, WentThrough, stalls_of
+
+_STOP_A_LEADER: Final = frozenset((Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.UNDECLARED))
+_ELECTS: Final = b" became "  # Raft logs this at the same level as a snapshot
+_TRANSFER: Final = "Maintenance/MoveLeader"
+
+
+class _Change(NamedTuple):
+    """`old` had led since `led_ns`, and `new` was first seen to lead at `at_ns`."""
+
+    old: str
+    new: str
+    led_ns: int
+    at_ns: int
+
+
+def went_through(directory: RunDirectory, run: Run, cluster: Cluster, facts: Facts) -> WentThrough:
+    seen = [
+        record
+        for record in directory.leaders()
+        if record.get("member") and isinstance(record.get("at_ns"), int)
+    ]
+    changes = [
+        _Change(str(old["member"]), str(new["member"]), old["at_ns"], new["at_ns"])
+        for old, new in pairwise(seen)
+        if old["member"] != new["member"] and CARRIED not in new
+    ]
+    transfers = [
+        operation
+        for operation in (run.history if changes else ())
+        if getattr(operation.call, "rpc", "") == _TRANSFER and operation.is_ok
+    ]
+    times = []
+    for change in changes:
+        was_asked_for = any(
+            max(change.led_ns, change.at_ns - SECOND) <= transfer.call_time_ns <= change.at_ns
+            for transfer in transfers
+        )
+        if not was_asked_for and (seconds := _failover_seconds(change, run, cluster)) is not None:
+            times.append(seconds)
+    replaced = len(changes) if seen else None
+    if not run.leaders and run.leader_changes:  # a leader may have no endpoint, so only the terms tell
+        replaced = max(len(changes), len(run.leader_changes) - 1)
+    return WentThrough(
+        failovers=len(times),
+        longest_failover_seconds=max(times, default=None),
+        leaders_replaced=replaced,
+        crashes=len(cluster.members.died)
+        + sum(_crashes(fault) for fault in cluster.faults if not fault.carried),
+        snapshots_installed=_snapshots(directory, facts),
+        stalled=sorted({stall.stalled for stall in stalls_of(directory) if _has_no_cause(stall, run)}),
+    )
+
+
+def in_total(epochs: Sequence[WentThrough]) -> WentThrough:
+    def total(counts: Iterable[int | None]) -> int | None:
+        known = [count for count in counts if count is not None]
+        return sum(known) if known else None
+
+    return WentThrough(
+        failovers=sum(epoch.failovers for epoch in epochs),
+        longest_failover_seconds=max(
+            filter(None, (epoch.longest_failover_seconds for epoch in epochs)), default=None
+        ),
+        leaders_replaced=total(epoch.leaders_replaced for epoch in epochs),
+        crashes=sum(epoch.crashes for epoch in epochs),
+        snapshots_installed=total(epoch.snapshots_installed for epoch in epochs),
+        stalled=sorted({member for epoch in epochs for member in epoch.stalled}),
+    )
+
+
+def _failover_seconds(change: _Change, run: Run, cluster: Cluster) -> float | None:
+    """Returns the time from the fault until the new leader served or was seen, whichever was recorded first.
+    Returns None if nothing held the old leader then."""
+    served = {
+        trial.fault: trial.at_ns
+        for trial in cluster.members.quorums
+        if trial.served and change.old not in trial.members and trial.at_ns > change.led_ns
+    }
+    held = [(stall, stall.start, change.at_ns) for stall in environment(run).stalls]
+    for fault, record in zip(cluster.faults, run.faults, strict=True):
+        until = min(change.at_ns, served.get(fault.id, change.at_ns))
+        held += ((cause, max(cause.start, fault.since_ns), until) for cause in causes_of(record))
+    times = (
+        round((until - max(since, change.led_ns)) / SECOND, 3)
+        for cause, since, until in held
+        if since <= until <= cause.end and _holds_the_leader(cause, change)
+    )
+    return max(times, default=None)
+
+
+def _holds_the_leader(cause: Cause, change: _Change) -> bool:
+    if cause.effect is Effect.PARTITION:
+        return cause.hits(change.old) and cause.peer in (ANY, change.new)
+    return cause.effect in _STOP_A_LEADER and cause.deposes and cause.hits(change.old)
+
+
+def _crashes(fault: FaultRecord) -> int:
+    """Earlier releases recorded neither the crashes of a fault, nor when it came into force."""
+    if fault.in_force_ns is None and fault.name in ("kill", "kill-all", "power", "crash-at"):
+        return len(fault.targets) if fault.evidence.took_effect else 0
+    return len(fault.evidence.crashed)
+
+
+def _snapshots(directory: RunDirectory, facts: Facts) -> int | None:
+    """Returns None unless the members' logs have Raft's lines."""
+    installed, has_raft_lines = 0, False
+    for log in directory.members.glob("*.log"):
+        if log.stem in facts.members:
+            with log.open("rb") as lines:
+                for line in lines:
+                    has_raft_lines = has_raft_lines or _ELECTS in line
+                    if INSTALLS_SNAPSHOT in line:
+                        installed += 1
+    return installed if installed or has_raft_lines else None
+
+
+def _has_no_cause(stall: Stall, run: Run) -> bool:
+    faults = environment(run).windows({*HOLDS, Effect.UNDECLARED}, stall.stalled)
+    return not (stall.carried or faults.touches(stall.since_ns, stall.at_ns))

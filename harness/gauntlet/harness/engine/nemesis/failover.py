@@ -1,0 +1,203 @@
+"""The guarantee of failover: a quorum that the faults have left up and connected has to serve.
+
+Rules:
+1. Its members are asked in turn, past the links of clients and outside the history. A write deletes a key
+   that does not exist, so it goes through the log and changes nothing.
+2. They get the deadline of an election. It begins anew whenever the faults change, and while the members
+   get on: their terms rise, or they apply entries. On Gauntlet's own cluster a slow control prolongs it too.
+3. However they get on, the wait ends after `ROUNDS` deadlines, or after that of a recovery.
+4. A failure is a violation only if nothing got on, the control was prompt, and the election timeout is known.
+5. Members that are no quorum owe nothing. Nothing follows from a request that the store refuses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Collection, Sequence
+from enum import Enum, auto
+from typing import Final
+
+from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.checkers.environment.effects import Effect, causes_of
+from gauntlet.harness.engine.final_checks.control import Control
+from gauntlet.harness.engine.final_checks.trials import Trials
+from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.survivors import is_clear_cut, survivors
+from gauntlet.harness.records.schema import QuorumTrial
+from gauntlet.harness.targets.base import examination_of
+from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.targets.errors import TargetError
+from gauntlet.harness.targets.examination.sighting import listed_members
+from gauntlet.harness.targets.health import NOT_PERMITTED
+from gauntlet.harness.tools.tasks import ended
+from gauntlet.workloads.client import Avoided
+
+ROUNDS: Final = 4
+_REQUESTS_IN_A_DEADLINE: Final = 40
+_REFUSALS: Final = frozenset((*NOT_PERMITTED, Code.UNIMPLEMENTED, Code.FAILED_PRECONDITION, Code.DATA_LOSS))
+
+
+class _Outcome(Enum):
+    SERVED = auto()
+    REFUSED = auto()
+    SILENT = auto()
+    OTHER_FAULTS = auto()
+
+
+class FailoverWatch:
+    def __init__(self, trials: Trials) -> None:
+        self._trials, self._run, self._target = trials, trials.run, trials.run.target
+        self._members, self._clock = trials.members, trials.clock
+        self._deadlines = deadlines_of(self._target)
+        self._pause = min(self._deadlines.election / _REQUESTS_IN_A_DEADLINE, 0.5)
+
+    async def await_quorum(self, fault: Fault, active: Collection[Fault], with_write: bool) -> None:
+        """Does what `AwaitQuorum` says, and records the trial."""
+        if not is_clear_cut(fault):
+            return
+        since = self._clock.seconds()
+        if not with_write:  # no election is over sooner, so a brief block gets no request
+            await asyncio.sleep(min(self._target._gauntlet_election_timeout or 1.0, 2.0))
+        is_undisturbed = True
+        while True:
+            quorum = survivors(self._target, active)
+            if quorum and await self._try(fault, quorum, active, with_write, since, is_undisturbed):
+                return
+            if with_write and not quorum and all(other is fault for other in active):
+                return
+            await asyncio.sleep(self._pause)
+            since, is_undisturbed = self._clock.seconds(), False
+
+    async def _try(
+        self,
+        fault: Fault,
+        quorum: list[str],
+        active: Collection[Fault],
+        with_write: bool,
+        since: float,
+        is_undisturbed: bool,
+    ) -> bool:
+        """Returns False if the faults have changed before the quorum served or failed."""
+        trials, deadline = self._trials, self._deadlines.election
+        if not with_write and 2 * len(quorum) <= len(self._target.members):
+            return False
+        control = Control(
+            self._run, trials.load.usage, {name: trials.connections.direct[name] for name in quorum}
+        )
+        limit = since + max(ROUNDS * deadline, self._deadlines.recovery)
+        # A member that another fault has just released may still be starting.
+        waits_for_the_machine = trials.facts.managed or not is_undisturbed
+        due = max(since, self._settled_at()) + deadline
+        while True:
+            async with control.measuring():
+                outcome, got_on = await self._ask_until(due, quorum, active, with_write)
+            if outcome is _Outcome.OTHER_FAULTS:
+                return False
+            if outcome is _Outcome.SERVED:
+                break
+            if outcome is _Outcome.REFUSED or not await self._is_a_quorum(quorum):
+                return True
+            may_be_slow = got_on or (waits_for_the_machine and not control.was_prompt)
+            if not may_be_slow or self._clock.seconds() >= limit:
+                break
+            due = self._clock.seconds() + deadline
+        trial = QuorumTrial(
+            fault.id,
+            fault.words(),
+            quorum,
+            self._clock.ns(),
+            round(self._clock.seconds() - since, 3),
+            served=outcome is _Outcome.SERVED,
+        )
+        trials.journal.members.quorums.append(trial)
+        if trial.served:
+            return True
+        trial.members = list(map(examination_of(self._target).label, quorum))
+        trial.control_seconds, trial.doubt = round(control.slowest, 3), self._doubt(control, got_on)
+        raise TargetError(trial.failure)
+
+    async def _ask_until(
+        self, due: float, quorum: list[str], active: Collection[Fault], with_write: bool
+    ) -> tuple[_Outcome, bool]:
+        """Returns the outcome, and whether the members got on meanwhile.
+
+        A request that a member has passed to the old leader is lost, so each is sent beside the earlier ones.
+        """
+        requests: list[asyncio.Task[_Outcome]] = []
+        outcome, before = _Outcome.SILENT, None
+        # Until then the statuses may be from before the fault, and the members apply what was committed.
+        settled = self._clock.seconds() + self._deadlines.election / 10
+        try:
+            for member in itertools.cycle(quorum):
+                is_last = self._clock.seconds() >= due  # also if Gauntlet was held up until then
+                requests.append(asyncio.create_task(self._ask(member, with_write)))
+                waiting = [request for request in requests if not request.done()]
+                await asyncio.sleep(self._pause)
+                outcomes = {request.result() for request in waiting if request.done()}
+                if survivors(self._target, active) != quorum:
+                    return _Outcome.OTHER_FAULTS, False
+                if _Outcome.SERVED in outcomes:
+                    return _Outcome.SERVED, True
+                if _Outcome.REFUSED in outcomes:
+                    outcome = _Outcome.REFUSED
+                if is_last or (outcome is _Outcome.REFUSED and self._members.current() in quorum):
+                    break
+                if before is None and self._clock.seconds() >= settled:
+                    before = self._progress(quorum)
+        finally:
+            await ended(*requests)
+        return outcome, self._progress(quorum) != before
+
+    async def _ask(self, member: str, with_write: bool) -> _Outcome:
+        """A store with only a part of etcd's API, or a run with only some calls, gets a read for a write."""
+        plan, view, seconds = self._run.plan, self._members.view, self._deadlines.election
+        try:
+            if with_write and self._target.whole and not (plan.profile or plan.calls):
+                await view.calls[member]("KV/DeleteRange", pb.DeleteRangeRequest(key=view.key), seconds)
+            else:
+                await view.calls[member]("KV/Range", pb.RangeRequest(key=view.key), seconds)
+        except Avoided:
+            return _Outcome.REFUSED
+        except RpcError as error:
+            return _Outcome.REFUSED if error.code in _REFUSALS else _Outcome.SILENT
+        return _Outcome.SERVED
+
+    def _progress(self, quorum: Sequence[str]) -> list[tuple[int, int]]:
+        statuses = (self._members.statuses.get(name) for name in quorum)
+        return [(status.raftTerm, status.raftAppliedIndex) for status in statuses if status]
+
+    def _settled_at(self) -> float:
+        """Returns the second of the run from which no earlier fault can keep the members apart.
+
+        After a firewall has dropped its packets, TCP may back off for as long again.
+        """
+        if self._trials.facts.managed:
+            return 0.0
+        causes = (cause for record in self._trials.journal.faults.kept for cause in causes_of(record))
+        drops = (cause for cause in causes if cause.effect in (Effect.PARTITION, Effect.UNDECLARED))
+        return max((2 * cause.end - cause.start for cause in drops), default=0) / 1e9
+
+    async def _is_a_quorum(self, names: Sequence[str]) -> bool:
+        """Asks for the voters, because clients may have changed them, and not every one has an endpoint."""
+        statuses = self._members.statuses
+        listed = await listed_members(self._members.view.calls[names[0]])
+        voters = {
+            member.id for member in listed or examination_of(self._target).members if not member.learner
+        }
+        if not voters or not all(name in statuses for name in names):
+            return 2 * len(names) > max(len(voters), len(self._target.members) + len(self._run.absent))
+        return 2 * len(voters & {statuses[name].header.member_id for name in names}) > len(voters)
+
+    def _doubt(self, control: Control, got_on: bool) -> str:
+        """Returns why a failure may not be the store's fault, or an empty text."""
+        if not control.was_prompt:
+            return "local reads or syncs were slow too"
+        if got_on:
+            return "they were still electing or catching up"
+        if not control.covers_the_disk:
+            return "their network or their disks may be the reason"
+        if self._target._gauntlet_election_timeout is None:
+            return "their election timeout is unknown"
+        return ""

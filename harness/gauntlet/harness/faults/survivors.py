@@ -1,0 +1,54 @@
+"""Which members are up and connected, by all that the faults in force have done."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.faults.declaration import declaration_of, is_built_in
+from gauntlet.harness.faults.fault import Fault, as_meant
+from gauntlet.harness.targets.base import Target
+from gauntlet.harness.targets.links import PEER, Links
+
+_TAKE_OUT: Final = frozenset((Effect.RESTART, Effect.PAUSE))
+
+
+def is_clear_cut(fault: Fault) -> bool:
+    """Returns whether the fault takes members out entirely, and does nothing else.
+
+    Raft promises no progress beside a member that is slow, or that only some others hear.
+    """
+    if not (effects := as_meant(fault).declared()):
+        return False
+    if declaration_of(type(fault)).severs_links:
+        return is_built_in(type(fault))
+    return fault.takes_down and bool(fault.members) and _TAKE_OUT.issuperset(effects)
+
+
+def spares_the_members(fault: Fault) -> bool:
+    """Returns whether the fault hits only clients."""
+    return tuple(as_meant(fault).declared() or ()) == (Effect.CLIENTS,)
+
+
+def survivors(target: Target, faults: Collection[Fault]) -> list[str]:
+    """Returns the largest group of members that run and that all reach each other.
+
+    It is empty while a fault is still starting, or has an effect that is not clear-cut.
+    """
+    faults = [fault for fault in faults if not spares_the_members(fault)]
+    if not all(is_clear_cut(fault) and fault._gauntlet_in_force_at is not None for fault in faults):
+        return []
+    taken = {name for fault in faults if fault.takes_down for name in fault.members}
+    severed = {link for fault in faults for link in fault.links}
+    if target.has_links and isinstance(target.links, Links):  # a test can break them without any fault
+        held = filter(target.links.is_held, target.links.all(PEER))
+        severed.update(f"{link.dialer}>{link.target}" for link in held)
+    up = [name for name, member in target.members.items() if member.running and name not in taken]
+
+    def are_connected(one: str, other: str) -> bool:
+        return severed.isdisjoint((f"{one}>{other}", f"{other}>{one}"))
+
+    groups = {name: [other for other in up if are_connected(name, other)] for name in up}
+    sides = (group for group in groups.values() if all(groups[name] == group for name in group))
+    return max(sides, key=len, default=[])
