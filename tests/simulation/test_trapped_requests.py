@@ -3,7 +3,7 @@
 import sys
 
 import pytest
-from gauntlet.harness.engine import episode_player
+from gauntlet.harness.engine.nemesis import episodes as episode_player
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.records.rundir import RunDirectory, read_lines

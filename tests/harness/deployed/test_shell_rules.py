@@ -12,7 +12,7 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.analysis.unexamined import reservations
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.faults import FaultContext, FaultSpecError, Refused, quorum
-from gauntlet.harness.faults.fault import as_meant
+from gauntlet.harness.faults.fault import RunContext, as_meant
 from gauntlet.harness.faults.process import Pause
 from gauntlet.harness.faults.quorum import Roll
 from gauntlet.harness.faults.registry import GROUPS
@@ -242,7 +242,7 @@ def test_a_voter_without_an_endpoint_never_counts_as_up(size, listed, metric, by
     monkeypatch.setattr(quorum, "examination_of", lambda _target: Examination())
     monkeypatch.setattr(sighting, "get_page", AsyncMock(return_value=Mock(body=page)))
     target = Mock(members=seen, _gauntlet_election_timeout=None)
-    fault = Pause("f1", {}, FaultContext(target, _gauntlet_observer=observer))
+    fault = Pause("f1", {}, RunContext(target, observer=observer, await_quorum=None))
     protecting = quorum.protect_quorum(fault, ["m1"], trust_unseen=by_command)
 
     depends_on_others = listed - 1 <= size // 2

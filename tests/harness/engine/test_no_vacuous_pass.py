@@ -42,7 +42,7 @@ def test_the_command_gives_the_same_schedule_on_another_machine_or_says_why_not(
         prepared(full.plan, strace=False)
 
 
-@pytest.mark.parametrize(("effects", "verdict"), [([False, True], "valid"), ([False] * 4, "unknown")])
+@pytest.mark.parametrize(("effects", "verdict"), [([False, False, True], "valid"), ([False] * 5, "unknown")])
 def test_a_run_goes_on_until_a_fault_takes_effect(tmp_path, monkeypatch, effects, verdict):
     left = iter(effects)
 

@@ -27,6 +27,7 @@ def test_a_member_that_hangs_on_a_damaged_file(cancelled, most, writes, monkeypa
         await fault.heal()
 
     monkeypatch.setattr(machine, "until_it_serves", in_vain)
+    monkeypatch.setattr(machine, "deadlines_of", lambda _target: Mock(restart=15))
     asyncio.run(main())
     assert 0 < sum(waits) <= most
     assert fault.proof[-1] == "m1 did not serve"

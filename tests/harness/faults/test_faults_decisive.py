@@ -1,6 +1,7 @@
 """Every default run on a cluster of ours has a snapshot, a crash and a partition of the leader."""
 
 from collections import Counter
+from dataclasses import astuple
 from pathlib import Path
 
 import pytest
@@ -69,7 +70,9 @@ def test_other_runs_keep_their_schedules(changes):
     for seed, schedule in enumerate(schedules(plan, range(5))):
         kinds = parse_faults(plan.faults)
         drawn = make_plan(kinds, target.member_names, str(seed), plan.duration, target.capabilities)
-        assert schedule.faults == drawn.faults
+        for_a_failover = f"f{len(drawn.faults) + 1}"
+        kept = [astuple(fault) for fault in schedule.faults if fault.id != for_a_failover]
+        assert kept == list(map(astuple, drawn.faults))
 
 
 def test_a_slow_machine_does_not_leave_them_out_of_a_run_of_the_default_length():

@@ -62,7 +62,7 @@ def carry_out(plan, **settings):
     return asyncio.run(run())
 
 
-ON_TIME, LATE = (1, Quick, {}), (1, Quick, {"takes": 13})
+ON_TIME, LATE = (1, Quick, {}), (1, Quick, {"takes": 11})
 
 
 def test_a_schedule_that_is_on_time_loses_nothing():

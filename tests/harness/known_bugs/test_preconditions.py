@@ -70,7 +70,13 @@ def suffers(effect: str, member: str, start: float, end: float, **more: Any) -> 
 
 def failed_operation(member: str, site: str) -> Fault:
     return suffers(
-        "restart", member, 0.4, 0.5, name="fail", params={"site": site}, evidence={"applied": True}
+        "restart",
+        member,
+        0.4,
+        0.5,
+        name="fail",
+        params={"site": site, "error": "EIO"},
+        evidence={"applied": True},
     )
 
 

@@ -1,4 +1,4 @@
-"""What became of each fault that the user asked for, by name or in a schedule file."""
+"""What became of each fault that the user asked for, by name, in an episode or in a schedule file."""
 
 from __future__ import annotations
 

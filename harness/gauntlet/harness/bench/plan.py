@@ -137,7 +137,7 @@ class BenchPlan:
             numbers = [each for each in (value if isinstance(value, tuple) else (value,)) if _number(each)]
             least = (
                 0
-                if field.name in ("delay", "seed", "write_budget", "time_budget")
+                if field.name in ("delay", "seed", "write_budget", "time_budget", "serve_timeout")
                 else 1
                 if field.name != "seconds"
                 else 0.01

@@ -144,11 +144,13 @@ def named_faults(plan: Plan) -> list[str]:
 
 
 def requested_faults(plan: Plan, faults: FaultPlan) -> list[RequestedFault]:
-    """Returns what the user expects of this schedule: each fault of a file, or else each named one."""
+    """Returns what the user expects of this run: each fault of a file, or else each named one."""
     if plan.until:  # which asks for only the beginning of it
         return []
     if plan.phases:
         return [RequestedFault(planned.name, planned.id) for planned in faults.faults]
+    if not choose_nemesis(plan).has_schedule:
+        return [RequestedFault(kind.name()) for kind in dict.fromkeys(faults_named(plan))]
     scheduled = {planned.name for planned in faults.faults}
     return [RequestedFault(name) for name in dict.fromkeys(named_faults(plan)) if name in scheduled]
 

@@ -121,13 +121,23 @@ class FaultContext:
     """Whether a fault may take the quorum of an external cluster because another member is missing."""
     look_at: Callable[[str], Awaitable[None]] = _no_look
     """Reads a member's state into the history. For one that still runs, and that healing will restart."""
-    _gauntlet_observer: MemberObserver | None = None  # the run's; a program with its own schedule has none
-    _gauntlet_await_quorum: AwaitQuorum | None = None  # likewise
 
     def need_all_members(self) -> None:
         """Raises `Refused` while a fault holds any."""
         if self.down:
             raise Refused(f"{', '.join(sorted(self.down))} is held by another fault")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RunContext(FaultContext):
+    """What a run adds for the injector. A program that drives a `Schedule` by itself does without."""
+
+    observer: MemberObserver
+    await_quorum: AwaitQuorum
+
+
+def observer_of(context: FaultContext) -> MemberObserver | None:
+    return context.observer if isinstance(context, RunContext) else None
 
 
 class Fault(ABC):
@@ -320,7 +330,7 @@ async def observed_leader(
         return context.leader()
 
     if seconds is None:
-        observer = context._gauntlet_observer
+        observer = observer_of(context)
         has_leaders = other_than or (observer is not None and observer.has_seen_a_leader)
         seconds = deadlines_of(context.target).election if has_leaders else LEADER_SECONDS
     return await wait_for_leader(claimant, seconds, other_than)

@@ -27,7 +27,15 @@ from typing import Any
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.command import Command, not_undone
-from gauntlet.harness.faults.fault import AwaitQuorum, Fault, FaultContext, Refused, came_into_force
+from gauntlet.harness.faults.fault import (
+    AwaitQuorum,
+    Fault,
+    FaultContext,
+    Refused,
+    RunContext,
+    came_into_force,
+    observer_of,
+)
 from gauntlet.harness.faults.plan import FailoverFault, HeldFault, PlannedFault
 from gauntlet.harness.faults.protocols import Clock, Writer
 from gauntlet.harness.faults.record import crashed_by, processes_of, record_of, words_of
@@ -159,13 +167,13 @@ class Injector:
                 return
         if self._no_failover:
             raise self._no_failover
-        if isinstance(planned, FailoverFault) and context._gauntlet_observer:
-            await context._gauntlet_observer.sample()  # the leader that was last seen may be none any more
+        if isinstance(planned, FailoverFault) and (observer := observer_of(context)):
+            await observer.sample()  # the leader that was last seen may be none any more
         fault = planned.fault(planned.id, planned.params, context)
         start = clock.ns()
         evidence: dict[str, Any] = {"applied": False, "took_effect": False}
         self._active[planned.id], self._begun[planned.id] = fault, start
-        processes = processes_of(self._target)
+        processes = processes_of(self._target) if fault.takes_down else {}
 
         async def prove() -> None:
             evidence["took_effect"] = await fault.took_effect()
@@ -208,10 +216,7 @@ class Injector:
         """Returns when the fault has lasted long enough. `cut_short` ends the phase if no quorum serves."""
         now, seconds = asyncio.get_running_loop().time, planned.end - planned.start
         end = came_into_force(fault) + seconds
-        await_quorum, until_failover = (
-            fault.context._gauntlet_await_quorum,
-            isinstance(planned, FailoverFault),
-        )
+        context, until_failover = fault.context, isinstance(planned, FailoverFault)
 
         async def watch(await_quorum: AwaitQuorum) -> None:
             try:
@@ -222,8 +227,8 @@ class Injector:
 
         watches = []
         has_no_end = isinstance(planned, HeldFault | FailoverFault)
-        if await_quorum and (has_no_end or seconds >= deadlines_of(self._target).election):
-            watches.append(asyncio.create_task(watch(await_quorum), name="failover"))
+        if isinstance(context, RunContext) and (has_no_end or seconds >= deadlines_of(self._target).election):
+            watches.append(asyncio.create_task(watch(context.await_quorum), name="failover"))
         try:
             if until_failover and watches:
                 await wait_until(lambda: watches[0].done() or (self.over and self.over.is_set()))

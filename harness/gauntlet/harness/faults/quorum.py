@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from gauntlet.harness.errors import printable
-from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
+from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant, observer_of
 from gauntlet.harness.faults.member_observer import view_of
 from gauntlet.harness.records.examination import UNSEEN_VOTERS, ListedMember
 from gauntlet.harness.targets.base import examination_of
@@ -94,7 +94,7 @@ def _why_refused(roll: Roll, missing: set[int]) -> str:
 async def call_roll(context: FaultContext) -> Roll:
     """Looks at every endpoint once."""
     target, earlier = context.target, examination_of(context.target)
-    async with view_of(target, context._gauntlet_observer) as view:
+    async with view_of(target, observer_of(context)) as view:
         sightings = await view.look()
         serving = [name for name, sighting in sightings.items() if sighting.serves]
         members = await listed_members(view.calls[serving[0]]) if serving else []

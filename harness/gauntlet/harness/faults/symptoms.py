@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from gauntlet.harness.faults.fault import FaultContext
+from gauntlet.harness.faults.fault import FaultContext, observer_of
 from gauntlet.harness.faults.member_observer import view_of
 from gauntlet.harness.targets.examination.sighting import Sighting, StartTimes
 
@@ -59,7 +59,7 @@ class Symptoms:
                 self.seen[name] = "its process has another start time"
 
     async def _look_at_all(self) -> dict[str, Sighting]:
-        async with view_of(self._context.target, self._context._gauntlet_observer) as view:
+        async with view_of(self._context.target, observer_of(self._context)) as view:
             return await view.look()
 
     def _note(self, sightings: dict[str, Sighting], is_alone: bool) -> None:

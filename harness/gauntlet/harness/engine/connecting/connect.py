@@ -32,7 +32,7 @@ from gauntlet.harness.engine.nemesis.failover import FailoverWatch
 from gauntlet.harness.engine.observer import Stop
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder, RunClock
-from gauntlet.harness.faults.fault import FaultContext
+from gauntlet.harness.faults.fault import FaultContext, RunContext
 from gauntlet.harness.faults.member_observer import MemberObserver
 from gauntlet.harness.faults.outside import OutsideFaults
 from gauntlet.harness.faults.schedule import Schedule
@@ -91,7 +91,7 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
         await _probe_compactions(run, connections, load, stop, stack) if facts.others_compact else ended
     )
 
-    context = FaultContext(
+    context: FaultContext = RunContext(
         target,
         members.current,
         clients.lend,
@@ -100,8 +100,8 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
         as_root=clients.as_root,
         may_lose_quorum=plan.allow_quorum_loss,
         look_at=audit.glance,
-        _gauntlet_observer=members,
-        _gauntlet_await_quorum=FailoverWatch(trials).await_quorum,
+        observer=members,
+        await_quorum=FailoverWatch(trials).await_quorum,
     )
     if application:
         stack.push_async_callback(application.close)

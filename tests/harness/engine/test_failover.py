@@ -1,0 +1,173 @@
+"""A run holds its leader until another serves, and a cluster that cannot fail over does not pass."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+from gauntlet.harness.cli.terminal.result import body, headline
+from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.faults.failover import HOLDING
+from gauntlet.harness.faults.network import Isolate
+from gauntlet.harness.faults.plan import FailoverFault
+from gauntlet.harness.faults.process import Kill
+from gauntlet.harness.records.schema import faults_of, members_of
+from gauntlet.harness.testing import ClusterUnderTest, HarnessError, Plan, Settings, run_once
+from gauntlet.reference.raft.raft import Raft
+
+LIGHT = {"target": "simulated", "workload": "register", "rate": 8, "clients": 3, "seed": 1}
+HOLDERS = sorted({kind.name() for kind in HOLDING})
+
+
+def run(folder, **options):
+    return run_once(Settings.of(LIGHT | options), folder)
+
+
+def run_file(folder, *faults, **options):
+    """Each fault is a name, its members and its seconds, and gets a phase."""
+    text = "".join(
+        f"[[phase]]\n[[phase.fault]]\nname = {name!r}\nmembers = {members}\nseconds = {seconds}\n"
+        for name, members, seconds in faults
+    )
+    (folder / "schedule.toml").write_text(text)
+    return run(folder, phases=str(folder / "schedule.toml"), duration=2, **options)
+
+
+def timing(election_ms):
+    return [f"--election-timeout={election_ms}", f"--heartbeat-interval={election_ms // 10}"]
+
+
+def seconds_in_force(fault):
+    return (fault.end_ns - fault.in_force_ns) / 1e9
+
+
+@pytest.fixture
+def no_second_election(monkeypatch):
+    """Once any member has led, none campaigns again."""
+    campaign, become_leader, leaders = Raft.campaign, Raft.become_leader, []
+    monkeypatch.setattr(Raft, "become_leader", lambda raft: (leaders.append(raft), become_leader(raft)))
+    monkeypatch.setattr(Raft, "campaign", lambda raft: None if leaders else campaign(raft))
+
+
+@pytest.mark.parametrize("election_ms", [500, 1000, 5000])
+@pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.nightly) for n in range(2, 11))])
+def test_every_default_schedule_has_a_failover(tmp_path, election_ms, seed):
+    result = run(tmp_path, flags=timing(election_ms), seed=seed)
+    result.check()
+    happened = result.results["went_through"]
+    assert min(happened["failovers"], happened["crashes"], happened["snapshots_installed"]) >= 1
+    assert happened["longest_failover_seconds"] > 0.5 * election_ms / 1000
+
+
+@pytest.mark.parametrize("name", HOLDERS)
+def test_each_fault_that_can_hold_a_leader_does(tmp_path, name):
+    result = run(tmp_path, faults=name, duration=1, rate=3, flags=timing(5000))
+    result.check()
+    assert [trial.served for trial in members_of(result.directory).quorums] == [True]
+    line = str(result.record.went_through)
+    assert "(longest " in line
+    assert f"went through {line}" in body(result, None)
+    assert line in result.report.read_text()
+
+
+@pytest.mark.parametrize("faults", ["all", "process", "cut,kill", "latency", "client"])
+@pytest.mark.parametrize("nodes", [2, 3, 5])
+def test_a_schedule_has_one_such_fault_if_a_quorum_can_be_left(faults, nodes):
+    for seed in range(8):
+        plan = Plan(
+            "simulated",
+            workload="kv",
+            faults=faults,
+            nodes=nodes,
+            seed=seed,
+            duration=3.0 * seed + 1,
+            allow_missing_faults=True,
+        )
+        drawn = prepare(plan, Path()).faults.faults
+        expected = 0 if nodes < 3 or faults in ("latency", "client") else 1
+        assert sum(isinstance(fault, FailoverFault) for fault in drawn) == expected
+        assert len({fault.id for fault in drawn}) == len(drawn)
+
+
+class BriefKill(Kill):
+    """Kills for a moment."""
+
+    seconds = (0.2, 0.2)
+
+
+def test_lengths_that_a_user_wrote_stay(tmp_path):
+    result = run_file(tmp_path, ("isolate", ["leader"], 2), flags=timing(5000))
+    assert list(map(seconds_in_force, faults_of(result.directory))) == [pytest.approx(2, abs=0.01)]
+    assert str(result.record.went_through) == "no leader was replaced, 0 crashes, 0 snapshots installed"
+    own = prepare(Plan("simulated", faults=f"{__name__}:BriefKill"), Path()).faults.faults
+    assert {round(fault.end - fault.start, 3) for fault in own} == {0.2}
+    assert not any(isinstance(fault, FailoverFault) for fault in own)
+
+
+def test_a_fault_that_comes_late_lasts_as_long_as_planned(tmp_path, monkeypatch):
+    async def apply_late(fault, apply=Isolate.apply):
+        await asyncio.sleep(2.5)
+        await apply(fault)
+
+    monkeypatch.setattr(Isolate, "apply", apply_late)
+    result = run_file(tmp_path, ("isolate", ["leader"], 3))
+    (fault,) = faults_of(result.directory)
+    assert fault.in_force_ns - fault.start_ns >= 2.5e9
+    assert seconds_in_force(fault) == pytest.approx(3, abs=0.01)
+    assert result.record.went_through.failovers == 1
+
+
+def test_a_transfer_is_no_failover_and_a_graceful_stop_no_crash(tmp_path):
+    result = run_file(
+        tmp_path, ("move-leader", ["follower"], 2), ("restart", ["follower"], 1), ("kill", ["follower"], 1)
+    )
+    assert str(result.record.went_through).startswith("no failover, 1 crash,")
+
+
+@pytest.mark.usefixtures("no_second_election")
+class TestANodeThatNeverCampaignsAgain:
+    @pytest.mark.parametrize(
+        "options", [{"faults": "pause"}, {"faults": "isolate", "nodes": 5}, {"faults": "pause", "auth": True}]
+    )
+    def test_it_is_invalid_and_its_quorum_is_named(self, tmp_path, options):
+        result = run(tmp_path, duration=1, seed=2, unattended=True, **options)
+        assert result.verdict == "invalid", result.describe()
+        (trial,) = members_of(result.directory).quorums
+        assert len(trial.members) == options.get("nodes", 3) - 1
+        assert all(word in headline(result) for word in ("no failover", *trial.members))
+
+    @pytest.mark.parametrize(("serve_timeout", "deadline"), [(0, 6), (20, 20)])
+    def test_the_fault_is_healed_at_the_deadline_and_none_follows(self, tmp_path, serve_timeout, deadline):
+        result = run_file(
+            tmp_path, ("pause", ["leader"], 60), ("kill", ["m1"], 1), serve_timeout=serve_timeout
+        )
+        (fault,) = faults_of(result.directory)
+        assert deadline <= seconds_in_force(fault) < deadline + 1.5
+        assert (result.verdict, fault.evidence.took_effect) == ("invalid", True)
+
+    def test_a_slow_control_makes_it_unknown(self, tmp_path, monkeypatch):
+        monkeypatch.setattr("gauntlet.harness.engine.final_checks.control.Control.was_prompt", False)
+        result = run_file(tmp_path, ("pause", ["leader"], 60), rate=2)
+        assert headline(result).startswith("UNKNOWN: no failover: with m")
+        assert seconds_in_force(faults_of(result.directory)[0]) < 40
+
+    def test_a_scenario_fails_and_gets_no_further_fault(self, tmp_path):
+        with ClusterUnderTest(Settings.of(LIGHT), tmp_path) as cluster:
+            scenario = cluster.scenario()
+
+            def play():
+                with scenario, scenario.fault("pause", "leader"):
+                    scenario.sleep(10)
+                    assert not any(member.paused for member in cluster.target.members.values())
+                    with scenario.fault("kill", "m1"):
+                        pytest.fail("it was injected")
+
+            with pytest.raises(HarnessError, match="no failover"):
+                play()
+            assert scenario.result.verdict == "invalid"
+
+
+@pytest.mark.parametrize("name", ["kill", "isolate"])
+def test_a_minority_owes_nothing(tmp_path, name):
+    result = run_file(tmp_path, (name, ["leader", "follower"], 15), rate=3)
+    assert seconds_in_force(faults_of(result.directory)[0]) >= 15
+    assert not members_of(result.directory).quorums
