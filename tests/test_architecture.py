@@ -314,6 +314,11 @@ def test_few_lines_ask_for_the_kind_of_a_target():
     assert len(found) <= 30, "\n".join(found)
 
 
+def test_the_engine_asks_for_the_kind_of_run_in_one_place_and_knows_no_fault_by_its_class():
+    found = harness_lines(r"plan\.(scripted|episodes)\b|issubclass\(", outside=("engine.nemesis.choice",))
+    assert not [line for line in found if line.startswith("gauntlet.harness.engine.")]
+
+
 def test_one_place_provides_clusters():
     assert not harness_lines(r"\b(TargetOptions|create_target)\(", outside=("targets", "provision"))
 

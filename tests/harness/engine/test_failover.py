@@ -3,6 +3,7 @@
 import asyncio
 from pathlib import Path
 
+import psutil
 import pytest
 from gauntlet.harness.cli.terminal.result import body, headline
 from gauntlet.harness.engine.prepare import prepare
@@ -147,6 +148,7 @@ class TestANodeThatNeverCampaignsAgain:
     def test_a_slow_control_makes_it_unknown(self, tmp_path, monkeypatch):
         monkeypatch.setattr("gauntlet.harness.engine.final_checks.control.Control.was_prompt", False)
         result = run_file(tmp_path, ("pause", ["leader"], 60), rate=2)
+        assert result.verdict == "unknown"
         assert headline(result).startswith("UNKNOWN: no failover: with m")
         assert seconds_in_force(faults_of(result.directory)[0]) < 40
 
@@ -171,3 +173,21 @@ def test_a_minority_owes_nothing(tmp_path, name):
     result = run_file(tmp_path, (name, ["leader", "follower"], 15), rate=3)
     assert seconds_in_force(faults_of(result.directory)[0]) >= 15
     assert not members_of(result.directory).quorums
+
+
+@pytest.mark.integration
+def test_a_real_leader_that_stands_still_without_a_fault_is_named(tmp_path):
+    settings = Settings.of(LIGHT | {"target": "reference"})
+    with ClusterUnderTest(settings, tmp_path) as cluster, cluster.scenario(workload="register") as scenario:
+        leader = scenario.wait_for_leader()
+        process = psutil.Process(cluster.target.members[leader].pid)
+        process.suspend()
+        try:
+            scenario.wait_for_leader(other_than=leader)
+        finally:
+            process.resume()
+    happened = scenario.result.record.went_through
+    assert leader in happened.stalled
+    assert happened.failovers >= 1
+    assert not faults_of(scenario.result.directory)
+    assert "/probe/" in scenario.result.directory.history_file.read_text()

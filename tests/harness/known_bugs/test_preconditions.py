@@ -14,7 +14,9 @@ from typing import Any, NamedTuple
 
 import pytest
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.explain.accused import Accuser
 from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.registry import applied, find
@@ -826,3 +828,34 @@ def test_a_hash_is_refused_as_compacted_only_below_the_compaction(version, revis
     is_the_bug = revision == 3 and version in ("3.4.26", "3.5.9")
     assert ("etcd#14325" in result.known_bugs) == is_the_bug
     assert bool(result.findings) == (revision != 2 and not is_the_bug)
+
+
+@pytest.mark.parametrize(
+    ("reference", "history"),
+    [
+        ("etcd#15247", [grant(0, 60), gone(5.2)]),
+        ("revoked by a deposed leader", [grant(0, 60), gone(5.2)]),
+        ("renewed by a deposed leader", [grant(0), renew(4.9), gone(9)]),
+    ],
+)
+@pytest.mark.parametrize("stalled", ["m1", "m3"])
+def test_only_a_stall_of_the_deposed_leader_triggers_its_bugs(reference, history, stalled, tmp_path):
+    seen = Fields(observed_stall(stalled))
+    result, _ = judged(BY_REFERENCE[reference], "lease", [seen, *history], tmp_path)
+    assert result.verdict is (Verdict.VALID if stalled == "m1" else Verdict.INVALID)
+
+
+def observed_stall(member):
+    leaders = [(-20 * SECOND, "m1"), (4 * SECOND, "m2")]
+    return {
+        "leaders": leaders,
+        "leader_changes": [at for at, _ in leaders],
+        "stalls": [(member, SECOND, 5 * SECOND)],
+    }
+
+
+def test_a_stall_excuses_no_other_store_and_names_its_member():
+    run = replace(run_of(grant(0, 60), on("m2", gone(5.2))), **observed_stall("m1"))
+    (finding,) = applied(find("lease"), run).findings
+    assert Accuser(run).accused({**finding, "check": "lease"}) == "m1"
+    assert not environment(run).causes

@@ -75,12 +75,7 @@ class LinkFault(Fault):
     async def begin(self) -> None:
         self._effects = list(self.effects())
         self.links = sorted({f"{link.dialer}>{link.target}" for link, _ in self._effects})
-        # Only the first links are probed, so those that another fault holds come last.
-        self._effects.sort(key=lambda effect: self.target.links.is_held(effect[0]))
-        gone = set(self.target.member_names) - set(self.target.members)  # a test has removed or stopped them
-        self._effects.sort(key=lambda effect: effect[0].dialer in gone or effect[0].target in gone)
-        if self.context.scripted:
-            await self.__put_open_links_first()
+        await self.__put_telling_links_first()
         self._before = await self._probe(BASELINE)
         if self.context.scripted and self.__is_stalled_without_a_fault():
             self._before = await self._probe(LATE_BASELINE)
@@ -102,8 +97,18 @@ class LinkFault(Fault):
             for (link, _), probe in zip(self._effects[:PROBED], self._before, strict=True)
         )
 
-    async def __put_open_links_first(self) -> None:
-        """A test may have paused or killed members, and a link to one of those can show nothing."""
+    async def __put_telling_links_first(self) -> None:
+        """Only the first links are probed, and one that is held or leads nowhere can show nothing."""
+        gone = set(self.target.member_names) - set(self.target.members)  # a test has removed or stopped them
+
+        def obstacles(effect: Effect) -> tuple[bool, bool]:
+            link, _ = effect
+            return link.dialer in gone or link.target in gone, self.target.links.is_held(link)
+
+        self._effects.sort(key=obstacles)
+        if not self.context.scripted:
+            return
+        # A test may also have paused or killed members, and each of its faults has to show an effect.
         for place, (link, _) in enumerate(self._effects):
             if (await self.target.links.probe(link, PATIENCE))["result"] == "answered":
                 self._effects.insert(0, self._effects.pop(place))

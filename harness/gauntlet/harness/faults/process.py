@@ -18,7 +18,7 @@ from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused, as_meant, came_into_force
 from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, TargetError
-from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.targets.deadlines import RESTART_SECONDS, deadlines_of
 from gauntlet.harness.targets.programs import FOLLOWS, REFERENCE
 
 AGREED_SECONDS: Final = 60.0  # until the cluster can go back to an older release: it looks every four
@@ -74,12 +74,12 @@ class ProcessFault(Fault):
     async def bring_back(self, name: str) -> None: ...
 
 
-async def until_it_serves(member: Member, seconds: float) -> bool:
+async def until_it_serves(member: Member, seconds: float = RESTART_SECONDS) -> bool:
     """False if it has ended, or takes too long."""
     return await _until(member, member.is_healthy, seconds, pause=0.1)
 
 
-async def until_it_responds(member: Member, seconds: float) -> bool:
+async def until_it_responds(member: Member, seconds: float = RESTART_SECONDS) -> bool:
     """Waits for the member's first response, as a hasty procedure does. Returns False if the member has
     ended, or takes too long."""
     return await _until(member, member.ask_version, seconds, pause=0.02)

@@ -20,6 +20,7 @@ from gauntlet.harness.provision.needs import ALL_LINKS, Needs
 from gauntlet.harness.settings.applicability import why_target_ignores
 from gauntlet.harness.settings.instrumentation import NONE
 from gauntlet.harness.settings.member_settings import (
+    MemberSettings,
     command_of,
     parse_flags,
     read_settings,
@@ -101,6 +102,20 @@ def lacks(target: Target, needs: Needs) -> str | None:
     return None
 
 
+def settings_of(target: Target, member: str) -> MemberSettings:
+    """Returns the settings that Gauntlet sees a member get."""
+    features, options = target.spec.features, target.options
+    if not features.takes_flags:
+        return read_settings()
+    return read_settings(
+        options.flags_of(member),
+        options.env_of(member) if features.takes_env else None,
+        command=command_of(target.spec),
+        directory=options.directory if features.local_processes else None,
+        merged=True,
+    )
+
+
 def can_replace(running: Target, wanted: Target) -> bool:
     """Returns whether a running cluster was started as the wanted one would be, or with a shorter log."""
     if running.name != wanted.name or (wanted.options.short_log and not running.options.short_log):
@@ -152,15 +167,8 @@ def _why_no_spares(target: Target, needs: Needs) -> str:
 def _why_not_set(target: Target, setting: str, value: str) -> str:
     if why := why_target_ignores(target.spec, "flags"):
         return why
-    options, command = target.options, command_of(target.spec)
     for member in target.member_names:
-        settings = read_settings(
-            options.flags_of(member),
-            options.env_of(member),
-            command=command,
-            directory=options.directory,
-            merged=True,
-        )
+        settings = settings_of(target, member)
         given = settings.values.get(setting)
         if given is None:
             return f"{settings.config_file} decides the settings" if settings.unreadable else _STARTED_WITHOUT

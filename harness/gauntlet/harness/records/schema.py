@@ -356,7 +356,7 @@ class Members(Struct):
             "border",
             "episodes",
         )
-        optional += ("recovered", "stopped_after", "not_undone", "absent", "examination", "quorums")
+        optional += ("recovered", "stopped_after", "not_undone", "absent", "examination")
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 

@@ -12,8 +12,8 @@ from gauntlet.checkers.facts import Facts, MemberFacts
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.provision.cluster import settings_of
 from gauntlet.harness.settings.member_facts import cluster_facts, flags_for_users, member_facts, visibility_of
-from gauntlet.harness.settings.member_settings import MemberSettings, command_of, read_settings
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.identity import identified_versions
@@ -32,7 +32,7 @@ async def gather_facts(plan: Plan, target: Target) -> Facts:
     scripted = spec.features.local_processes and any(map(_is_script, spec.etcds))
     visibility = visibility_of(spec, scripted=scripted)
     members = {
-        name: member_facts(_settings_of(target, name), visibility, tls=options.tls)
+        name: member_facts(settings_of(target, name), visibility, tls=options.tls)
         for name in (*target.members, *target.spares)
     }
     if dial := target.gateway:
@@ -53,20 +53,6 @@ async def gather_facts(plan: Plan, target: Target) -> Facts:
         distinct_members=examination.has_distinct_members,
         latency_ms={endpoint.name: endpoint.latency_ms for endpoint in examination.endpoints},
         flags=flags_for_users(spec, member_flags(target), variables, tls=options.tls),
-    )
-
-
-def _settings_of(target: Target, member: str) -> MemberSettings:
-    """Returns the settings that Gauntlet sees a member get."""
-    features, options = target.spec.features, target.options
-    if not features.takes_flags:
-        return read_settings()
-    return read_settings(
-        options.flags_of(member),
-        options.env_of(member) if features.takes_env else None,
-        command=command_of(target.spec),
-        directory=options.directory if features.local_processes else None,
-        merged=True,
     )
 
 
