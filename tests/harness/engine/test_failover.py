@@ -1,6 +1,7 @@
 """A run holds its leader until another serves, and a cluster that cannot fail over does not pass."""
 
 import asyncio
+from collections import Counter
 from pathlib import Path
 
 import psutil
@@ -13,7 +14,7 @@ from gauntlet.harness.faults.plan import FailoverFault
 from gauntlet.harness.faults.process import Kill
 from gauntlet.harness.records.schema import faults_of, members_of
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, Plan, Settings, run_once
-from gauntlet.reference.raft.raft import Raft
+from gauntlet.reference.raft.raft import Raft, Role
 
 LIGHT = {"target": "simulated", "workload": "register", "rate": 8, "clients": 3, "seed": 1}
 HOLDERS = sorted({kind.name() for kind in HOLDING})
@@ -54,6 +55,7 @@ def no_second_election(monkeypatch):
 def test_every_default_schedule_has_a_failover(tmp_path, election_ms, seed):
     result = run(tmp_path, flags=timing(election_ms), seed=seed)
     result.check()
+    assert [trial.served for trial in members_of(result.directory).quorums] == [True]
     happened = result.results["went_through"]
     assert min(happened["failovers"], happened["crashes"], happened["snapshots_installed"]) >= 1
     assert happened["longest_failover_seconds"] > 0.5 * election_ms / 1000
@@ -121,7 +123,7 @@ def test_a_transfer_is_no_failover_and_a_graceful_stop_no_crash(tmp_path):
     result = run_file(
         tmp_path, ("move-leader", ["follower"], 2), ("restart", ["follower"], 1), ("kill", ["follower"], 1)
     )
-    assert str(result.record.went_through).startswith("no failover, 1 crash,")
+    assert str(result.record.went_through).startswith("0 failovers, 1 crash,")
 
 
 @pytest.mark.usefixtures("no_second_election")
@@ -191,3 +193,23 @@ def test_a_real_leader_that_stands_still_without_a_fault_is_named(tmp_path):
     assert happened.failovers >= 1
     assert not faults_of(scenario.result.directory)
     assert "/probe/" in scenario.result.directory.history_file.read_text()
+
+
+def test_a_node_that_hangs_by_itself_does_not_pass(tmp_path, monkeypatch):
+    """The leader's Raft stops for good after some seconds, and the others take over."""
+    tick, step, ticks = Raft.tick, Raft.step, Counter()
+
+    def hangs(raft):
+        return ticks[raft.id] > 30 and raft.id == next(iter(ticks))
+
+    def counted_tick(raft):
+        if raft.role is Role.LEADER:
+            ticks[raft.id] += 1
+        if not hangs(raft):
+            tick(raft)
+
+    monkeypatch.setattr(Raft, "tick", counted_tick)
+    monkeypatch.setattr(Raft, "step", lambda raft, message: None if hangs(raft) else step(raft, message))
+    result = run(tmp_path, faults="none", duration=10, rate=3, unattended=True)
+    assert result.verdict != "valid"
+    assert members_of(result.directory).unserved_member == result.directory.leaders()[0]["member"]

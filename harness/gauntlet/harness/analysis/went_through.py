@@ -18,6 +18,7 @@ from gauntlet.harness.records.schema import FaultRecord, Stall, WentThrough, sta
 
 _STOP_A_LEADER: Final = frozenset((Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.UNDECLARED))
 _ELECTS: Final = b" became "  # Raft logs this at the same level as a snapshot
+_NOTICED_NS: Final = 300_000_000  # until the observer has seen the leader of a cluster that serves
 _TRANSFER: Final = "Maintenance/MoveLeader"
 
 
@@ -96,7 +97,12 @@ def _failover_seconds(change: _Change, run: Run, cluster: Cluster) -> float | No
     held = [(stall, stall.start, change.at_ns) for stall in environment(run).stalls]
     for fault, record in zip(cluster.faults, run.faults, strict=True):
         until = min(change.at_ns, served.get(fault.id, change.at_ns))
-        held += ((cause, max(cause.start, fault.since_ns), until) for cause in causes_of(record))
+        leaves_a_quorum = 2 * len(fault.targets) < len(cluster.members.versions)
+        for cause in causes_of(record):
+            end = cause.end
+            if cause.effect is Effect.RESTART and leaves_a_quorum:  # it comes back as a follower
+                end = cause.served + _NOTICED_NS
+            held.append((cause._replace(end=end), max(cause.start, fault.since_ns), until))
     times = (
         round((until - max(since, change.led_ns)) / SECOND, 3)
         for cause, since, until in held

@@ -211,7 +211,7 @@ class QuorumTrial(Struct):
 class WentThrough(Struct):
     """What happened to the cluster in a run. A count is None where it cannot be seen.
 
-    A failover is a change of the leader while a fault or a stall held the old one.
+    A failover is a change of the leader while a fault or a stall held the old one, or as that restarted.
     """
 
     failovers: int = 0
@@ -229,7 +229,7 @@ class WentThrough(Struct):
         elif self.leaders_replaced is None:
             said = ["no leader was seen"]
         else:
-            said = ["no failover" if self.leaders_replaced else "no leader was replaced"]
+            said = ["0 failovers" if self.leaders_replaced else "no leader was replaced"]
         said.append("1 crash" if self.crashes == 1 else f"{self.crashes:,} crashes")
         if self.snapshots_installed is not None:
             said.append(f"{counted(self.snapshots_installed, 'snapshot')} installed")
