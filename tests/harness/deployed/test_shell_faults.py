@@ -294,3 +294,23 @@ def test_behind_a_balancer_a_command_is_allowed_and_the_shell_is_not(hosts, vali
     with (hosts.folder / "plan.toml").open("a") as file:
         file.write("do = 'touch done'\nundo = 'rm done'\nproves = 'test -e done'\n")
     assert validate(hosts, *plan, "--duration=1", target=balancer).code == 0
+
+
+@pytest.mark.nightly
+def test_followers_that_cannot_reach_each_other_are_named(tmp_path, validate):
+    with Hosts(tmp_path, flags=["--pre-vote"]) as hosts:
+        one, other = sorted(set(MEMBERS) - {hosts.leader()})
+        drop = f"type filter hook input priority 0; ip saddr {hosts.address(other)} drop;"
+        assert hosts.at(one, need("nft"), f"table inet slip {{ chain in {{ {drop} }}; }}").returncode == 0
+        run = validate(hosts, *SHELL, *write_plan(hosts, "pause", ["leader"], 600), "--duration", "1")
+        assert not any(map(hosts.is_stopped, MEMBERS))
+    assert run.code == 2, run.output
+    assert all(word in run.last for word in ("no failover", f"cp{one}", f"cp{other}"))
+
+
+@pytest.mark.nightly
+def test_a_long_election_timeout_still_gives_a_failover(tmp_path, validate):
+    with Hosts(tmp_path, flags=["--election-timeout=5000", "--heartbeat-interval=250"]) as hosts:
+        run = validate(hosts, *SHELL, "--faults", "pause", "--duration", "1")
+    assert run.code == 0, run.output
+    assert "went through 1 failover" in run.output

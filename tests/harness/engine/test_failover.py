@@ -17,7 +17,7 @@ from gauntlet.harness.testing import ClusterUnderTest, HarnessError, Plan, Setti
 from gauntlet.reference.raft.raft import Raft, Role
 
 LIGHT = {"target": "simulated", "workload": "register", "rate": 8, "clients": 3, "seed": 1}
-HOLDERS = sorted({kind.name() for kind in HOLDING})
+HOLDERS = sorted({kind.name() for kind in HOLDING} - {"crash-at"})  # the simulator has no failpoints
 
 
 def run(folder, **options):

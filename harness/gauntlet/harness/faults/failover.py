@@ -11,7 +11,7 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
-from gauntlet.harness.faults import legacy, machine, network, process
+from gauntlet.harness.faults import failpoints, leaderless, legacy, machine, network, process
 from gauntlet.harness.faults.decisive import is_mild
 from gauntlet.harness.faults.fault import Fault, Params
 from gauntlet.harness.faults.plan import FailoverFault, FaultPlan, Phase, PlannedFault
@@ -28,6 +28,8 @@ HOLDING: Final[Mapping[type[Fault], Params]] = {
     process.Kill: {},
     machine.Power: {},
     process.Restart: {"rolling": False},
+    failpoints.CrashAt: {},
+    leaderless.Leaderless: {},
     shell.Kill: {},  # a supervisor may bring the leader back before another is elected
 }
 """The faults that can hold a leader, with the parameters that this takes. Those that test more come first."""

@@ -161,7 +161,7 @@ def _wanted(kind: type[Fault], name: str, value: Any, usual: Sequence[Any], memb
 def _of_members(
     kind: type[Fault], name: str, value: list[Any], usual: Sequence[Any], members: Sequence[str]
 ) -> str:
-    """The same for a list, or a list of lists."""
+    """Returns what a list of members, or a list of such lists, should be. Empty if it is that."""
     seen = [name for each in usual for name in _flat(each)]
     if not all(name in (*members, LEADER) for name in seen):
         return ""

@@ -8,7 +8,7 @@ from typing import Final
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.declaration import declaration_of, is_built_in
 from gauntlet.harness.faults.fault import Fault, as_meant
-from gauntlet.harness.targets.base import Target
+from gauntlet.harness.targets.base import PROCESS, Target
 from gauntlet.harness.targets.links import PEER, Links
 
 _TAKE_OUT: Final = frozenset((Effect.RESTART, Effect.PAUSE))
@@ -39,6 +39,11 @@ def survivors(target: Target, faults: Collection[Fault]) -> list[str]:
     faults = [fault for fault in faults if not spares_the_members(fault)]
     if not all(is_clear_cut(fault) and fault._gauntlet_in_force_at is not None for fault in faults):
         return []
+    stopped = (
+        name for fault in faults if not fault.links for name in fault.members if name in target.members
+    )
+    if target.can(PROCESS) and any(target.members[name].running for name in stopped):
+        return []  # as a member that has survived its failing disk, and may still lead
     taken = {name for fault in faults if fault.takes_down for name in fault.members}
     severed = {link for fault in faults for link in fault.links}
     if target.has_links and isinstance(target.links, Links):  # a test can break them without any fault

@@ -1,5 +1,8 @@
 """When the harness made a member stand still, in order to inject or heal a fault."""
 
+# A part is found by its abstract class.
+# mypy: disable-error-code="type-abstract"
+
 from __future__ import annotations
 
 from collections.abc import Sequence
@@ -16,5 +19,5 @@ class Stops:
 
 
 def stops_of(member: Member) -> list[tuple[float, float]]:
-    parts: tuple[object, ...] = (find_part(member, Disk), find_part(member, Clock))  # type: ignore[type-abstract]
+    parts: tuple[object, ...] = (find_part(member, Disk), find_part(member, Clock))
     return [stop for part in parts if isinstance(part, Stops) for stop in part.stops]

@@ -195,8 +195,11 @@ def _went_through(results: Results) -> Iterator[tuple[str, str]]:
 def _service(results: Results) -> Iterator[str]:
     if outage := results.stats.get("service", {}).get("outage_seconds"):
         yield f"unavailable for {outage:.1f} s"
-    if elections := results.stats.get("elections"):
-        yield counted(elections, "leader change")
+    changes = (
+        results.went_through.leaders_replaced if results.went_through else results.stats.get("elections")
+    )
+    if changes:
+        yield counted(changes, "leader change")
 
 
 def _checks(results: Results) -> list[CheckResult]:
