@@ -141,3 +141,12 @@ def test_an_episode_with_a_fault_gets_the_trials_of_a_run_with_faults(tmp_path):
     result = run_once(Settings.of(LIGHT | {"workload": "lease", "episodes": ["kill"]}), tmp_path)
     services = {trial.service for trial in members_of(result.directory).trials}
     assert {"lease expiry", "requests at its earlier speed"} <= services
+
+
+@pytest.mark.parametrize("name", ["isolate", "pause"])
+def test_a_second_follower_is_one_that_no_fault_holds(tmp_path, name):
+    path = tmp_path / "schedule.toml"
+    fault = f"[[phase.fault]]\nname = {name!r}\nmembers = ['follower']\nseconds = 2\n"
+    path.write_text(f"[[phase]]\n{fault}{fault}start = 1\n")
+    result = run_once(Settings.of(LIGHT | {"phases": str(path), "duration": 1}), tmp_path)
+    assert len({fault.words for fault in faults_of(result.directory)}) == 2

@@ -67,12 +67,12 @@ def test_each_fault_that_can_hold_a_leader_does(tmp_path, name):
     result.check()
     assert [trial.served for trial in members_of(result.directory).quorums] == [True]
     line = str(result.record.went_through)
-    assert "(longest " in line
+    assert ("(longest " in line) == (name != "restart")  # whose leader hands over
     assert f"went through {line}" in body(result, None)
     assert line in result.report.read_text()
 
 
-@pytest.mark.parametrize("faults", ["all", "process", "cut,kill", "latency", "client"])
+@pytest.mark.parametrize("faults", ["all", "process", "restart,kill", "latency", "client"])
 @pytest.mark.parametrize("nodes", [2, 3, 5])
 def test_a_schedule_has_one_such_fault_if_a_quorum_can_be_left(faults, nodes):
     for seed in range(8):
@@ -88,6 +88,7 @@ def test_a_schedule_has_one_such_fault_if_a_quorum_can_be_left(faults, nodes):
         drawn = prepare(plan, Path()).faults.faults
         expected = 0 if nodes < 3 or faults in ("latency", "client") else 1
         assert sum(isinstance(fault, FailoverFault) for fault in drawn) == expected
+        assert not [fault for fault in drawn if isinstance(fault, FailoverFault) and fault.name == "restart"]
         assert len({fault.id for fault in drawn}) == len(drawn)
 
 
@@ -100,7 +101,10 @@ class BriefKill(Kill):
 def test_lengths_that_a_user_wrote_stay(tmp_path):
     result = run_file(tmp_path, ("isolate", ["leader"], 2), flags=timing(5000))
     assert list(map(seconds_in_force, faults_of(result.directory))) == [pytest.approx(2, abs=0.01)]
-    assert str(result.record.went_through) == "no leader was replaced, 0 crashes, 0 snapshots installed"
+    assert (
+        str(result.record.went_through)
+        == "0 failovers (no leader was replaced), 0 crashes, 0 snapshots installed"
+    )
     own = prepare(Plan("simulated", faults=f"{__name__}:BriefKill"), Path()).faults.faults
     assert {round(fault.end - fault.start, 3) for fault in own} == {0.2}
     assert not any(isinstance(fault, FailoverFault) for fault in own)
@@ -121,7 +125,7 @@ def test_a_fault_that_comes_late_lasts_as_long_as_planned(tmp_path, monkeypatch)
 
 def test_a_transfer_is_no_failover_and_a_graceful_stop_no_crash(tmp_path):
     result = run_file(
-        tmp_path, ("move-leader", ["follower"], 2), ("restart", ["follower"], 1), ("kill", ["follower"], 1)
+        tmp_path, ("move-leader", ["follower"], 2), ("restart", ["leader"], 1), ("kill", ["follower"], 1)
     )
     assert str(result.record.went_through).startswith("0 failovers, 1 crash,")
 
@@ -146,6 +150,13 @@ class TestANodeThatNeverCampaignsAgain:
         (fault,) = faults_of(result.directory)
         assert deadline <= seconds_in_force(fault) < deadline + 1.5
         assert (result.verdict, fault.evidence.took_effect) == ("invalid", True)
+
+    def test_a_compaction_beside_the_fault_is_no_excuse(self, tmp_path):
+        fault = "[[phase.fault]]\nmembers = ['leader']\nseconds = 14\n"
+        (tmp_path / "schedule.toml").write_text(
+            f"[[phase]]\n{fault}name = 'pause'\n{fault}name = 'compact'\n"
+        )
+        assert run(tmp_path, phases=str(tmp_path / "schedule.toml"), duration=2).verdict == "invalid"
 
     def test_a_slow_control_makes_it_unknown(self, tmp_path, monkeypatch):
         monkeypatch.setattr("gauntlet.harness.engine.final_checks.control.Control.was_prompt", False)

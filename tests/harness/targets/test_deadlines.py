@@ -13,6 +13,7 @@ from gauntlet.harness.targets.deadlines import deadlines_of
         ({"nodes": 5}, 1, 2, (60, 50, 15, 6)),
         ({}, None, 2, (60, 30, 25, 25)),
         ({}, 20, 2, (120, 120, 100, 100)),
+        ({"flags": ("--election-timeout=50000",)}, None, None, (300, 30, 25, 25)),
         ({}, 1, 35, (70, 70, 70, 6)),
         ({"serve_timeout": 1}, 1, 2, (60, 30, 15, 6)),
         ({"serve_timeout": 200}, 1, 2, (200, 200, 200, 200)),

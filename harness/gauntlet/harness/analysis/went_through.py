@@ -13,8 +13,9 @@ from gauntlet.checkers.history import Run
 from gauntlet.checkers.run import CARRIED
 from gauntlet.harness.analysis.cluster import Cluster
 from gauntlet.harness.analysis.timed_logs import INSTALLS_SNAPSHOT
+from gauntlet.harness.records import earlier
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.records.schema import FaultRecord, Stall, WentThrough, stalls_of
+from gauntlet.harness.records.schema import Stall, WentThrough, stalls_of
 
 _STOP_A_LEADER: Final = frozenset((Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.UNDECLARED))
 _ELECTS: Final = b" became "  # Raft logs this at the same level as a snapshot
@@ -48,7 +49,10 @@ def went_through(directory: RunDirectory, run: Run, cluster: Cluster, facts: Fac
         if getattr(operation.call, "rpc", "") == _TRANSFER and operation.is_ok
     ]
     times = []
-    for change in changes:
+    can_lose_a_member = (
+        not facts.managed or len(cluster.members.versions) > 2 or bool(cluster.members.quorums)
+    )
+    for change in changes if can_lose_a_member else ():
         was_asked_for = any(
             max(change.led_ns, change.at_ns - SECOND) <= transfer.call_time_ns <= change.at_ns
             for transfer in transfers
@@ -62,8 +66,7 @@ def went_through(directory: RunDirectory, run: Run, cluster: Cluster, facts: Fac
         failovers=len(times),
         longest_failover_seconds=max(times, default=None),
         leaders_replaced=replaced,
-        crashes=len(cluster.members.died)
-        + sum(_crashes(fault) for fault in cluster.faults if not fault.carried),
+        crashes=_crashes(cluster),
         snapshots_installed=_snapshots(directory, facts),
         stalled=sorted({stall.stalled for stall in stalls_of(directory) if _has_no_cause(stall, run)}),
     )
@@ -80,7 +83,9 @@ def in_total(epochs: Sequence[WentThrough]) -> WentThrough:
             filter(None, (epoch.longest_failover_seconds for epoch in epochs)), default=None
         ),
         leaders_replaced=total(epoch.leaders_replaced for epoch in epochs),
-        crashes=sum(epoch.crashes for epoch in epochs),
+        crashes=None
+        if any(epoch.crashes is None for epoch in epochs)
+        else total(epoch.crashes for epoch in epochs),
         snapshots_installed=total(epoch.snapshots_installed for epoch in epochs),
         stalled=sorted({member for epoch in epochs for member in epoch.stalled}),
     )
@@ -96,6 +101,8 @@ def _failover_seconds(change: _Change, run: Run, cluster: Cluster) -> float | No
     }
     held = [(stall, stall.start, change.at_ns) for stall in environment(run).stalls]
     for fault, record in zip(cluster.faults, run.faults, strict=True):
+        if fault.graceful or fault.name in earlier.GRACEFUL:
+            continue
         until = min(change.at_ns, served.get(fault.id, change.at_ns))
         leaves_a_quorum = 2 * len(fault.targets) < len(cluster.members.versions)
         for cause in causes_of(record):
@@ -117,11 +124,19 @@ def _holds_the_leader(cause: Cause, change: _Change) -> bool:
     return cause.effect in _STOP_A_LEADER and cause.deposes and cause.hits(change.old)
 
 
-def _crashes(fault: FaultRecord) -> int:
+def _crashes(cluster: Cluster) -> int | None:
     """Earlier releases recorded neither the crashes of a fault, nor when it came into force."""
-    if fault.in_force_ns is None and fault.name in ("kill", "kill-all", "power", "crash-at"):
-        return len(fault.targets) if fault.evidence.took_effect else 0
-    return len(fault.evidence.crashed)
+    crashes = len(cluster.members.died)
+    for fault in cluster.faults:
+        if fault.carried or fault.evidence.refused or fault.evidence.error:
+            continue
+        if fault.in_force_ns is None and fault.name in earlier.MAY_CRASH:
+            return None
+        if fault.in_force_ns is None and fault.name in earlier.CRASHES and fault.evidence.took_effect:
+            crashes += len(fault.targets)
+        else:
+            crashes += len(fault.evidence.crashed)
+    return crashes
 
 
 def _snapshots(directory: RunDirectory, facts: Facts) -> int | None:

@@ -27,12 +27,14 @@ HOLDING: Final[Mapping[type[Fault], Params]] = {
     shell.Pause: {},
     process.Kill: {},
     machine.Power: {},
-    process.Restart: {"rolling": False},
     failpoints.CrashAt: {},
     leaderless.Leaderless: {},
-    shell.Kill: {},  # a supervisor may bring the leader back before another is elected
+    process.Restart: {"rolling": False},
+    shell.Kill: {},
 }
 """The faults that can hold a leader, with the parameters that this takes. Those that test more come first."""
+# These may need no election: a leader that is asked to end hands over, and a supervisor brings one back.
+_LAST_RESORTS: Final = (process.Restart, shell.Kill)
 LEAST_MEMBERS: Final = 3
 _QUIET: Final = 0.5  # seconds before an added phase
 
@@ -44,9 +46,11 @@ def with_a_failover(
     usable = [kind for kind in HOLDING if kind in kinds and kind.name() not in drawn.refused]
     if not (usable and drawn.phases) or len(members) < LEAST_MEMBERS:
         return drawn
+    usable = [kind for kind in usable if kind not in _LAST_RESORTS] or usable
     phases = list(drawn.phases)
     for number, phase in enumerate(phases):
-        if found := next((planned for planned in phase.faults if _can_hold(planned, phase)), None):
+        candidates = (planned for planned in phase.faults if planned.fault in usable)
+        if found := next((planned for planned in candidates if _can_hold(planned, phase)), None):
             holding = FailoverFault(found.id, found.fault, found.start, found.end, found.params)
             faults = tuple(holding if planned is found else planned for planned in phase.faults)
             phases[number] = replace(phase, faults=faults)
@@ -60,7 +64,7 @@ def with_a_failover(
 
 def _can_hold(planned: PlannedFault, phase: Phase) -> bool:
     """A second fault of its kind in the phase is the brief lead-in of the decisive isolation."""
-    if planned.fault not in HOLDING or planned.params["members"] != [LEADER]:
+    if planned.params["members"] != [LEADER]:
         return False
     has_params = HOLDING[planned.fault].items() <= planned.params.items()
     return has_params and all(other.fault is planned.fault or is_mild(other.fault) for other in phase.faults)

@@ -36,12 +36,12 @@ from gauntlet.harness.targets.base import (
 )
 from gauntlet.harness.targets.capabilities import Capabilities
 from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.targets.links import PEER, Links
 
 if TYPE_CHECKING:
     from gauntlet.harness.application.moments import Moments
     from gauntlet.harness.application.process import Copy
     from gauntlet.harness.faults.member_observer import MemberObserver
-    from gauntlet.harness.targets.links import Links
     from gauntlet.workloads.client import Client
 
 LEADER_SECONDS: Final = 3.0  # until somebody leads, where no leader has ever been seen
@@ -291,8 +291,9 @@ class Fault(ABC):
         leader = await self._leader()
         members = list(self.target.members)
         if FOLLOWER in named:
+            broken = held_peer_links(self.target)
             held = self.context.down.union(*self.context.holding.values())
-            members.sort(key=lambda name: name in held)
+            members.sort(key=lambda name: (name in held, sum(name in ends for ends in broken)))
         elif not is_built_in(type(self)):  # users' classes have always got the leader first
             named.sort(key=lambda name: name != LEADER)
         if LEADER in named:
@@ -307,6 +308,13 @@ class Fault(ABC):
         if leader is None or leader == other_than:
             raise Refused(_why_no_leader(self.target))
         return leader
+
+
+def held_peer_links(target: Target) -> list[tuple[str, str]]:
+    """Returns the dialer and the target of each link between members that is blocked or has a toxic."""
+    if not (target.has_links and isinstance(target.links, Links)):  # a user's target may have its own kind
+        return []
+    return [(link.dialer, link.target) for link in target.links.all(PEER) if target.links.is_held(link)]
 
 
 def came_into_force(fault: Fault) -> float:

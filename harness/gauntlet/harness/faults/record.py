@@ -49,6 +49,8 @@ def record_of(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -
         for stopped, continued in stops_of(fault.target.members[name])
         if (ns(continued) or 0) > start
     ]
+    if declaration_of(type(fault)).stops_gracefully:
+        record["graceful"] = True
     if stops:
         record["stops"] = stops
     if is_built_in(type(fault)) and (in_force_ns := ns(fault._gauntlet_in_force_at)) is not None:

@@ -6,10 +6,10 @@ from collections.abc import Collection
 from typing import Final
 
 from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.faults.decisive import is_mild
 from gauntlet.harness.faults.declaration import declaration_of, is_built_in
-from gauntlet.harness.faults.fault import Fault, as_meant
+from gauntlet.harness.faults.fault import Fault, as_meant, held_peer_links
 from gauntlet.harness.targets.base import PROCESS, Target
-from gauntlet.harness.targets.links import PEER, Links
 
 _TAKE_OUT: Final = frozenset((Effect.RESTART, Effect.PAUSE))
 
@@ -27,8 +27,9 @@ def is_clear_cut(fault: Fault) -> bool:
 
 
 def spares_the_members(fault: Fault) -> bool:
-    """Returns whether the fault hits only clients."""
-    return tuple(as_meant(fault).declared() or ()) == (Effect.CLIENTS,)
+    """Returns whether the fault hits only clients, or is routine maintenance."""
+    effects = set(as_meant(fault).declared() or [Effect.UNDECLARED])
+    return effects == {Effect.CLIENTS} or (effects == {Effect.LAG} and is_mild(type(fault)))
 
 
 def survivors(target: Target, faults: Collection[Fault]) -> list[str]:
@@ -46,9 +47,7 @@ def survivors(target: Target, faults: Collection[Fault]) -> list[str]:
         return []  # as a member that has survived its failing disk, and may still lead
     taken = {name for fault in faults if fault.takes_down for name in fault.members}
     severed = {link for fault in faults for link in fault.links}
-    if target.has_links and isinstance(target.links, Links):  # a test can break them without any fault
-        held = filter(target.links.is_held, target.links.all(PEER))
-        severed.update(f"{link.dialer}>{link.target}" for link in held)
+    severed.update(map(">".join, held_peer_links(target)))  # a test can break them without any fault
     up = [name for name, member in target.members.items() if member.running and name not in taken]
 
     def are_connected(one: str, other: str) -> bool:

@@ -20,6 +20,19 @@ CHECKS: Final = ("linearizable", "revisions", "etcd")  # of its only workload, r
 KUBERNETES_CHECKS: Final = ("etcd", "watch")  # of that workload, also in format 2 until plans had `judged_by`
 WATCHES: Final = "watches.jsonl"
 KEPT_RESULTS: Final = "results.v1.json"  # its own results.json, once it has been judged again
+# Up to 0.4.0, only the name of a fault said how it ended its members.
+GRACEFUL = ("restart", "upgrade", "downgrade")
+CRASHES = ("kill", "kill-all", "power", "crash-at", "lost-disk", "bit-flip", "torn-file")
+MAY_CRASH = (
+    "snapshot-recovery",
+    "crash-in-recovery",
+    "stale-candidate",
+    "comeback",
+    "failing-disk",
+    "fail",
+    "restore",
+    "force-new-cluster",
+)
 
 
 def is_plan(stored: Mapping[str, Any]) -> bool:

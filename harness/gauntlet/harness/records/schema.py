@@ -71,6 +71,7 @@ class FaultRecord(Struct):
     stops: list[MemberStop] = []
     ignored: str = ""  # a clause, if its `causes` declared nothing, or its `members` were not used
     in_force_ns: int | None = None  # when it began to act, if that is known
+    graceful: bool = False  # its members were asked to end, so a leader could hand over
 
     def __post_init__(self) -> None:
         self.words = self.words or self.name
@@ -217,7 +218,7 @@ class WentThrough(Struct):
     failovers: int = 0
     longest_failover_seconds: float | None = None
     leaders_replaced: int | None = None
-    crashes: int = 0
+    crashes: int | None = 0
     snapshots_installed: int | None = None
     stalled: list[str] = []  # members that were silent for a while without a fault
 
@@ -227,10 +228,11 @@ class WentThrough(Struct):
                 f"{counted(self.failovers, 'failover')} (longest {self.longest_failover_seconds or 0:.1f} s)"
             ]
         elif self.leaders_replaced is None:
-            said = ["no leader was seen"]
+            said = ["0 failovers (no leader was seen)"]
         else:
-            said = ["0 failovers" if self.leaders_replaced else "no leader was replaced"]
-        said.append("1 crash" if self.crashes == 1 else f"{self.crashes:,} crashes")
+            said = ["0 failovers" if self.leaders_replaced else "0 failovers (no leader was replaced)"]
+        if self.crashes is not None:
+            said.append("1 crash" if self.crashes == 1 else f"{self.crashes:,} crashes")
         if self.snapshots_installed is not None:
             said.append(f"{counted(self.snapshots_installed, 'snapshot')} installed")
         stalls = f"; stalled without a fault: {', '.join(self.stalled)}" if self.stalled else ""

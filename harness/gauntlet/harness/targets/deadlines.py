@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from gauntlet.harness.settings.member_settings import parse_flags
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.validators import for_member
 from gauntlet.harness.targets.base import Target
 
 START_SECONDS: Final = 60.0
@@ -36,7 +38,12 @@ class Deadlines(NamedTuple):
 def start_deadline(options: Options) -> float:
     """An external cluster runs already, so it only has to recover from whatever happened before."""
     is_managed = TargetSpec.parse(options.target).features.managed
-    return max(START_SECONDS if is_managed else RECOVERY_SECONDS, options.serve_timeout)
+    flags = parse_flags(for_member(flag)[1] for flag in options.flags)
+    timeouts_ms = (
+        int(flag.value) for flag in flags if flag.setting == "election-timeout" and flag.value.isdecimal()
+    )
+    first_election = RECOVERY_TIMEOUTS * max(timeouts_ms, default=0) / 1000
+    return max(START_SECONDS if is_managed else RECOVERY_SECONDS, first_election, options.serve_timeout)
 
 
 def deadlines_of(target: Target) -> Deadlines:

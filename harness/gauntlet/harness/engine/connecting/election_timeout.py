@@ -17,22 +17,21 @@ LEAST_TTL: Final = 1.5  # election timeouts; etcd raises a shorter TTL to that, 
 
 async def election_timeout(run: PreparedRun, facts: Facts, members: Mapping[str, EtcdClient]) -> float | None:
     """Returns the members' longest election timeout in seconds, or None if it is unknown."""
-    if not facts.managed:
-        return await _by_least_ttl(members) if _may_break_members(run) else None
-    if facts.election_ms is None:
-        return None
-    seconds = facts.election_ms / 1000
-    if facts.any_program:  # it need not have etcd's default
-        return seconds if seconds > ASSUMED_ELECTION_TIMEOUT else None
-    return seconds
+    seconds = None if facts.election_ms is None else facts.election_ms / 1000
+    if facts.managed and facts.any_program:  # it need have neither etcd's default nor its least TTL
+        return seconds if seconds and seconds > ASSUMED_ELECTION_TIMEOUT else None
+    if seconds and not any("election_timeout" in member.assumed for member in facts.members.values()):
+        return seconds
+    return await _by_least_ttl(members) if _may_break_members(run) else None
 
 
 def _may_break_members(run: PreparedRun) -> bool:
-    """Only then is the timeout of an external cluster worth a lease."""
+    """Only then is the timeout worth a lease."""
     if not (run.has_faults and run.target.whole) or len(run.target.members) < 2:
         return False
-    kinds = (planned.fault for planned in run.faults.faults)
-    return not run.nemesis.has_schedule or any(kind.takes_down for kind in kinds)
+    return not run.nemesis.has_schedule or any(
+        planned.fault.kind != "client" for planned in run.faults.faults
+    )
 
 
 async def _by_least_ttl(members: Mapping[str, EtcdClient]) -> float | None:
