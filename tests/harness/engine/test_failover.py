@@ -14,6 +14,7 @@ from gauntlet.harness.faults.plan import FailoverFault
 from gauntlet.harness.faults.process import Kill
 from gauntlet.harness.records.schema import faults_of, members_of
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, Plan, Settings, run_once
+from gauntlet.reference.raft.log import Log
 from gauntlet.reference.raft.raft import Raft, Role
 
 LIGHT = {"target": "simulated", "workload": "register", "rate": 8, "clients": 3, "seed": 1}
@@ -224,3 +225,12 @@ def test_a_node_that_hangs_by_itself_does_not_pass(tmp_path, monkeypatch):
     result = run(tmp_path, faults="none", duration=10, rate=3, unattended=True)
     assert result.verdict != "valid"
     assert members_of(result.directory).unserved_member == result.directory.leaders()[0]["member"]
+
+
+def test_each_installed_snapshot_counts_once(tmp_path, monkeypatch):
+    installed, restore = [], Log.restore
+    monkeypatch.setattr(
+        Log, "restore", lambda log, snapshot: (installed.append(snapshot), restore(log, snapshot))
+    )
+    result = run(tmp_path, faults="snapshot-recovery", duration=5)
+    assert result.record.went_through.snapshots_installed == len(installed) > 0

@@ -147,7 +147,7 @@ def _snapshots(directory: RunDirectory, facts: Facts) -> int | None:
             with log.open("rb") as lines:
                 for line in lines:
                     has_raft_lines = has_raft_lines or _ELECTS in line
-                    if INSTALLS_SNAPSHOT in line:
+                    if INSTALLS_SNAPSHOT in line and b"lastindex" in line:  # the first of two such lines
                         installed += 1
     return installed if installed or has_raft_lines else None
 
