@@ -6,6 +6,7 @@ import re
 import shutil
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from pathlib import Path
 
 from gauntlet.checkers.codes import Code
@@ -58,7 +59,7 @@ STANDING_SPARES = 2
 SHORT_SIMULATED_LOG = ("--snapshot-count=40", "--snapshot-catchup-entries=5")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class PreparedRun:
     """`plan` has the run's own key prefix. `workloads`: one for each client. `faults`: those on its first
     cluster. `epochs`: as planned. `epoch`: the number of the first on this cluster, in a long run.
@@ -74,11 +75,11 @@ class PreparedRun:
     unmet: Sequence[UnmetNeed] = ()
     absent: Sequence[str] = ()
 
-    @property
+    @cached_property
     def nemesis(self) -> NemesisPlan:
         return choose_nemesis(self.plan)
 
-    @property
+    @cached_property
     def has_faults(self) -> bool:
         """Whether faults are scheduled or named in episodes, or a script may inject some."""
         return bool(self.faults.faults or faults_named(self.plan)) or self.nemesis.kind is NemesisKind.SCRIPT

@@ -43,7 +43,7 @@ def survivors(target: Target, faults: Collection[Fault]) -> list[str]:
     stopped = (
         name for fault in faults if not fault.links for name in fault.members if name in target.members
     )
-    if target.can(PROCESS) and any(target.members[name].running for name in stopped):
+    if any(target.members[name].running for name in stopped) and target.can(PROCESS):
         return []  # as a member that has survived its failing disk, and may still lead
     taken = {name for fault in faults if fault.takes_down for name in fault.members}
     severed = {link for fault in faults for link in fault.links}
