@@ -46,7 +46,7 @@ class MemberObserver(LeaderObserver):
         self.has_seen_a_leader = False
         self.statuses: dict[str, pb.StatusResponse] = {}
         """The latest of each member that has given one."""
-        self.listeners: list[Listener] = []
+        self.on_statuses: Listener | None = None
         self.listener = self._note
         self.observe(witnesses)
 
@@ -60,8 +60,8 @@ class MemberObserver(LeaderObserver):
         self.statuses |= {
             name: status for name, status in outcomes.items() if not isinstance(status, RpcError)
         }
-        for listener in self.listeners:
-            await listener(asked_ns, outcomes)
+        if self.on_statuses is not None:
+            await self.on_statuses(asked_ns, outcomes)
 
 
 @dataclass(slots=True)

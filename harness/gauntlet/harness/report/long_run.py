@@ -54,7 +54,7 @@ def _banner(run: RunFiles, links: dict[int, str]) -> str:
         (f"{results.faults.get('took_effect', 0):,}", "faults took effect"),
         (
             "unknown" if elections is None else f"{elections:,}",
-            "leader change" if elections == 1 else "leader changes",
+            "election" if elections == 1 else "elections",
         ),
         (f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:,.0f} min", "of load"),
     ]

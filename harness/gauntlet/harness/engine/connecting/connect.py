@@ -255,12 +255,12 @@ async def _observe(
         await outside.begin()
         stack.callback(outside.close)
         stack.push_async_callback(ended, asyncio.create_task(outside.hold_streams()))
-        members.listeners.append(outside.note)
+        members.on_statuses = outside.note
         schedule.from_outside = outside.in_force
     elif not run.plan.spec.features.virtual_time:
         stalls = Stalls(run.target, clock, journal.leaders)
         stack.callback(stalls.close)
-        members.listeners.append(stalls.note)
+        members.on_statuses = stalls.note
     observing = asyncio.create_task(members.run(), name="leader")
     stack.push_async_callback(ended, observing)
     journal.view.leader = members.current
