@@ -87,6 +87,14 @@ class Load(NamedTuple):
     missing: Sequence[tuple[str, str]] = ()  # (workload, RPC) that had to succeed in its steps, and did not
 
 
+class ScenarioClients(NamedTuple):
+    """The clients of a test that wrote its calls itself."""
+
+    own: Collection[Hashable]
+    unnamed: str
+    """The name of the test's process. It may hold any number of client libraries."""
+
+
 @dataclass(slots=True)
 class Run:
     """The records of a run, which a check reads. Times are ns since the run began.
@@ -168,6 +176,8 @@ class Run:
     distinct_members: bool = field(default=False, kw_only=True)
     """True if every endpoint of an external cluster led to one member for the whole run, and no two
     endpoints led to the same member. It is false behind a load balancer."""
+    scenario: ScenarioClients | None = field(default=None, kw_only=True)
+    """Which calls a test has made, if the run is a scenario."""
     derived: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
     """The results of the functions with `once`."""
 

@@ -22,7 +22,7 @@ import secrets
 import shutil
 import warnings
 from collections.abc import Callable, Coroutine, Mapping
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import TracebackType
@@ -30,10 +30,12 @@ from typing import Any, Self, TypeVar, Unpack
 
 from gauntlet.harness.application.process import ENDPOINTS
 from gauntlet.harness.engine.connecting.clients import turn_auth_off, turn_auth_on_unrecorded
+from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_target, why_no_relay
 from gauntlet.harness.errors import HarnessError, RunFailed
+from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.plan import (
     DEFAULT,
@@ -236,6 +238,7 @@ class ClusterUnderTest:
         self._runner = Runner(not settings.plan.spec.features.virtual_time)
         self._driver: Driver | None = None  # during `up` and `scenario`
         self._unentered: set[_ScenarioHost] = set()
+        self._gauntlet_scenario_run: LiveRun | None = None  # while one is open
         self._runs_begun = 0
         self.target: Target = standing_target(settings.plan, self.directory / "members")
         self._logs = NewLogs(self.target)
@@ -435,6 +438,21 @@ def crash_of(cluster: ClusterUnderTest) -> MemberDied | None:
     return death_in(cluster.target)
 
 
+def open_scenario(cluster: ClusterUnderTest) -> RunDirectory | None:
+    """Makes a scenario that is still open readable as far as it has come, and returns its directory."""
+    if (live := cluster._gauntlet_scenario_run) is None:
+        return None
+
+    async def save() -> None:
+        live.recorder.now_and_then()
+
+    with suppress(
+        HarnessError
+    ):  # an async test has a simulated cluster's loop, so the last checkpoint must do
+        cluster.call(save())
+    return live.journal.epochs.root
+
+
 def has_forgotten_scenario(cluster: ClusterUnderTest) -> bool:
     """Returns whether a scenario was made and never entered, since this was last asked."""
     unentered, cluster._unentered = cluster._unentered, set()
@@ -538,7 +556,19 @@ class _ScenarioHost:
 
     async def record(self, script: Script) -> RunDirectory:
         prepared, self._first = self._first or self._cluster._plan_run(self._changes), None
-        return await self._cluster._record(prepared, _TestObserver(), Stop(), script)
+
+        async def noted(live: LiveRun, blocks: Blocks) -> None:
+            self._cluster._gauntlet_scenario_run = live
+            try:
+                await script(live, blocks)
+            finally:
+                self._cluster._gauntlet_scenario_run = None
+
+        return await self._cluster._record(prepared, _TestObserver(), Stop(), noted)
+
+    def debug(self, error: BaseException) -> None:
+        if (owner := self._cluster.settings.owner) is not None:
+            owner.debug(error)
 
     def conclude(self, directory: RunDirectory) -> RunResult:
         return self._cluster._conclude(directory)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -22,6 +22,7 @@ from gauntlet.harness.targets.joining import TURNED_AWAY
 from gauntlet.harness.targets.member import version_by_http
 from gauntlet.harness.targets.parts import (
     Clock,
+    ConfigurableProcess,
     CorruptibleDisk,
     JoiningProcess,
     NewCluster,
@@ -30,8 +31,9 @@ from gauntlet.harness.targets.parts import (
 from gauntlet.harness.targets.power import PowerFailure, SharedPowerDisk
 from gauntlet.harness.targets.unsynced import in_words
 from gauntlet.harness.transport import http
+from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.release import VERSION
-from gauntlet.simulation.cluster import CLIENT_PORT, LINK_PORT, peer_url
+from gauntlet.simulation.cluster import CLIENT_PORT, LINK_PORT, Cluster, peer_url
 from gauntlet.simulation.files import DATA, Trigger
 from gauntlet.simulation.process import Process
 
@@ -90,13 +92,13 @@ class SimulatedMember(Member):
         return "".join(self.simulated.log.lines).splitlines()[-lines:]
 
 
-class SimulatedProcess(JoiningProcess):
-    def __init__(self, simulated: Process, join: Callable[[str, str], None], aims: bool) -> None:
+class SimulatedProcess(JoiningProcess, ConfigurableProcess):
+    def __init__(self, simulated: Process, cluster: Cluster, aims: bool) -> None:
         self.simulated = simulated
         self.in_episodes = False  # then it crashes at once, and after a pause reads its connections in turn
         self.excused = False  # from ending by itself, while its disk is broken
         self.random = simulated.world.random(f"{simulated.name} power")
-        self._join = join
+        self._cluster = cluster
         self._aims = aims
         self._ended_before: str | None = None
         self._refused_before = 0  # writes, in its earlier lives
@@ -139,6 +141,20 @@ class SimulatedProcess(JoiningProcess):
         self._ended_before, self._refused_before = self.ended, self.simulated.files.refused
         self.simulated.start()
 
+    def reconfigure(self) -> None:
+        try:
+            self._cluster.install(self.simulated.name, self.simulated.new_life)
+        except UsageError as error:
+            raise TargetError(str(error)) from error
+
+    @contextmanager
+    def may_refuse_to_start(self) -> Iterator[None]:
+        self.excused = True
+        try:
+            yield
+        finally:
+            self.simulated.ended, self.excused = None, False
+
     async def pause(self) -> None:
         self.simulated.pause()
 
@@ -168,7 +184,7 @@ class SimulatedProcess(JoiningProcess):
         return 0
 
     async def join(self, cluster: str) -> None:
-        self._join(self.simulated.name, cluster)
+        self._cluster.join(self.simulated.name, cluster)
 
 
 class SimulatedDisk(SharedPowerDisk, CorruptibleDisk, RestorableDisk):

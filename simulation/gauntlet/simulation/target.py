@@ -116,7 +116,7 @@ class SimulatedTarget(Target):
         self._time.begin()
 
     def _make_member(self, cluster: Cluster, process: Process) -> SimulatedMember:
-        return SimulatedMember(SimulatedProcess(process, cluster.join, aims=self._chosen is None))
+        return SimulatedMember(SimulatedProcess(process, cluster, aims=self._chosen is None))
 
     def _suited(self, drawn: Options) -> Options:
         return drawn

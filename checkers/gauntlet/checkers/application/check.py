@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
 from gauntlet.checkers.application import fencing, staleness
 from gauntlet.checkers.application.claims import Locks
@@ -16,6 +16,7 @@ from gauntlet.checkers.check import checker
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.outages import outage_words
 from gauntlet.checkers.etcd.watches import order
+from gauntlet.checkers.etcd.words import text
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.lease.check import check_leases
 from gauntlet.checkers.run import UNLIMITED, Run
@@ -26,6 +27,7 @@ from porcupine.search import Verdict
 
 NAME: Final = "application"
 RECOVERED: Final = "recovered"
+NOT_JUDGED: Final = "not_judged"  # in the details of a scenario: a clause for each such lock
 HOLDERS: Final = "holders"  # in the details of an epoch: `Run.holders` of the next
 
 
@@ -38,11 +40,13 @@ HOLDERS: Final = "holders"  # in the details of an epoch: `Run.holders` of the n
 )
 def check_application(run: Run, tally: Tally) -> CheckResult:
     """Notes are the result's `remarks`; they do not change the verdict."""
+    guards = [Guard(_bytes(name), _bytes(prefix)) for name, prefix in dict.fromkeys(run.locks)]
     if not run.processes:
-        idle = {HOLDERS: list(run.holders)} if run.holders else {}
+        idle: dict[str, Any] = {HOLDERS: list(run.holders)} if run.holders else {}
+        if run.scenario and run.locks:
+            idle[NOT_JUDGED] = [_not_judged(guard) for guard in guards]
         return tally.result(NAME, "", idle, nothing="no application was recorded: there is nothing to check")
     traffic = Traffic(run)
-    guards = [Guard(_bytes(name), _bytes(prefix)) for name, prefix in dict.fromkeys(run.locks)]
     findings = [*_lapses(run, tally), *staleness.stale_views(traffic, tally)]
     for note in (*lost_updates(traffic), *repeated_writes(traffic)):
         tally.remark(note)
@@ -54,12 +58,22 @@ def check_application(run: Run, tally: Tally) -> CheckResult:
             tally.doubt(finding.guarantee, f"{finding.brief}, but {doubt}")
         else:
             tally.fail(finding)
-    result = _result(run, tally, bool(guards))
+    unjudged = [guard for guard in guards if fencing.has_unnamed_writers(traffic, named, guard)]
+    result = _result(run, tally, bool(guards), bool(unjudged))
+    if unjudged and not tally.findings:
+        result.details[NOT_JUDGED] = [_not_judged(guard) for guard in unjudged]
     if run.end_ns < UNLIMITED:
         result.details[HOLDERS] = [
             each for lock in named.values() for each in lock.handed_on(run.end_revision)
         ]
     return result
+
+
+def _not_judged(guard: Guard) -> str:
+    return (
+        f"the lock {text(guard.name)} was not judged: name each client that uses it, with"
+        " endpoints_of(NAME) or client(name=NAME)"
+    )
 
 
 def _lapses(run: Run, tally: Tally) -> Iterator[Finding]:
@@ -88,15 +102,20 @@ def _store_violation(run: Run) -> str:
     return ""
 
 
-def _result(run: Run, tally: Tally, declared: bool) -> CheckResult:
+def _result(run: Run, tally: Tally, declared: bool, has_unnamed_writers: bool) -> CheckResult:
     """Unlike a workload, an application need not exercise any rule to be valid."""
     counts = [
         f"watches: {tally.checked.get(staleness.GUARANTEE, 0)}",
         f"guarded writes: {tally.checked.get(fencing.GUARANTEE, 0)}" if declared else "no lock declared",
     ]
+    if has_unnamed_writers:
+        counts[1] = "a lock was not judged, because its clients have no names"
+    if run.scenario:
+        counts.append("whether clients recover from faults is left to the test")
     deliveries = (each for watch in run.watches if watch.client in run.processes for each in watch.deliveries)
     if tally.checked.get(staleness.GUARANTEE) and not any(each.events for each in deliveries):
-        counts[0] += " (none got an event, so a gap would not show: give --writer)"
+        advice = "" if run.scenario else ": give --writer"
+        counts[0] += f" (none got an event, so a gap would not show{advice})"
     recovered = [record for record in run.recovered if record["habits"] and record["seconds"] is not None]
     if recovered:
         slowest = max(record["seconds"] for record in recovered)

@@ -76,6 +76,19 @@ def unfenced_writes(
             tally.doubt(GUARANTEE, f"{_NEVER_WROTE} {text(guard.prefix)}")
 
 
+def has_unnamed_writers(traffic: Traffic, locks: Locks, guard: Guard) -> bool:
+    """Returns whether a test's process has written under the guard. One of its clients may then have written
+    while another held the lock, and that does not show."""
+    if traffic.run.scenario is None:
+        return False
+    lock_keys = {key for lock in locks.values() for key in lock.keys}
+    return any(
+        (process := traffic.process(author.client)) and traffic.is_unnamed(process)
+        for revision, _, _ in _guarded_changes(traffic, guard, lock_keys)
+        for author in traffic.authors[revision]
+    )
+
+
 def _guarded_changes(
     traffic: Traffic, guard: Guard, lock_keys: Container[bytes]
 ) -> Iterator[tuple[int, bytes, list[bytes]]]:

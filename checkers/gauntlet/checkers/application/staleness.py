@@ -289,6 +289,10 @@ class _View:
 
     def _excuse(self, old: Watch | None, new: Watch, never: Sequence[Change]) -> str:
         """Returns why the application may be correct anyway, or nothing."""
+        if self.traffic.is_unnamed(self.knowledge.process):
+            return (
+                "These may be different clients of the test: name each with endpoints_of() to have it judged."
+            )
         if self._skips_by_choice:
             return "It skips changes of these keys without any fault too."
         if old and not old.is_broken:

@@ -6,6 +6,7 @@ succeeded as well when those who watched the store saw what it did: it was judge
 asked of the workload's own calls, so that an administrator who is served cannot make up for them.
 Refusals count as successes only for a while (`refusals`), and no member may keep refusing what others serve.
 And every kind of call that the workload declares it needs must have succeeded in its own steps.
+A scenario's own calls may fail as often as its test likes: it has seen their errors.
 """
 
 from __future__ import annotations
@@ -112,10 +113,14 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
     probes = run.load.probes if run.load else ()
     own = [each for each in run.history if CARRIED not in each.tags]
     history = [each for each in own if each.client not in probes]
+    foreseen = _failures_of_the_test(run)
     for operation in history:
         end = operation.return_time_ns if operation.return_time_ns is not None else operation.call_time_ns
         if operation.is_ok or not operation.tags.get("hurried"):
-            (inside if windows.touches(operation.call_time_ns, end) else outside).append(operation)
+            if windows.touches(operation.call_time_ns, end):
+                inside.append(operation)
+            elif operation.id not in foreseen:
+                outside.append(operation)
         name = _name(operation)
         counts[name][operation.outcome] += 1
         if operation.is_ok:
@@ -147,9 +152,10 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
     }
     verdict, summary = _judge(clear, faulty, bool(run.faults))
     if verdict is Verdict.VALID and (load := run.load):
+        unforeseen = [operation for operation in history if operation.id not in foreseen]
         why = (
             _unserved(load, outside, seen, lasting)
-            or (None if on_purpose else _no_write(load, history, seen))
+            or (None if on_purpose else _no_write(load, unforeseen, seen))
             or _never(outside, inside, seen)
         )
         why = why + _usual_error(load, history) if why else _missing(load, run, seen)
@@ -165,6 +171,19 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
         and not lacking
     )
     return CheckResult("stats", verdict, summary, details, exercised=not idle)
+
+
+def _failures_of_the_test(run: Run) -> set[int]:
+    """Returns the IDs of a scenario's own calls that did not succeed."""
+    if run.scenario is None:
+        return set()
+    own = set(map(str, run.scenario.own))
+    return {
+        operation.id
+        for operation in run.history
+        if not operation.is_ok or isinstance(operation.response, Refused)
+        if str(operation.client).partition("/")[0] in own
+    }
 
 
 def _elections(run: Run) -> int | None:

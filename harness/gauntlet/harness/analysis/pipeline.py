@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.checkers import certificates
-from gauntlet.checkers.application.check import HOLDERS
+from gauntlet.checkers.application.check import HOLDERS, NOT_JUDGED
 from gauntlet.checkers.check import Checker
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.facts import Facts
@@ -18,7 +18,7 @@ from gauntlet.checkers.guarantees import Finding, Known
 from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import BESIDE, UnknownCheck, find
 from gauntlet.checkers.registry import applied as applied
-from gauntlet.checkers.run import Load
+from gauntlet.checkers.run import Load, ScenarioClients
 from gauntlet.checkers.timeline.misreported import correct_revisions
 from gauntlet.checkers.traits import apply_traits
 from gauntlet.checkers.verdict import CheckResult, first_explanation
@@ -58,6 +58,7 @@ from gauntlet.harness.records.rundir import (
 )
 from gauntlet.harness.records.schema import (
     FaultRecord,
+    Members,
     Results,
     facts_of,
     faults_of,
@@ -275,6 +276,8 @@ def judge(
         requested_faults=requested,
         went_through=happened,
     )
+    if APPLICATION in checked:
+        results.reservations += checked[APPLICATION].details.get(NOT_JUDGED, [])
     if by_part and by_part.blamed == "store":
         results.explanation = first_explanation(each for each in found if each.name != APPLICATION)
     if results.failed_command:
@@ -357,6 +360,7 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         run.load = Load(
             plan.load, clients, answered, frozenset(load.probes), frozenset(load.triers), load.missing
         )
+    run.scenario = scenario_clients(members, run)
     run.locks = [lock.partition("=")[::2] for lock in plan.locks]
     run.recovered = to_builtins(members.recovered)
     run.flags = None if facts.flags is None else list(facts.flags)
@@ -364,6 +368,14 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         correct_revisions(run)
     apply_traits(run, stored.get("traits", ()))
     return run
+
+
+def scenario_clients(members: Members, run: Run) -> ScenarioClients | None:
+    if (scenario := members.scenario) is None:
+        return None
+    return ScenarioClients(
+        frozenset((*scenario.clients, *scenario.background, *run.processes)), scenario.unnamed
+    )
 
 
 def _endpoints_kept_their_members(run: Run) -> bool:

@@ -8,6 +8,7 @@ from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.registry import FAILED
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.cluster import Cluster
+from gauntlet.harness.analysis.parts import APPLICATION
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.plan import NO_WORKLOAD, Plan
 from gauntlet.harness.records.schema import Undecided
@@ -53,7 +54,7 @@ def why_undecided(
     reason = unknown[first].summary
     if FAILED in unknown[first].details:
         return Undecided(f"{first}: {reason}", ["fix it; `gauntlet recheck DIR` checks again"])
-    if plan.scripted and first != "members":
+    if plan.scripted and not (first == "members" and (cluster.members.died or plan.shell)):
         return _of_a_scenario(first, unknown[first], plan, cluster)
     if first == "faults" and cluster.members.ended_before_faults:
         return Undecided(reason, ["an application that runs longer", "--faults none"])
@@ -118,7 +119,7 @@ def _of_a_scenario(name: str, check: CheckResult, plan: Plan, cluster: Cluster) 
     if name == "stats" and plan.workload == NO_WORKLOAD:
         advice = ["calls through `client()` or `endpoints` that succeed, a fault, or a workload"]
         return Undecided(check.summary, advice)
-    if name in ORDER and name != "stats":
+    if name == APPLICATION or (name in ORDER and name != "stats"):
         return Undecided(check.summary)
     return Undecided(f"{name}: {check.summary}", ["more time for the workload outside faults: `sleep(5)`"])
 

@@ -17,6 +17,8 @@ def reservations(
     """Returns the clauses that the line of the verdict needs, beside those of the requested faults."""
     said = list(members.workload.ignored) if members.workload else []
     said += dict.fromkeys(fault.ignored for fault in faults if fault.ignored)
+    if members.scenario and members.scenario.left_down:
+        said.append(f"left down by the test, and so not examined: {', '.join(members.scenario.left_down)}")
     return [printable(clause) for clause in (*said, *_of_an_external_cluster(members, faults, requested))]
 
 

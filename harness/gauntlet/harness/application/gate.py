@@ -19,6 +19,7 @@ class Gate:
 
     def __init__(self) -> None:
         self.open = asyncio.Event()
+        self.was_used = False
         self.connections: set[Callable[[], None]] = set()
         self.silent: set[Callable[[], None]] = set()
         self.restore()

@@ -27,6 +27,10 @@ from gauntlet.harness.toxiproxy.launch import OURS, start_toxiproxy
 HOST: Final = "127.0.0.1"
 
 
+def process_name(pid: int) -> str:
+    return f"pid{pid}"
+
+
 class Dialers:
     """Names the process behind a connection: a copy, or `pid1234` for any other. A descendant of a
     client acts for it, as under `etcdctl lock`, unless that client is the test that holds the cluster."""
@@ -60,7 +64,7 @@ class Dialers:
         if pid := self._lookup.holder(dialer, ours, names) or self._lookup.holder(dialer, ours, living):
             parents = (each for each in names if each != os.getpid() and pid in descendants(each))
             if pid not in names:
-                names[pid] = names.get(next(parents, 0), f"pid{pid}")
+                names[pid] = names.get(next(parents, 0), process_name(pid))
         self._names = names
         return names.get(pid, "")
 

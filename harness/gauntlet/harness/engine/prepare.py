@@ -239,6 +239,8 @@ def _check_application(plan: Plan) -> None:
     if not plan.application:
         unusable = names_in(Scope.COMMAND) if plan.standing else names_in(Scope.COMMAND, Scope.RELAY)
     for name in unusable:
+        if name == "locks" and choose_nemesis(plan).has_outside_calls:  # a test's own clients can hold them
+            continue
         if getattr(plan, name) != getattr(DEFAULT, name):
             raise PlanError(f"{option_of(name)} needs a command: gauntlet run ... -- COMMAND")
     if not plan.relayed:

@@ -14,6 +14,7 @@ from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator, NotYet, hastily, is_hasty
+from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import (
     MEMBERS,
     ROOT,
@@ -23,10 +24,12 @@ from gauntlet.harness.faults.fault import (
     Params,
     Refused,
     came_into_force,
+    observer_of,
 )
 from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.targets.base import FILES, PROCESS, NotServing
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.tools.tasks import ended, wait_until
 
 KEY: Final = "/gauntlet/admin"
 ASK_SECONDS: Final = 5.0
@@ -57,6 +60,7 @@ class Repeated(AdminFault):
         super().__init__(id, params, context)
         self._over = asyncio.Event()
         self._task: asyncio.Task[bool] | None = None
+        self.__has_had_a_turn = False  # in which it succeeded, or found nothing to do
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -68,7 +72,12 @@ class Repeated(AdminFault):
 
     async def start(self) -> None:
         await super().start()
-        self._task = asyncio.create_task(self._repeat(), name=self.id)
+        if self.context.scripted and (observer := observer_of(self.context)):
+            await observer.sample()
+        task = self._task = asyncio.create_task(self._repeat(), name=self.id)
+        if self.context.scripted:  # the test's next line counts on it
+            came_into_force(self)
+            await wait_until(lambda: self.__has_had_a_turn or task.done(), deadlines_of(self.target).election)
 
     async def took_effect(self) -> bool:
         self._over.set()
@@ -84,14 +93,18 @@ class Repeated(AdminFault):
             tries += 1
             try:
                 effects.append(await self.once())
+                self.__has_had_a_turn = True
             except (RpcError, NotYet) as error:
                 why_not = str(error)
+                if isinstance(error, NotYet) and self.context.leader():
+                    self.__has_had_a_turn = True
             self.proof = [f"{len(effects)} of {tries} tries", effects[-1] if effects else why_not]
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._over.wait(), float(self.params["every_seconds"]))
         return bool(effects)
 
 
+@declares(sends=["KV/Compact"])
 class Compact(Repeated):
     """The store is compacted repeatedly at its newest revision."""
 
@@ -124,6 +137,7 @@ class Compact(Repeated):
         return f"store compacted through {self.who}"
 
 
+@declares(sends=["Maintenance/Defragment"])
 class Defragment(Repeated):
     """Members defragment repeatedly, and apply no entries meanwhile."""
 
@@ -145,6 +159,7 @@ class Defragment(Repeated):
         return f"{self.who} defragmented"
 
 
+@declares(sends=["Maintenance/MoveLeader"])
 class MoveLeader(Repeated):
     """Leadership is transferred repeatedly among some members."""
 
@@ -174,6 +189,7 @@ class MoveLeader(Repeated):
         return f"leadership moved {'among' if len(self.members) > 1 else 'to'} {self.who}"
 
 
+@declares(sends=["Maintenance/Alarm", "KV/Put"])
 class NoSpace(AdminFault):
     """A member raises NOSPACE, and writes are rejected until the alarm is cleared."""
 
@@ -218,6 +234,15 @@ class NoSpace(AdminFault):
         return f"{self.who} out of space"
 
 
+@declares(
+    sends=[
+        "Cluster/MemberAdd",
+        "Cluster/MemberUpdate",
+        "Cluster/MemberPromote",
+        "Cluster/MemberRemove",
+        "Maintenance/MoveLeader",
+    ]
+)
 class Grow(AdminFault):
     """New members join one by one as learners, are promoted, and are removed afterwards.
 
@@ -279,6 +304,17 @@ class Grow(AdminFault):
         return f"cluster growing to {size} members{hastily(self.params)}"
 
 
+@declares(
+    sends=[
+        "Auth/AuthEnable",
+        "Auth/AuthDisable",
+        "Auth/UserAdd",
+        "Auth/RoleAdd",
+        "Auth/UserGrantRole",
+        "Auth/UserDelete",
+        "Auth/RoleDelete",
+    ]
+)
 class SwitchAuth(AdminFault):
     """Authentication is toggled, then restored; clients log in when required.
 

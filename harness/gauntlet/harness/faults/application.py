@@ -8,8 +8,9 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Final
 
 from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.application.gate import Gate
 from gauntlet.harness.faults.declaration import declares
-from gauntlet.harness.faults.fault import APPLICATION, Fault, Refused
+from gauntlet.harness.faults.fault import APPLICATION, Fault, Refused, RunContext, came_into_force
 from gauntlet.harness.targets.proc import process_state
 
 if TYPE_CHECKING:
@@ -111,3 +112,43 @@ class AppCut(OfApplication):
 
     async def restore(self, copy: Copy) -> None:
         await self._network.release(self.id)
+
+
+class NamedClientCut(Fault):
+    """A client that a scenario has named reaches no member, while the others do."""
+
+    kind = "client"
+    needs = APPLICATION
+    causes = (Effect.CLIENTS,)
+    _gate: Gate | None = None
+
+    @classmethod
+    def name(cls) -> str:
+        return AppCut.name()
+
+    async def start(self) -> None:
+        assert isinstance(self.context, RunContext)
+        name = self.params["copy"]
+        gate = self.context.named_clients[name]
+        if gate.refuses:
+            raise Refused(f"{name} is cut off already")
+        self.links = [f"{name}>{member}" for member in self.target.members]
+        came_into_force(self)
+        self._gate, self._broken = gate, len(gate.connections)
+        gate.refuses = True
+        gate.cut()
+
+    async def took_effect(self) -> bool:
+        """It has none on a client that never used its own addresses."""
+        assert self._gate is not None
+        self.proof = [
+            f"{self._broken} of its connections or calls were cut, and {self._gate.refused} refused"
+        ]
+        return self._gate.was_used
+
+    async def heal(self) -> None:
+        if self._gate is not None:
+            self._gate.restore()
+
+    def words(self) -> str:
+        return f"{self.params['copy']} cut off"

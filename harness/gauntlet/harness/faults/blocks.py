@@ -5,24 +5,32 @@ Rules:
    has to serve again, and the records are written.
 2. A fault that could not heal under another that is in force is refused, because its block would never end.
 3. A fault that fails to start is healed before its error is raised.
+4. A member that the test has stopped (stop.py) keeps the phase open. When no other fault is left, those that
+   run have to serve again, if they are a quorum.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import AsyncExitStack
-from dataclasses import dataclass, field
+from contextlib import AsyncExitStack, suppress
+from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import count
 from typing import Any, Self
 
+from gauntlet.harness.faults.declaration import is_built_in
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant
 from gauntlet.harness.faults.injector import Inject, Injector
 from gauntlet.harness.faults.plan import HeldFault
 from gauntlet.harness.faults.protocols import Clock
 from gauntlet.harness.faults.request import FaultRequest
-from gauntlet.harness.targets.base import TargetError
+from gauntlet.harness.faults.stop import StopMember
+from gauntlet.harness.targets.base import TargetError, wait_for_members
+from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.targets.roster import death_in
 from gauntlet.harness.tools.tasks import ended, shielded
+from gauntlet.workloads.client import Client
 
 
 @dataclass(eq=False)
@@ -48,6 +56,8 @@ class Blocks:
         broke_off: Callable[[TargetError], None],
     ) -> None:
         """`broke_off` is told when a fault has not healed, or the cluster has not recovered."""
+        self.senders: dict[int, str] = {}
+        """The name of the fault, by the number of each client that one has used."""
         self._injector, self._context, self._clock, self._broke_off = injector, context, clock, broke_off
         self._numbers = count(1)
         self._open: dict[str, _Block] = {}  # by the fault's ID
@@ -59,6 +69,32 @@ class Blocks:
     def in_force(self) -> list[Fault]:
         """The faults that have started, and whose blocks have not ended."""
         return [block.started.result() for block in self._open.values() if block.started.done()]
+
+    @property
+    def stopped(self) -> dict[str, Fault]:
+        """The members that the test has stopped, each with the fault that records it."""
+        return {fault.members[0]: fault for fault in self.in_force if isinstance(fault, StopMember)}
+
+    @property
+    def has_only_stops(self) -> bool:
+        return all(issubclass(block.kind, StopMember) for block in self._open.values())
+
+    @property
+    def has_a_running_quorum(self) -> bool:
+        members = self._context.target.members
+        absent = self._context.down.difference(members, self._context.target.spares)
+        return 2 * sum(member.running for member in members.values()) > len(members) + len(absent)
+
+    async def notice_stops(self) -> None:
+        """Records the members that the test has taken down through the target as stopped."""
+        target = self._context.target
+        held = self._context.down.union(*(fault.members for fault in self.in_force if fault.takes_down))
+        if death_in(target) or any(not is_built_in(type(fault)) for fault in self.in_force):
+            return
+        for name, member in list(target.members.items()):
+            if not member.running and name not in held:
+                with suppress(Refused):
+                    await self.begin(FaultRequest(StopMember, {"members": [name]}))
 
     @property
     def has_begun_any(self) -> bool:
@@ -73,7 +109,8 @@ class Blocks:
                 self._inject = await self._phase.enter_async_context(self._injector.one_phase(self._clock))
             id = f"f{next(self._numbers)}"
             block = self._open[id] = _Block(kind, asyncio.get_running_loop().create_future())
-            block.task = self._inject(HeldFault(id, kind, 0.0, 0.0, params, block.hold), self._context)
+            context = replace(self._context, connect=partial(self._connect, kind))
+            block.task = self._inject(HeldFault(id, kind, 0.0, 0.0, params, block.hold), context)
         try:
             await asyncio.wait((block.started, block.task), return_when=asyncio.FIRST_COMPLETED)
         except asyncio.CancelledError:
@@ -85,6 +122,11 @@ class Blocks:
         await self._end(id)
         record = next((record for record in self._injector.records if record["id"] == id), None)
         raise Refused(record["evidence"]["refused"] if record else "an earlier command is not undone")
+
+    def _connect(self, kind: type[Fault], member: str) -> Client:
+        client = self._context.connect(member)
+        self.senders[client.number] = kind.name()
+        return client
 
     async def end(self, fault: Fault) -> None:
         """Observes the fault's effect and heals it. Raises TargetError if the cluster does not recover."""
@@ -100,6 +142,10 @@ class Blocks:
                 if not self._open:
                     self._inject = None
                     await self._phase.aclose()
+                elif self.has_only_stops and self.has_a_running_quorum:
+                    target = self._context.target
+                    running = [name for name in target.members if name not in self._context.down]
+                    await wait_for_members(target, running, deadlines_of(target).recovery)
             if not block.task.cancelled():
                 block.task.result()
         except TargetError as error:
@@ -113,6 +159,8 @@ class Blocks:
                 raise Refused(f"it cannot overlap {other.name()}")
             if kind.changes and kind.changes == other.changes:
                 raise Refused(f"{other.name()} is changing the {kind.changes}")
+            if issubclass(kind, StopMember) and kind.kind in other.heals_after:
+                raise Refused(f"{other.name()} could not heal while a member is down")
             if other.kind in kind.heals_after:
                 raise Refused(f"it cannot heal under {other.name()}, so make it the outer block")
 

@@ -46,6 +46,10 @@ class Declaration:
     would repair each other's damage."""
     when_idle: Mapping[str, Any] = field(default_factory=dict)
     """Parameters to use in place of the drawn ones while nobody writes."""
+    in_a_block: Mapping[str, Any] = field(default_factory=dict)
+    """Parameters to use in place of the drawn ones in a scenario, where those decide who is down."""
+    sends: Collection[str] = ()
+    """The RPCs with which it changes the cluster. Those that only read are left out."""
 
 
 def declaration_of(kind: type) -> Declaration:

@@ -246,6 +246,7 @@ class Restore(Disaster):
         return f"cluster restored from a {source}{hastily(self.params)}"
 
 
+@declares(sends=["Cluster/MemberAdd", "Cluster/MemberUpdate", "Cluster/MemberPromote"])
 class ForceNewCluster(Disaster):
     """All members but one are lost; it restarts with --force-new-cluster, and the others are added back."""
 

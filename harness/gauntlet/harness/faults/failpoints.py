@@ -1,4 +1,4 @@
-"""Faults at failpoints: named places in a member's own code, at which it ends or waits.
+"""Faults that arm a failpoint (armed.py), and then lead the member to it.
 
 A kill comes at a moment that chance picks, and hardly ever between two writes that belong together. No fault
 here has a list of points: each asks the member which it has, and tells by their names what leads there.
@@ -8,27 +8,29 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
-from gauntlet.harness.errors import unknown
-from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused, came_into_force
+from gauntlet.harness.faults.armed import ArmedPoint, effects_of, points_of
+from gauntlet.harness.faults.declaration import declares
+from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused, came_into_force
 from gauntlet.harness.faults.process import Kill
 from gauntlet.harness.faults.recovery import BACK_SECONDS, KEYS, SnapshotRecovery
-from gauntlet.harness.targets.base import FAILPOINTS, Member, TargetError
+from gauntlet.harness.targets.base import FAILPOINTS, Member
 
 ANY: Final = "any"  # for a point: the seed draws among those that the member has
 OF_SNAPSHOTS: Final = re.compile("Snap|^snap|WALRelease")  # passed by a member that receives one
 TRIES: Final = 4  # points, one more whenever those before it were not reached
 REACH_SECONDS: Final = 1.0  # for each of them
 SLEEPERS: Final = 3  # points at which a member waits at the same time
-WAKE_SECONDS: Final = 60.0  # for a member that another fault has stopped
+_STIMULI: Final = ("KV/Put", "KV/Compact", "Maintenance/Defragment")
 
 
+@declares(sends=_STIMULI)
 class CrashAt(Kill):
     """A member crashes at a failpoint, and restarts on its data.
 
@@ -52,13 +54,14 @@ class CrashAt(Kill):
         self._armed = True
         passes = int(self.params["passes"])
         for point in points[:TRIES]:
-            with _arming():
-                await member.crash_at(point, passes)
+            armed = ArmedPoint(member, point, f"{passes}*off->panic")
+            with suppress(OSError):  # it has ended, or takes too long, and the proof says which
+                await armed.arm()
                 async with asyncio.timeout(REACH_SECONDS if len(points) > 1 else BACK_SECONDS):
                     while member.pid is not None and not self._reached:
                         await _lead_to(point, name, self.context)
                         await asyncio.sleep(0.05)
-                        self._reached = await _survived(member, point, passes)
+                        self._reached = point if await armed.count() else ""
             if member.pid is None or self._reached:
                 break
         self._reached = await _ended(member, self._reached)
@@ -97,16 +100,17 @@ class CrashInRecovery(SnapshotRecovery):
 
     async def _return(self) -> None:
         member = self._member
+        armed = ArmedPoint(member, self._point, "panic")
         try:
-            with _arming():
-                await member.crash_at(self._point, 0)
+            with suppress(OSError):
+                await armed.arm()
                 await self._come_back()
                 async with asyncio.timeout(BACK_SECONDS):
                     serves = False
                     while member.pid is not None and not (self._reached or serves):
                         await asyncio.sleep(0.05)
                         serves = await member.is_healthy(0.3)
-                        self._reached = await _survived(member, self._point, 0)
+                        self._reached = self._point if await armed.count() else ""
         finally:
             self._away = True  # so that it is started again
             self._reached = await _ended(member, self._reached)
@@ -120,6 +124,7 @@ class CrashInRecovery(SnapshotRecovery):
         return f"{self.who} behind the others, {_how(self._reached)}"
 
 
+@declares(sends=_STIMULI)
 class SleepAt(Fault):
     """Members sleep at some failpoints, which widens races."""
 
@@ -132,7 +137,7 @@ class SleepAt(Fault):
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
-        self._armed: list[tuple[Member, str]] = []
+        self._armed: list[ArmedPoint] = []
         self._felt: dict[str, None] = {}  # points, in order
 
     @classmethod
@@ -149,58 +154,34 @@ class SleepAt(Fault):
         drawn = [(member, await _points(self, member, of_snapshots=False)) for member in members]
         for member, points in drawn:
             for point in points[:SLEEPERS]:
-                self._armed.append((member, point))
-                with _arming():
-                    await member.failpoints.arm(point, terms)
+                self._armed.append(armed := ArmedPoint(member, point, terms))
+                with suppress(OSError):
+                    await armed.arm()
                     came_into_force(self)
                     async with asyncio.timeout(REACH_SECONDS):
                         await _lead_to(point, member.name, self.context)
 
     async def took_effect(self) -> bool:
-        for member, point in self._armed:
-            with suppress(OSError):
-                if member.running and (count := await member.failpoints.count(point)):
-                    self.proof.append(f"{member.name} waited {count} times at {point}")
-                    self._felt[point] = None
+        for armed in self._armed:
+            if count := await armed.count():
+                self.proof.append(f"{armed.member.name} waited {count} times at {armed.point}")
+                self._felt[armed.point] = None
         return bool(self.proof)
 
     async def heal(self) -> None:
-        deadline = asyncio.get_running_loop().time() + WAKE_SECONDS
-        while self._armed:
-            member, point = self._armed[-1]
-            try:
-                if member.pid is not None:  # a new process begins with none
-                    await member.failpoints.disarm(point)
-                self._armed.pop()
-            except OSError as error:
-                if asyncio.get_running_loop().time() > deadline:
-                    raise TargetError(f"{point} of {member.name} cannot be disarmed: {error}") from error
-                await asyncio.sleep(0.1)
+        for armed in self._armed:
+            await armed.disarm()
+
+    def declared(self) -> Causes:
+        causes = super().declared()
+        return causes and tuple(dict.fromkeys((*causes, *effects_of(self._armed))))
 
     def words(self) -> str:
         return f"{self.who} waiting at {', '.join(self._felt) or 'failpoints'}"
 
 
-@contextmanager
-def _arming() -> Iterator[None]:
-    """Ends quietly when the member has ended, does not answer or takes too long: the proof tells of that."""
-    try:
-        with suppress(OSError):
-            yield
-    except ValueError as error:
-        raise Refused(str(error)) from error
-
-
-async def _survived(member: Member, point: str, passes: int) -> str:
-    """The point, if the member has panicked there and runs on, as Go's HTTP servers do. It is killed then."""
-    with suppress(OSError):
-        if await member.failpoints.count(point) > passes:
-            return point
-    return ""
-
-
 async def _ended(member: Member, survived: str) -> str:
-    """Kills it unless it has ended; gives the point that it came to, if any."""
+    """Kills it unless it has ended, since Go's HTTP servers survive a panic. Gives the point that it hit."""
     await member.leave()
     return member.crashed_at() or survived
 
@@ -215,13 +196,8 @@ def _how(reached: str) -> str:
 
 async def _points(fault: Fault, member: Member, of_snapshots: bool) -> list[str]:
     """The one that was asked for; else those of that kind, in an order that the seed draws."""
-    try:
-        names = await member.failpoints.names()
-    except OSError as error:
-        raise Refused(f"{member.name} does not list its failpoints") from error
     asked = str(fault.params["point"])
-    if asked != ANY and asked not in names:
-        raise Refused(unknown("failpoint", asked, names))
+    names = await points_of(member, "" if asked == ANY else asked)
     points = (
         [asked]
         if asked != ANY

@@ -39,6 +39,7 @@ from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.links import PEER, Links
 
 if TYPE_CHECKING:
+    from gauntlet.harness.application.gate import Gate
     from gauntlet.harness.application.moments import Moments
     from gauntlet.harness.application.process import Copy
     from gauntlet.harness.faults.member_observer import MemberObserver
@@ -134,6 +135,8 @@ class RunContext(FaultContext):
 
     observer: MemberObserver
     await_quorum: AwaitQuorum
+    named_clients: dict[str, Gate] = field(default_factory=dict)
+    """The connections of each client that a scenario has named."""
 
 
 def observer_of(context: FaultContext) -> MemberObserver | None:

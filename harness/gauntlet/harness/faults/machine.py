@@ -146,6 +146,7 @@ class FailingDisk(ProcessFault):
         return f"disk of {self.who} {'full' if self.params['error'] == 'ENOSPC' else 'refusing writes'}"
 
 
+@declares(sends=["Cluster/MemberRemove", "Cluster/MemberAdd", "Cluster/MemberUpdate"])
 class Replacing(ProcessFault):
     """Takes a member for good, who is replaced then."""
 
@@ -168,6 +169,7 @@ class Damaging(Replacing):
     _done = ""
     __decided: bool | None = None  # did it serve or end in time? None: nobody has waited for that
     __log: object = None  # as the member found it
+    __stays_down = False  # until the end of its block
 
     @abstractmethod
     async def damage(self, member: Member) -> str:
@@ -181,7 +183,10 @@ class Damaging(Replacing):
         as_meant(self).files.extend(filter(None, [member.damaged_file]))
         self.proof.append(self._done or f"{name} has no such file, and was only killed")
         self.__log = member.log_mark()
-        await member.restart()
+        # Whether a member starts with a flipped bit depends on the bit, which a test cannot choose.
+        self.__stays_down = self.context.scripted and type(self) is BitFlip
+        if not self.__stays_down:
+            await member.restart()
 
     async def bring_back(self, name: str) -> None:
         member = self.target.members[name]
@@ -204,6 +209,8 @@ class Damaging(Replacing):
     async def took_effect(self) -> bool:
         """Waits for the member here, because healing cannot be cancelled."""
         member = self.target.members[self.members[0]]
+        if self.__stays_down:
+            await member.restart()
         others = [each for each in self.target.members.values() if each is not member]
         for _ in range(PATIENCE):
             await self.__wait(member, deadlines_of(self.target).restart)
@@ -230,7 +237,7 @@ class BitFlip(Damaging):
         return f"a bit flipped on the disk of {self.who}"
 
 
-@declares(short_log=True)
+@declares(short_log=True, in_a_block={"file": "log"})
 class TornFile(Damaging):
     """While one member is down, its log gets a partial record, or its snapshot or database is truncated.
 
@@ -323,6 +330,7 @@ class SlowDisk(Fault):
         return f"disk of {self.who} up to {self.params['most_ms']} ms slower"
 
 
+@declares(sends=["KV/Put"])
 class Stalling(ProcessFault):
     """Makes the syncs of one member wait."""
 
@@ -400,6 +408,7 @@ class StalledDatabase(Stalling):
         return f"database of {self.who} stalling for {self.params['sync_ms']} ms"
 
 
+@declares(sends=["Maintenance/MoveLeader"])
 class UnreadLog(Fault):
     """One member's log output is blocked, so the member stalls when it next logs a line."""
 

@@ -118,11 +118,21 @@ class Replacement(_Change):
 class Newcomer(_Change):
     """A spare that joins as a learner, so that no quorum waits for it, and votes once it has caught up."""
 
+    most_learners = 1  # that the cluster takes
     _started = _ended = False
 
     async def add(self) -> int:
         """Gives the number of voters, once it is one. NotServing when that takes too long."""
         return await self._admin.until_done(self._add, f"{self.member.name} did not become a voter")
+
+    async def add_as_learner(self) -> None:
+        """Returns once it has joined. NotServing when that takes too long."""
+        await self._admin.until_done(self._add_as_learner, f"{self.member.name} did not become a learner")
+
+    async def promote(self) -> int:
+        """Does what `add` does, for a learner that has joined earlier."""
+        self._started = True
+        return await self.add()
 
     def check(self) -> None:
         """NotServing if it was seen to have ended while it was a member."""
@@ -167,6 +177,12 @@ class Newcomer(_Change):
             await self._admin.ask("Maintenance/HashKV", member, revision=revision)
 
     async def _add(self) -> int:
+        listed = await self._add_as_learner()
+        if listed.isLearner:
+            await self._admin.ask("Cluster/MemberPromote", ID=listed.ID)
+        return sum(not each.isLearner for each in await self._members())
+
+    async def _add_as_learner(self) -> Any:
         from gauntlet.checkers.run import PROCESS
 
         url, listed = self.member.peer_url, await self._listed()
@@ -175,7 +191,7 @@ class Newcomer(_Change):
         if listed is None:
             if self._started:
                 raise NotServing(f"a client has removed {self.member.name}")
-            if any(each.isLearner for each in await self._members()):
+            if sum(each.isLearner for each in await self._members()) >= self.most_learners:
                 raise NotServing("a client has added a learner, and etcd takes only one")
             added = await self._admin.ask("Cluster/MemberAdd", peerURLs=[url], isLearner=True)
             listed = added.member
@@ -185,9 +201,7 @@ class Newcomer(_Change):
             self._started = True
         if not (listed.name or self._hasty):
             raise NotYet("it has not served")
-        if listed.isLearner:
-            await self._admin.ask("Cluster/MemberPromote", ID=listed.ID)
-        return sum(not each.isLearner for each in await self._members())
+        return listed
 
     async def _remove(self) -> None:
         """Not while it leads: it could end before another has heard that it is removed."""

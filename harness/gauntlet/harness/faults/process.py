@@ -148,7 +148,7 @@ class Pause(ProcessFault):
         return f"{self.who} paused"
 
 
-@declares(takes_held_members=True, stops_gracefully=True)
+@declares(takes_held_members=True, stops_gracefully=True, in_a_block={"rolling": False})
 class Restart(ProcessFault):
     """Members are stopped gracefully (SIGTERM) and restarted, together or in turn."""
 
@@ -194,6 +194,7 @@ class Restart(ProcessFault):
         return f"{self.who} restarted"
 
 
+@declares(in_a_block={})
 class Upgrade(Restart):
     """A rolling upgrade to the target's next newer version.
 
@@ -229,6 +230,7 @@ class Upgrade(Restart):
         return f"{self.who} upgraded{hastily(self.params)}"
 
 
+@declares(in_a_block={}, sends=["Maintenance/Downgrade"])
 class Downgrade(Restart):
     """A rolling downgrade to the target's next older version.
 

@@ -31,7 +31,7 @@ WRITERS: Final = (10, 40)  # the least and the most: one for every hundred entri
 KEYS: Final = "/gauntlet/missed"
 
 
-@declares(links=[PEER], short_log=True, takes_held_members=True)
+@declares(links=[PEER], short_log=True, takes_held_members=True, sends=["KV/Put", "KV/Compact"])
 class SnapshotRecovery(Fault):
     """A member falls behind the other members' logs, and recovers from a snapshot.
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.admin import AdminFault
-from gauntlet.harness.faults.fault import MEMBERS
+from gauntlet.harness.faults.fault import MEMBERS, came_into_force
 from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.targets.roster import admit, dismiss
 
@@ -33,12 +33,41 @@ class AddMember(Resize):
     async def start(self) -> None:
         await super().start()
         (name,) = self.members
-        voters = await Newcomer(self.target.spares[name], self.context).add()
-        await admit(self.target, name)
-        self.proof.append(f"{voters} voters with {name}")
+        newcomer = Newcomer(self.target.spares[name], self.context)
+        newcomer.most_learners = len(self.target.spares)  # the scenario has checked the cluster's limit
+        came_into_force(self)
+        await self._change(newcomer)
+
+    async def _change(self, newcomer: Newcomer) -> None:
+        await self._admit(await newcomer.add())
+
+    async def _admit(self, voters: int) -> None:
+        await admit(self.target, self.members[0])
+        self.proof.append(f"{voters} voters with {self.members[0]}")
 
     def words(self) -> str:
         return f"{self.members[0]} added"
+
+
+class AddLearner(AddMember):
+    """A new member joins as a learner."""
+
+    async def _change(self, newcomer: Newcomer) -> None:
+        await newcomer.add_as_learner()
+        self.proof.append(f"the cluster lists {self.members[0]} as started")
+
+    def words(self) -> str:
+        return f"{self.members[0]} added as a learner"
+
+
+class PromoteMember(AddMember):
+    """A learner becomes a voter."""
+
+    async def _change(self, newcomer: Newcomer) -> None:
+        await self._admit(await newcomer.promote())
+
+    def words(self) -> str:
+        return f"{self.members[0]} promoted"
 
 
 class RemoveMember(Resize):
@@ -50,11 +79,14 @@ class RemoveMember(Resize):
         await super().start()
         (name,) = self.members
         self.target.check()  # once it is a spare, nobody would notice that it has crashed
-        dismiss(self.target, name)
+        came_into_force(self)
+        if is_voter := name in self.target.members:
+            dismiss(self.target, name)
         try:
             await Newcomer(self.target.spares[name], self.context).remove()
         except BaseException:
-            await admit(self.target, name)
+            if is_voter:
+                await admit(self.target, name)
             raise
         self.context.down.discard(name)
         self.proof.append(f"the cluster agreed to go on without {name}")

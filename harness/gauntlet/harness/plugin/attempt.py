@@ -18,12 +18,13 @@ import pytest
 from gauntlet.harness.analysis.member_logs import findings
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.plan import Plan, describe_target
-from gauntlet.harness.plugin import repeat
+from gauntlet.harness.plugin import repeat, scenarios
 from gauntlet.harness.plugin.marks import why_unapplied
 from gauntlet.harness.plugin.repeat import Seeds
 from gauntlet.harness.plugin.summary import Line, Listed
+from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import members_of
-from gauntlet.harness.records.tests import FAILED, PAGE, PASSED, RecordedTest
+from gauntlet.harness.records.tests import FAILED, PAGE, PASSED, RecordedTest, Step
 from gauntlet.harness.report.pytest_page import write_test
 from gauntlet.harness.run import LAST_WORDS, RunResult
 from gauntlet.harness.settings.pytest_layers import file_of, for_test, is_strict, out_folder
@@ -37,6 +38,7 @@ from gauntlet.harness.testing import (
     cluster_directory,
     crash_of,
     has_forgotten_scenario,
+    open_scenario,
 )
 from gauntlet.harness.text.redaction import redact
 from porcupine.search import Verdict
@@ -55,6 +57,7 @@ class Attempt:
         self.cluster: ClusterUnderTest | None = None
         self.resolved = Resolved()
         self._follows_other_tests = self._is_crash_reported = False  # on its module's cluster
+        self.has_scenarios = False  # among its results
         self.has_report = False  # of its setup
         self.crash = ""  # of a member, which no run has reported
         self._has_looked_for_crash = False
@@ -68,6 +71,7 @@ class Attempt:
         self._unmet_needs: list[str] = []
         self._outcome, self._failure, self._is_for_verdict = PASSED, "", False
         self._failed_at = ""
+        self._steps: list[Step] = []
 
     def __reduce__(self) -> tuple[type[None], tuple[()]]:
         """A test may copy or pickle its cluster's settings. The copy has no owner."""
@@ -89,6 +93,9 @@ class Attempt:
 
     def begins(self, run: Path) -> None:
         self._runs.append(run)
+
+    def debug(self, error: BaseException) -> None:
+        scenarios.debug(self.item, error)
 
     # What its fixtures ask.
 
@@ -160,6 +167,7 @@ class Attempt:
                 notes=list(filter(None, notes)),
             )
         )
+        self.has_scenarios = self.has_scenarios or bool(plan.get("scripted"))
         self._unmet_needs += plan.get("unmet_needs", ())
         if not_undone := result.record.not_undone:  # whether or not the test reads the verdict
             self.item.addfinalizer(lambda: pytest.fail("; ".join(not_undone), pytrace=False))
@@ -183,8 +191,10 @@ class Attempt:
         if self.cluster is None:
             return []
         own = {name for mark in self.item.own_markers if mark.name == "gauntlet" for name in mark.kwargs}
+        runs = [result.directory for result in self.results]
+        runs += filter(None, [open_scenario(self.cluster)])
         for name, given in self.resolved.settings.items():
-            if why := why_unapplied(name, self._plan, self.results, self.is_strict):
+            if why := why_unapplied(name, self._plan, runs, self.is_strict):
                 self.resolved.passed_over.append((given, why))
         missed = [
             (given, why)
@@ -217,13 +227,25 @@ class Attempt:
             self._failed_at = f"at {Path(crash.path).name}:{crash.lineno}"
         if report.when == "call":
             self.look_for_crash()
-        lines = self._where_to_go_on(self._write())
+        if (run := self._failed_run()) is not None:
+            self._steps = scenarios.last_steps(run, self._is_for_verdict)
+        lines = scenarios.for_the_terminal(self._steps, self.item.config, self._is_for_verdict)
+        lines += self._where_to_go_on(self._write())
         if self.crash and self.crash.partition("\n")[0] not in self._failure:
             lines.insert(0, self.crash)
         if add_section := getattr(report.longrepr, "addsection", None):
             add_section("gauntlet", "\n".join(lines))
         else:
             report.sections.append(("gauntlet", "\n".join(lines)))
+
+    def _failed_run(self) -> RunDirectory | None:
+        """Returns the run whose verdict has failed the test, or else its last, even if that has not ended."""
+        for result in reversed(self.results) if self._is_for_verdict else ():
+            if result.record.verdict is not Verdict.VALID:
+                return result.directory
+        if self.cluster is not None and (directory := open_scenario(self.cluster)):
+            return directory
+        return RunDirectory(self._runs[-1]) if self._runs else None
 
     def _where_to_go_on(self, record: RecordedTest | None) -> list[str]:
         lines = [f"target: {self._tested}"]
@@ -257,19 +279,29 @@ class Attempt:
         """Writes the test's record, and returns what the summary says of it."""
         self.seeds.remember(self.item.config, self.name, self._outcome == FAILED)
         record = self._write()
-        lines = list(self._lines)
-        if self.crash:
-            lines.append(
-                Line(verdict=Verdict.INVALID.value, seed=self.seeds.first, target=self._tested, notes=[])
-            )
-        elif self._outcome == FAILED and not self._is_for_verdict:
-            lines.append(Line(verdict=FAILED, seed=self.seeds.first, target=self._tested, notes=[]))
+        if record is not None and self.results and self._outcome == FAILED and not self._is_for_verdict:
+            scenarios.mark_as_failed(self.results[-1].directory, self._failure)
         return Listed(
-            lines=lines,
+            lines=self._summary_lines(),
+            has_runs=bool(self._lines),
             has_failed=self._outcome == FAILED,
             page="" if record is None else self._shown(self._home() / record.main_page),
             command=self.command,
         )
+
+    def _summary_lines(self) -> list[Line]:
+        """Returns a line for each run, or one for the whole test if it has failed or has a scenario."""
+        lines, verdicts = self._lines, {line["verdict"] for line in self._lines}
+        if self.crash:
+            verdicts.add(Verdict.INVALID.value)
+        elif self._outcome == FAILED and not (self._is_for_verdict and verdicts - {Verdict.VALID.value}):
+            verdicts.add(FAILED)
+        elif self._outcome != FAILED and not self.has_scenarios:
+            return list(lines)
+        verdict = next(word for word in ("invalid", FAILED, "unknown", "valid") if word in verdicts)
+        seed = next((line["seed"] for line in lines if line["verdict"] == verdict), self.seeds.first)
+        notes = list(dict.fromkeys(note for line in lines for note in line["notes"]))
+        return [Line(verdict=verdict, seed=seed, target=self._tested, notes=notes)]
 
     @property
     def _tested(self) -> str:
@@ -301,6 +333,7 @@ class Attempt:
             seed=self.seeds.first,
             tested=self._tested,
             started=self._started,
+            steps=self._steps,
             runs=[os.path.relpath(run, home) for run in self._runs if run.exists()],
             logs=os.path.relpath(self.cluster.target.options.directory, home) if self.cluster else "",
         )

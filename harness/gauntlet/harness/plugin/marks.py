@@ -11,7 +11,8 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.plan import FOR_APPLICATIONS, Plan
 from gauntlet.harness.provision.cluster import provide
-from gauntlet.harness.run import RunResult
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.schema import faults_of
 from gauntlet.harness.settings.project import STRICT_TESTS
 from gauntlet.harness.testing import OF_THE_CLUSTER, plan_values
 from porcupine.search import Verdict
@@ -51,31 +52,31 @@ def _check(name: str, value: Any) -> None:
         raise ValueError("scripted is no setting: use `with gauntlet_cluster.scenario()`")
 
 
-def why_unapplied(name: str, plan: Plan, results: Sequence[RunResult], is_strict: bool) -> str:
+def why_unapplied(name: str, plan: Plan, runs: Sequence[RunDirectory], is_strict: bool) -> str:
     """Returns why a setting made no difference to a test with a running cluster, or an empty text.
 
-    `plan` has the test's settings, and `results` are its runs. A value that the test replaced by an argument
+    `plan` has the test's settings. A value that the test replaced by an argument
     of its own counts as applied.
     """
     value = getattr(plan, name)
     if name in _WITHOUT_A_RUN or value in ("none", "", (), False) or (name == "auth" and is_strict):
         return ""
-    if not results:
+    if not runs:
         if name == "auth":
             return (
                 "authentication is off until a run or scenario begins, and the test began none;"
                 f" `{STRICT_TESTS}` turns it on from the start"
             )
         return "the test called none of run(), up() and scenario()"
-    reasons = [_why_not_in(result, name, value) for result in results]
+    reasons = [_why_not_in(run, name, value) for run in runs]
     return reasons[0] if all(reasons) else ""
 
 
-def _why_not_in(result: RunResult, name: str, value: Any) -> str:
-    used = Plan.from_json(result.directory.read_plan())
+def _why_not_in(run: RunDirectory, name: str, value: Any) -> str:
+    used = Plan.from_json(run.read_plan())
     if used.scripted:
         if name == "faults":  # which the mark may name so that the cluster is started for them
-            injected = result.record.faults.get("by_name", {})
+            injected = {fault.name for fault in faults_of(run) if not fault.evidence.refused}
             if all(kind.name() in injected for kind in parse_faults(value)):
                 return ""
         return used.why_unused(name)

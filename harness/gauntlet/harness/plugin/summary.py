@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 import pytest
+from gauntlet.harness.plugin.scenarios import STEPS_OF_A_VERDICT
 from gauntlet.harness.records.runs import find_runs
 from gauntlet.harness.report.index import write_index
 from gauntlet.harness.settings.pytest_layers import out_folder
@@ -25,7 +26,7 @@ _LEAST_ROWS: Final = 6
 
 
 class Line(TypedDict):
-    """One run, or a failure that no run accounts for."""
+    """One run, or the outcome of a whole test."""
 
     verdict: str
     seed: int
@@ -37,16 +38,19 @@ class Listed(TypedDict):
     """One attempt at a test, in plain values, which pytest-xdist can send."""
 
     lines: list[Line]
+    has_runs: bool
     has_failed: bool
     page: str
     command: str
 
 
-def fitted(text: str, config: pytest.Config) -> str:
+def fitted(text: str, config: pytest.Config, has_steps: bool = False) -> str:
     """Returns as many of the first lines as leave room on the screen for what follows them. -v keeps all."""
     if config.getoption("verbose") > 0:
         return text
     columns, rows = shutil.get_terminal_size()
+    if has_steps:
+        rows -= 1 + STEPS_OF_A_VERDICT
     room = max(rows - _ROWS_AROUND, _LEAST_ROWS)
     lines = [line for line in text.splitlines() if line.strip()]
     heights = [ceil(len(line) / columns) for line in lines]
@@ -75,8 +79,9 @@ def write_runs(
     """Lists every run in a line, by target. `campaigns` has the test, the verdict and the seeds of each."""
     by_target: dict[str, list[tuple[str, Listed, Line]]] = {}
     for test, listed in attempts:
-        if [line["verdict"] for line in listed["lines"]] == ["failed"] and _shows_failures(terminal):
-            continue  # it had no run
+        has_only_failed = [line["verdict"] for line in listed["lines"]] == ["failed"]
+        if has_only_failed and not listed["has_runs"] and _shows_failures(terminal):
+            continue
         for line in listed["lines"]:
             by_target.setdefault(line["target"], []).append((test, listed, line))
     if not (by_target or campaigns):

@@ -53,6 +53,7 @@ EPOCHS = "epochs"
 EPOCH_OF = "epoch_of"  # in the plan of an epoch: when its run started, and its number
 SPOILED_BY = "spoiled_by"  # likewise: the known bugs that an earlier epoch met on its cluster
 TEST_COMMAND = "test_command"  # in the plan of a run under pytest: the command that repeats its test
+TEST_FAILURE = "test_failure"  # in the plan of a scenario: why its test failed, if not for this verdict
 CARRIED = "carried"  # in a line that an epoch has only for its checks, since it is another's own
 _MOST_EPOCHS = 10_000_000
 RUNNING, COMPLETE, INTERRUPTED, FAILED = "running", "complete", "interrupted", "failed"

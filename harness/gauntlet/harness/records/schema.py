@@ -27,6 +27,7 @@ class Evidence(Struct):
     error: str = ""
     proof: str = ""
     crashed: list[str] = []  # members whose processes it ended without warning
+    cut_short: bool = field(default=False, name="cut short")
 
 
 class MemberStop(Struct):
@@ -319,6 +320,18 @@ class Played(Struct):
     visits: dict[str, dict[str, int]] = {}
 
 
+class ScenarioRecord(Struct):
+    """Who made the calls of a scenario, by the numbers of clients, and how it ended."""
+
+    clients: list[int] = []  # those of `client()`
+    background: list[int] = []  # that call on the test's behalf, as to renew a lease
+    of_faults: dict[int, str] = {}  # with the fault's name
+    unnamed: str = ""  # the process that stands for all client libraries in the test's that have no name
+    left_down: list[str] = []  # members that the test had stopped when it ended
+    raised: str = ""  # the class of the exception that ended the test's block
+    raised_ns: int | None = None
+
+
 class Members(Struct):
     """members.json."""
 
@@ -346,6 +359,7 @@ class Members(Struct):
     absent: list[str] = []  # members that a test had taken down before the run
     examination: Examination | None = None  # of an external cluster, before the load
     quorums: list[QuorumTrial] = []
+    scenario: ScenarioRecord | None = None
 
     def to_json(self) -> dict[str, Any]:
         """Earlier releases expect an optional part to be absent, not null."""
@@ -358,7 +372,7 @@ class Members(Struct):
             "border",
             "episodes",
         )
-        optional += ("recovered", "stopped_after", "not_undone", "absent", "examination")
+        optional += ("recovered", "stopped_after", "not_undone", "absent", "examination", "scenario")
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 

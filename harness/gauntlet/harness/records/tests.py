@@ -22,6 +22,27 @@ TEST_FORMAT: Final = Format("test", 1)
 _BY_GRAVITY: Final = ("invalid", FAILED, "unknown")
 
 
+class Step(msgspec.Struct, omit_defaults=True):
+    """Something that a scenario did, at a time of its run. `faults` are those in force then."""
+
+    at_ns: int
+    text: str
+    member: str = ""
+    caller: str = ""  # a named client, or a fault
+    role: str = ""
+    faults: str = ""
+    times: int = 1  # in a row
+
+    @property
+    def asked(self) -> str:
+        return f"{self.member} ({self.role})" if self.member else ""
+
+    @property
+    def words(self) -> str:
+        times = f"{self.times} times " if self.times > 1 else ""
+        return f"{self.caller}: {times}{self.text}" if self.caller else f"{times}{self.text}"
+
+
 class RecordedTest(msgspec.Struct):
     """Paths are relative to the test's folder."""
 
@@ -38,6 +59,7 @@ class RecordedTest(msgspec.Struct):
     runs: list[str] = msgspec.field(default_factory=list)
     logs: str = ""  # the folder of its cluster's members, if it had a running cluster
     main_page: str = PAGE  # the one to open first
+    steps: list[Step] = msgspec.field(default_factory=list)  # the last of its scenario, if it failed
 
     def write(self, folder: Path) -> None:
         """Raises RunDirectoryError."""

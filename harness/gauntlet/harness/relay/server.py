@@ -176,6 +176,7 @@ class Relay:
 
     async def _join(self, client: _Socket, member: _Socket, decoder: Decoder) -> None:
         gate = decoder.caller.gate
+        gate.was_used = True
         if gate.refuses:
             gate.refused += 1
             _reset(member[1])

@@ -17,12 +17,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from gauntlet.checkers.etcd.watches import Watcher
 from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.checkers.explain.story import describe, subject
 from gauntlet.checkers.run import Process, Run
 from gauntlet.checkers.verdict import Explanation, first_explanation
 from gauntlet.harness.analysis.diagnosis import diagnosis_in
-from gauntlet.harness.analysis.pipeline import history_of
+from gauntlet.harness.analysis.pipeline import history_of, scenario_clients
 from gauntlet.harness.analysis.timed_logs import Logs, read_logs
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import FaultRecord, Members, Results, faults_of, members_of, results_of
@@ -76,12 +77,15 @@ class Log:
         self.member, self.members = _column(str(each.tags.get("member", "") or "") for each in every)
         self.client, self.clients = _column(each.client for each in every)
         self.processes: Mapping[Hashable, Process] = {}  # by client, of an application
+        self.watches: Sequence[Watcher] = ()  # of a scenario's test
         self.error, self.errors = _column(_error_text(each.tags.get("error")) for each in every)
 
     @classmethod
     def of(cls, run: Run) -> Log:
         log = cls(run.history, begin_ns=run.begin_ns)
         log.processes = run.processes
+        if run.scenario is not None:
+            log.watches = [watcher for watcher in run.watches if watcher.client in run.scenario.own]
         return log
 
     def __len__(self) -> int:
@@ -167,6 +171,7 @@ def load_run(path: Path, history: Log | None = None) -> RunFiles:
     members = members_of(run)
     if history is None:
         read = history_of(run)
+        read.scenario = scenario_clients(members, read)
         history = Log.of(read)
         del read
     diagnosis = diagnosis_in(run.read_results()) if run.results_file.exists() else None

@@ -39,7 +39,7 @@ function unpack({ columns, names }) {
     id += columns.id[i];
     points.push({ from: time, took: columns.d[i], outcome: columns.o[i], op: names.ops[columns.p[i]],
       member: names.members[columns.m[i]], client: names.clients[columns.c[i]], key: names.keys[columns.k[i]],
-      error: names.errors[columns.e[i]], id, marked: data.marked.includes(id) });
+      error: names.errors[columns.e[i]], id, marked: data.marked.includes(id), own: data.own.includes(id) });
   }
   return points;
 }
@@ -208,6 +208,10 @@ function drawLatency(c, width, height) {
       }
     }
     c.globalAlpha = 1;
+    c.strokeStyle = css.text; c.lineWidth = 1.5;
+    for (const p of points) if (p.own && !p.marked) {
+      c.beginPath(); c.arc(xOf(p.from, width), yOf(p.took, height), 6, 0, 7); c.stroke();
+    }
     for (const p of points) if (p.marked) {
       const x = xOf(p.from, width), y = yOf(p.took, height);
       c.fillStyle = css[OUTCOMES[p.outcome]];
@@ -226,7 +230,7 @@ function hitLatency(x, y) {
   for (const p of points) {
     const dx = xOf(p.from, width) - x;
     if (dx > 9 || dx < -9) continue;
-    const dy = yOf(p.took, height) - y, away = dx * dx + dy * dy - (p.marked ? 30 : 0);
+    const dy = yOf(p.took, height) - y, away = dx * dx + dy * dy - (p.marked || p.own ? 30 : 0);
     if (away < nearest) { nearest = away; best = p; }
   }
   if (best) {
@@ -438,6 +442,7 @@ entry("ok", "ok");
 entry("failed", "\u00d7 failed: it did not happen");
 entry("unknown", "\u25c6 unknown: it may have happened");
 if (data.marked.length) entry("bad", "contradicting", "ring");
+if (data.own.length) entry("text", "a call of the test", "ring own");
 for (const kind of [...new Set(happened.map(faultKind))]) entry(kind, `${kind} fault`, "band");
 const { shown } = data.points;
 const notes = [];

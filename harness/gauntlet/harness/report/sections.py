@@ -11,12 +11,12 @@ from urllib.parse import quote
 from gauntlet.checkers.explain.story import what_was_due
 from gauntlet.checkers.guarantees import active
 from gauntlet.harness.analysis.timed_logs import Shown
-from gauntlet.harness.records.rundir import TEST_COMMAND, RunDirectory
+from gauntlet.harness.records.rundir import TEST_COMMAND, TEST_FAILURE, RunDirectory
 from gauntlet.harness.report.about import drawn
 from gauntlet.harness.report.data import COUNTED_NS, Record, RunFiles, leader_spans
 from gauntlet.harness.report.html import chip, facts, fold, numbers, table, text
 from gauntlet.harness.report.timeline import contradicting
-from gauntlet.harness.report.words import lasted, lead, machine_words, moment, seconds
+from gauntlet.harness.report.words import Lead, lasted, lead, machine_words, moment, seconds
 from msgspec import to_builtins
 
 MOST_LOG_LINES = 24  # around the contradiction
@@ -27,6 +27,9 @@ def banner(run: RunFiles) -> str:
     """Verdict, the one sentence, what stands behind it folded, numbers, the command, the files."""
     said = lead(run)
     word = "failed" if run.results.failed_command else said.verdict
+    if (failure := run.plan.get(TEST_FAILURE)) and said.verdict != "invalid":
+        of_the_history = f"The history is {said.verdict}. {said.sentence}"
+        word, said = "failed", Lead("invalid", "The test failed.", failure, [of_the_history, *said.reasons])
     explanation = run.explanation() if said.verdict == "invalid" else None
     label = chip(str(explanation.get("label")), "invalid") if explanation else ""
     whole = explanation.get("text") if explanation and explanation.get("headline") else None

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.plan import load_of, tested_of
-from gauntlet.harness.records.rundir import RunDirectory, write_lines
+from gauntlet.harness.records.rundir import TEST_FAILURE, RunDirectory, write_lines
 from gauntlet.harness.records.schema import Results, results_of
-from gauntlet.harness.report import long_run, sections, tables
+from gauntlet.harness.report import long_run, sections, steps, tables
 from gauntlet.harness.report.about import about
 from gauntlet.harness.report.data import (
     MOST_BYTES,
@@ -77,12 +77,14 @@ def _page(run: RunFiles, around: Record | None, share: int) -> str:
     marked = [run.history.id[index] for index in named(run)]
     members = {name for name in run.history.members.listed() if name}
     members |= {str(sample["member"]) for sample in run.leaders if sample.get("member")}
-    drawn = points(run, marked, share)
+    own = [run.history.id[index] for index in steps.calls_of_the_test(run)[-MOST_SPANS:]]
+    drawn = points(run, [*marked, *own], share)
     data = {
         "begin": run.begin_ns // 1000,
         "end": max(1, run.end_ns // 1000),
         "unit": run.unit,
         "marked": marked,
+        "own": own,
         "members": sorted(members),
         "points": drawn,
         "rate": rates(run),
@@ -95,7 +97,7 @@ def _page(run: RunFiles, around: Record | None, share: int) -> str:
     body = fill(
         "page.html",
         banner=sections.banner(run),
-        story=sections.story(run, around),
+        story=sections.story(run, around) + steps.as_section(steps.steps_of(run)),
         tables=tables.tables(run),
         about=about(run),
         heading="The history" if run.source else "The run",
@@ -112,6 +114,8 @@ def _document(kind: Kind, run: RunFiles, body: str) -> str:
         target += ", instrumented"
     parts = [plan.get("test"), target, load_of(plan), seed, clock(plan.get("started"))]
     title = f"{said.verdict}: {said.sentence}"
+    if (failure := plan.get(TEST_FAILURE)) and said.verdict != "invalid":
+        title = f"failed: {failure}"
     footer = f"From the run directory {run.path.name}. Check it again: gauntlet recheck {run.path}"
     if source:
         parts = [source.get("file"), source.get("model")]

@@ -27,3 +27,6 @@ class Owner(Protocol):
 
     def expects(self, verdict: str) -> bool:
         """Returns whether the test has declared this verdict as expected."""
+
+    def debug(self, error: BaseException) -> None:
+        """Opens the debugger where the error was raised, if the user has asked for that."""

@@ -6,7 +6,7 @@ The functions `compare`, `put`, `get` and `delete` make the parts of a transacti
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.scenario.client import Event, RecordedClient, Watch
-from gauntlet.harness.scenario.fault_block import FaultBlock
+from gauntlet.harness.scenario.fault_block import FailpointBlock, FaultBlock
 from gauntlet.harness.scenario.scenario import Scenario
 from gauntlet.harness.scenario.verbs import Async, Sync
 from gauntlet.workloads.client import compare, delete, get, put
@@ -14,6 +14,7 @@ from gauntlet.workloads.client import compare, delete, get, put
 __all__ = [
     "Async",
     "Event",
+    "FailpointBlock",
     "FaultBlock",
     "RecordedClient",
     "RpcError",

@@ -4,19 +4,29 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import AsyncIterator, Iterable
-from contextlib import asynccontextmanager, suppress
-from typing import Any, NamedTuple
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from contextlib import suppress
+from typing import Any, Final, NamedTuple, TypeVar
 
 from gauntlet.api.errors import COMPACTED, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb, services
+from gauntlet.checkers.etcd.requests import overlap
 from gauntlet.harness.errors import ScenarioError, unknown
+from gauntlet.harness.scenario.calls import Identity
 from gauntlet.harness.scenario.session import WAIT_SECONDS, Session
 from gauntlet.harness.scenario.verbs import Mode, Verbs, verb
 from gauntlet.harness.settings.terms import DISPOSABLE
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import ALL, PATHS, Avoided, Client, Data, data
+from google.protobuf.message import Message
+
+T = TypeVar("T")
+
+_RETRY_SECONDS: Final = 0.2  # after a renewal that has failed
+_CHECKS_OF_CONTENTS: Final = frozenset(
+    ("set", "counter", "queue", "txn")
+)  # which know only their workload's writes
 
 
 class Event(NamedTuple):
@@ -33,32 +43,40 @@ class RecordedClient(Verbs[Mode]):
     fails. Keys and values may be text or bytes, and come back as text. `call` gives etcd's own responses."""
 
     def __init__(
-        self, session: Session, member: str, timeout: float | None, user: str | None, password: str
+        self,
+        session: Session,
+        member: str,
+        timeout: float | None,
+        user: str | None,
+        password: str,
+        name: str = "",
     ) -> None:
         super().__init__(session)
-        self._identity = member, user, password
+        self._identity = Identity(member, user, password, name)
         self._timeout = timeout
 
-    @asynccontextmanager
-    async def _client(self) -> AsyncIterator[Client]:
-        async with self._session.borrowed(*self._identity) as client:
-            client.timeout = self._timeout or client.timeout
-            try:
-                yield client
-            except Avoided as error:
-                raise _not_sent(self._session, error) from error
+    async def _ask(self, ask: Callable[[Client], Awaitable[T]]) -> T:
+        try:
+            return await self._session.callers.call(self._identity, self._timeout, ask)
+        except Avoided as error:
+            raise _not_sent(self._session, error) from error
+
+    async def _send(self, rpc: str, request: Message) -> Any:
+        _spare_the_workloads(self._session, request)
+        return await self._ask(lambda client: client.call(rpc, request))
 
     @verb
     async def put(self, key: Data, value: Data, *, lease: int = 0) -> int:
         """Writes a key, and returns the revision of the write."""
-        async with self._client() as client:
-            return (await client.put(key, value, lease=lease)).header.revision
+        response = await self._send("KV/Put", pb.PutRequest(key=data(key), value=data(value), lease=lease))
+        return int(response.header.revision)
 
     @verb
     async def get(self, key: Data, *, serializable: bool = False, revision: int = 0) -> str | None:
         """Returns the key's value, or None. A `serializable` read asks no quorum, and may be stale."""
-        async with self._client() as client:
-            response = await client.range(key, serializable=serializable, revision=revision)
+        response = await self._ask(
+            lambda client: client.range(key, serializable=serializable, revision=revision)
+        )
         return _text(response.kvs[0].value) if response.kvs else None
 
     @verb
@@ -66,15 +84,18 @@ class RecordedClient(Verbs[Mode]):
         self, prefix: Data, *, serializable: bool = False, revision: int = 0
     ) -> dict[str, str]:
         """Returns the values of all keys that begin with the prefix."""
-        async with self._client() as client:
-            response = await client.range(*_range(prefix, True), serializable=serializable, revision=revision)
+        response = await self._ask(
+            lambda client: client.range(*_range(prefix, True), serializable=serializable, revision=revision)
+        )
         return {_text(kv.key): _text(kv.value) for kv in response.kvs}
 
     @verb
     async def delete(self, key: Data, *, prefix: bool = False) -> int:
         """Deletes the key, or all that begin with it, and returns how many there were."""
-        async with self._client() as client:
-            return (await client.delete(*_range(key, prefix))).deleted
+        start, end = _range(key, prefix)
+        return int(
+            (await self._send("KV/DeleteRange", pb.DeleteRangeRequest(key=start, range_end=end))).deleted
+        )
 
     @verb
     async def txn(
@@ -85,49 +106,75 @@ class RecordedClient(Verbs[Mode]):
     ) -> pb.TxnResponse:
         """Atomically runs `success` if every comparison holds, and else `failure`. The response's `succeeded`
         says which."""
-        async with self._client() as client:
-            return await client.txn(compare, success, failure)
+        request = pb.TxnRequest(compare=compare, success=success, failure=failure)
+        response: pb.TxnResponse = await self._send("KV/Txn", request)
+        return response
 
     @verb
     async def compact(self, revision: int) -> None:
         """Discards the history before this revision."""
-        async with self._client() as client:
-            await client.compact(revision)
+        await self._ask(lambda client: client.compact(revision))
 
     @verb
-    async def grant(self, ttl: int) -> int:
-        """Returns the ID of a new lease of so many seconds."""
-        async with self._client() as client:
-            return await client.grant(ttl, self._session.live.load.new_lease())
+    async def grant(self, ttl: int, *, renew: bool = False) -> int:
+        """Returns the ID of a new lease of so many seconds.
+
+        With `renew`, this client renews it after each third of that time, and retries when that fails. It
+        does so until `stop_renewing`, or until the lease or the scenario ends.
+        """
+        session = self._session
+        lease = await self._ask(lambda client: client.grant(ttl, session.live.load.new_lease()))
+        if renew:
+            session.renewals[lease] = session.in_background(self._renew(lease, ttl), "renewal of a lease")
+        return lease
+
+    async def _renew(self, lease: int, ttl: int) -> None:
+        identity, interval = self._identity._replace(in_background=True), max(ttl, 1) / 3
+        pause = interval
+        while True:
+            await asyncio.sleep(pause)
+            try:
+                timeout = min(interval, self._timeout or interval)
+                if not await self._session.callers.call(
+                    identity, timeout, lambda client: client.renew(lease)
+                ):
+                    return
+                pause = interval
+            except (RpcError, TimeoutError, ScenarioError):  # the last, while no member has the role
+                pause = _RETRY_SECONDS
+
+    @verb
+    async def stop_renewing(self, lease: int) -> None:
+        """Lets a lease expire that was granted with `renew`."""
+        if lease not in self._session.renewals:
+            raise ScenarioError(f"the lease {lease} was not granted with renew=True")
+        await ended(self._session.renewals[lease])
 
     @verb
     async def keep_alive(self, lease: int) -> int:
         """Renews the lease once, and returns the seconds that it has now: 0 if it has ended."""
-        async with self._client() as client:
-            try:
-                return await client.renew(lease)
-            except TimeoutError as error:
-                raise RpcError(Code.DEADLINE_EXCEEDED, str(error)) from error
+        try:
+            return await self._ask(lambda client: client.renew(lease))
+        except TimeoutError as error:
+            raise RpcError(Code.DEADLINE_EXCEEDED, str(error)) from error
 
     @verb
     async def time_to_live(self, lease: int) -> int:
         """Returns the seconds that the lease has left: -1 if it has ended."""
-        async with self._client() as client:
-            return (await client.time_to_live(lease)).TTL
+        return (await self._ask(lambda client: client.time_to_live(lease))).TTL
 
     @verb
     async def revoke(self, lease: int) -> None:
         """Ends the lease, and deletes its keys."""
-        async with self._client() as client:
-            await client.revoke(lease)
+        await self._ask(lambda client: client.revoke(lease))
 
     @verb
     async def watch(self, key: Data, *, prefix: bool = False, start_revision: int = 0) -> Watch[Mode]:
         """Watches the key, or all that begin with it. Returns once the member has created the watch."""
         session = self._session
-        client = await session.connect(*self._identity)
+        client = await session.callers.connect(self._identity)
         watch: Watch[Mode] = Watch(session, client, _range(key, prefix), start_revision)
-        await watch._created(self._timeout or session.timeout_at(client.member))
+        await watch._created(self._timeout or session.members.timeout_at(client.member))
         return watch
 
     @verb
@@ -137,10 +184,9 @@ class RecordedClient(Verbs[Mode]):
         if rpc not in unary:
             raise ScenarioError(unknown("unary call", rpc, unary))
         request = _request(services[PATHS[rpc]].request, fields)
-        async with self._client() as client:
-            if rpc == "KV/Compact":  # which has to wait until the run has seen what it discards
-                return await client.compact(request.revision, physical=request.physical)
-            return await client.call(rpc, request)
+        if rpc == "KV/Compact":  # which has to wait until the run has seen what it discards
+            return await self._ask(lambda client: client.compact(request.revision, physical=request.physical))
+        return await self._send(rpc, request)
 
 
 class Watch(Verbs[Mode]):
@@ -153,7 +199,7 @@ class Watch(Verbs[Mode]):
         self._error: Exception | None = None  # why no more events will come
         self._is_created = False
         self._changed = asyncio.Event()
-        self._task = session.keep_watching(self._follow(keys, start))
+        self._task = session.in_background(self._follow(keys, start), "watch of the test")
 
     async def _follow(self, keys: tuple[bytes, bytes], start: int) -> None:
         try:
@@ -201,8 +247,7 @@ class Watch(Verbs[Mode]):
         Raises `ScenarioError` after `timeout` seconds, and `RpcError` if a compaction has ended the watch.
         """
         if not await self._wait(count, timeout):
-            came = f"{len(self._events)} of {count} events came in {timeout:g} s"
-            raise ScenarioError(f"{came}{self._session.circumstances()}")
+            raise self._session.waited_in_vain(f"{len(self._events)} of {count} events came in {timeout:g} s")
         return [self._events.popleft() for _ in range(count)]
 
     @verb
@@ -222,6 +267,31 @@ def _not_sent(session: Session, error: Avoided) -> ScenarioError:
         "the request was not sent: the store's profile lacks it, or it meets a known bug that would end the"
         " cluster; strict=True sends those"
     )
+
+
+def _spare_the_workloads(session: Session, request: Message) -> None:
+    """Raises ScenarioError for a write that a workload's check would take for the store's mistake."""
+    for workload in session.live.load.writers:
+        keys = _range(f"{workload.prefix}/", True)
+        if _CHECKS_OF_CONTENTS.intersection(workload.checks) and any(
+            overlap(keys, span) for span in _written(request)
+        ):
+            raise ScenarioError(
+                f"the request was not sent: the keys below {workload.prefix}/ belong to the workload"
+                f" {workload.name()}; keep yours below a prefix such as `cluster.prefix`"
+            )
+
+
+def _written(request: Message) -> Iterator[tuple[bytes, bytes]]:
+    """Yields the ranges that the request may change."""
+    if isinstance(request, pb.PutRequest):
+        yield request.key, b""
+    elif isinstance(request, pb.DeleteRangeRequest):
+        yield request.key, request.range_end
+    elif isinstance(request, pb.TxnRequest):
+        for operation in (*request.success, *request.failure):
+            for _, inner in operation.ListFields():
+                yield from _written(inner)
 
 
 def _request(kind: Any, fields: dict[str, Any]) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import os
-from collections.abc import Awaitable, Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -17,20 +17,21 @@ from gauntlet.harness.engine.connecting.application import Application
 from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.engine.prepare import why_no_relay
 from gauntlet.harness.errors import ScenarioError
-from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.request import FaultRequest
-from gauntlet.harness.faults.resize import AddMember, RemoveMember
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.run import RunResult
 from gauntlet.harness.runner.drivers import Driver
-from gauntlet.harness.scenario import snapshots
+from gauntlet.harness.scenario import administration, inspection, restarts, snapshots
 from gauntlet.harness.scenario.client import RecordedClient
-from gauntlet.harness.scenario.fault_block import FaultBlock, begin, choose_fault, choose_toxic
+from gauntlet.harness.scenario.fault_block import FailpointBlock, FaultBlock
+from gauntlet.harness.scenario.fault_choice import choose_failpoint, choose_fault, choose_toxic
+from gauntlet.harness.scenario.members import check_name
 from gauntlet.harness.scenario.session import WAIT_SECONDS, Session
 from gauntlet.harness.scenario.verbs import Async, Mode, Sync, Verbs, verb
-from gauntlet.harness.targets import PROCESS, Target
+from gauntlet.harness.targets import Member, Target
+from gauntlet.harness.targets.roster import member_or_spare
 from gauntlet.harness.tools.tasks import shielded
 from porcupine.search import Verdict
 
@@ -59,6 +60,9 @@ class Host(Protocol):
     def expects(self, verdict: Verdict) -> bool:
         """Returns whether the test has declared this verdict."""
 
+    def debug(self, error: BaseException) -> None:
+        """Opens the debugger where the error was raised, if the user has asked for that."""
+
 
 class Scenario(Verbs[Mode]):
     """A cluster that the test breaks and uses step by step, for the time of a `with` or `async with` block.
@@ -83,7 +87,7 @@ class Scenario(Verbs[Mode]):
 
     @property
     def members(self) -> list[str]:
-        """The names of the cluster's members, also of those that a fault has taken down."""
+        """The names of the cluster's voting members, also of those that are down."""
         return list(self._session.target.members)
 
     @property
@@ -91,7 +95,19 @@ class Scenario(Verbs[Mode]):
         """`HOST:PORT` by member, for any client library. Its requests meet the faults, and are recorded."""
         __tracebackhide__ = True
         relay = self._relay()
-        return {member: relay.address_of(member) for member in self.members}
+        return {
+            member: relay.address_of(member) for member in (*self.members, *self._session.members.learners)
+        }
+
+    @verb
+    async def endpoints_of(self, name: str) -> dict[str, str]:
+        """Returns addresses like `endpoints`, for the client of this name alone.
+
+        The checks of locks and watches take each name for one copy of a service, and the fault `app-cut` cuts
+        it off.
+        """
+        addresses = await self._session.names.endpoints(name, self._relay())
+        return {member: addresses[member] for member in self.endpoints}
 
     @property
     def environment(self) -> dict[str, str]:
@@ -122,7 +138,7 @@ class Scenario(Verbs[Mode]):
     @verb
     async def leader(self) -> str | None:
         """Returns the member that leads with a quorum behind it, or None."""
-        return await self._session.leader()
+        return await self._session.members.leader()
 
     @verb
     async def wait_for_leader(self, *, other_than: str | None = None, timeout: float | None = None) -> str:
@@ -131,37 +147,72 @@ class Scenario(Verbs[Mode]):
         By default it waits as long as the cluster may take to recover, which is at least 30 s.
         """
         if other_than is not None:
-            (other_than,) = await self._session.resolve(other_than)
-        return await self._session.wait_for_leader(timeout, other_than)
+            (other_than,) = await self._session.members.resolve(other_than)
+        return await self._session.members.wait_for_leader(timeout, other_than)
 
     @verb
     async def followers(self) -> list[str]:
         """Waits for a leader, and returns the other members. Those that no fault hits come first."""
-        leader = await self._session.wait_for_leader()
-        return [member for member in self._session.by_health() if member != leader]
+        leader = await self._session.members.wait_for_leader()
+        return [member for member in self._session.members.by_health() if member != leader]
 
     def client(
-        self, member: str = "", *, timeout: float | None = None, user: str | None = None, password: str = ""
+        self,
+        member: str = "",
+        *,
+        timeout: float | None = None,
+        user: str | None = None,
+        password: str = "",
+        name: str = "",
     ) -> RecordedClient[Mode]:
-        """Returns a recorded client of one member. Without a name, each call goes to one that no fault hits.
+        """Returns a recorded client of one member. Without a member, each call goes to one that no fault hits.
 
         `timeout` is that of each call. By default it is the mark's; without one, 1.5 s while faults hit
         the member or a majority, and else 10 s. With authentication on, the client is root, unless it has a
-        `user`; an empty one stays anonymous.
+        `user`; an empty one stays anonymous. A `name` means the same as in `endpoints_of`.
         """
         __tracebackhide__ = True
         if member != "":
-            self._session.check_name(member)
-        return RecordedClient(self._session, member, timeout, user, password)
+            check_name(self._session.target, member)
+        if name != "":
+            self._session.names.add(name)
+        return RecordedClient(self._session, member, timeout, user, password, name)
+
+    @verb
+    async def log(self, member: str) -> str:
+        """Returns all that the member has logged since the cluster was started, across its restarts."""
+        return inspection.log_of(self._session.target, await self.__member(member))
+
+    @verb
+    async def metric(self, member: str, name: str, /, **labels: str) -> float | None:
+        """Returns the sum of the member's Prometheus samples with this name and these labels, or None if it
+        has none. Raises `RpcError` if the member does not respond."""
+        return await inspection.metric_of(await self.__member(member), name, labels)
+
+    async def __member(self, member: str) -> Member:
+        (name,) = await self._session.members.resolve(member)
+        return member_or_spare(self._session.target, name)
 
     # Faults.
 
     def fault(self, fault: str | type[Fault], /, *members: str, **params: Any) -> FaultBlock:
         """Returns a block in which a fault of `gauntlet faults`, or one of your own, hits these members.
 
-        The seed draws the members and the parameters that are not given.
+        The seed draws the members and the parameters that are not given. `app-cut` takes the name of a
+        client in place of a member.
         """
         return self._block(partial(choose_fault, self._session, fault, members, params, self._random))
+
+    def failpoint(self, *members: str, point: str, terms: str) -> FailpointBlock[Mode]:
+        """Returns a block in which a failpoint of these members is armed. It sends no request.
+
+        `terms` are gofail's, such as `panic`, `sleep("2s")` or `return("disk is full")`. The verdict is
+        unknown unless the point is hit. A member that has panicked is restarted when the block ends.
+        """
+        choose = partial(choose_failpoint, self._session, members, point, terms)
+        block: FailpointBlock[Mode] = FailpointBlock(self._session, choose)
+        self._blocks.append(block)
+        return block
 
     def toxic(
         self,
@@ -187,41 +238,40 @@ class Scenario(Verbs[Mode]):
     # Administration.
 
     @verb
-    async def add_member(self) -> str:
-        """Adds a new member as a learner, promotes it, and returns its name."""
-        target = self._session.target
-        if not target.spare_names:
-            raise ScenarioError(f"{target.spec.short} cannot start further members")
-        if not target.spares:
-            raise ScenarioError(f"there is no machine for more than {len(target.members)} members")
-        name = next(iter(target.spares))
-        await self._session.see_through(self._resize(AddMember, name))
-        return name
+    async def stop_member(self, member: str, *, kill: bool = False) -> str:
+        """Stops a member by SIGTERM, or by SIGKILL with `kill`, and returns its name.
+
+        It stays down until `restart_member`, and the test may end without it.
+        """
+        return await self._session.see_through(restarts.stop(self._session, member, kill))
+
+    @verb
+    async def restart_member(
+        self, member: str, *, flags: Sequence[str] | None = None, version: str | None = None
+    ) -> str:
+        """Starts a member on its data, after stopping it if it runs. Returns its name once it serves, or
+        sooner if a fault hits it or too few others run.
+
+        `flags` follow those that the mark gives to all members, and replace those that this member had for
+        itself. `version` is a release of etcd, the path of a binary, or `reference`. Both stay.
+        """
+        return await self._session.see_through(restarts.restart(self._session, member, flags, version))
+
+    @verb
+    async def add_member(self, *, learner: bool = False) -> str:
+        """Adds a new member as a learner, and returns its name. It is promoted, unless `learner` is set."""
+        return await self._session.see_through(administration.add(self._session, learner))
+
+    @verb
+    async def promote_member(self, member: str) -> None:
+        """Makes a learner a voter, as soon as it has caught up."""
+        await self._session.see_through(administration.promote(self._session, member))
 
     @verb
     async def remove_member(self, member: str) -> str:
-        """Removes a member from the cluster, stops it, and returns its name. It may be killed or cut off."""
-        session, target = self._session, self._session.target
-        (name,) = await session.resolve(member)
-        if name not in target.members or len(target.members) == 1:
-            raise ScenarioError(f"{name} cannot be removed: the members are {', '.join(target.members)}")
-        if not (target.can(PROCESS) and target.members[name].peer_url):
-            raise ScenarioError(f"members of {target.spec.short} cannot be removed")
-        for fault in session.blocks.in_force:
-            heals_without_it = declaration_of(type(fault)).kills or (fault.links and not fault.takes_down)
-            if name in fault.members and not heals_without_it:
-                raise ScenarioError(f"{name} cannot be removed before {fault.name()} has ended")
-        await session.see_through(self._resize(RemoveMember, name))
-        return name
-
-    async def _resize(self, kind: type[Fault], member: str) -> None:
-        session, live = self._session, self._session.live
-        fault = await begin(session, FaultRequest(kind, {"members": [member]}))
-        try:
-            await live.follow_members()
-        finally:
-            await session.blocks.end(fault)
-        await session.reconnect()
+        """Removes a member or a learner from the cluster, stops it, and returns its name. It may be down or
+        cut off."""
+        return await self._session.see_through(administration.remove(self._session, member))
 
     @verb
     async def save_snapshot(self, member: str = "") -> Path:
@@ -301,8 +351,7 @@ class Scenario(Verbs[Mode]):
     def _check_deadline(self, deadline: float, timeout: float, last: object) -> None:
         __tracebackhide__ = True
         if self.now() >= deadline:
-            circumstances = self._session.circumstances()
-            raise ScenarioError(f"the condition still gave {last!r} after {timeout:g} s{circumstances}")
+            raise self._session.waited_in_vain(f"the condition still gave {last!r} after {timeout:g} s")
 
     # The block.
 
@@ -319,11 +368,12 @@ class Scenario(Verbs[Mode]):
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         __tracebackhide__ = True
         session = self._session
-        session.is_over = True
         if session.is_interruption(error):
             self._abort()
             return
         try:
+            session.note_error(error, ends_the_test=True)
+            session.is_over = True
             session.driver.call(session.close())
         finally:
             self._abort()
@@ -343,11 +393,12 @@ class Scenario(Verbs[Mode]):
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         __tracebackhide__ = True
         session = self._session
-        session.is_over = True
         if session.is_interruption(error) or isinstance(error, asyncio.CancelledError):
             await self._abort_async()
             return
         try:
+            session.note_error(error, ends_the_test=True)
+            session.is_over = True
             await session.driver.acall(session.close())
         finally:
             await self._abort_async()
@@ -358,17 +409,19 @@ class Scenario(Verbs[Mode]):
         if self._opened is not None:
             raise ScenarioError("a scenario is for one block: call scenario() again")
         host = self._host
-        self._opened = Session(host.target, host.take_loop(is_async), is_async, host.record)
+        self._opened = Session(host.target, host.take_loop(is_async), is_async, host.record, host.debug)
         return self._opened
 
     def _abort(self) -> None:
         """Ends the run unless it has finished, and frees the cluster."""
+        self._session.is_over = True
         try:
             self._session.driver.call(self._session.abort())
         finally:
             self._host.give_loop_back()
 
     async def _abort_async(self) -> None:
+        self._session.is_over = True
         try:
             await shielded(self._session.driver.acall(self._session.abort()))
         finally:

@@ -8,35 +8,33 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import os
 import threading
-from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager
+from collections.abc import Callable, Coroutine
 from typing import Any, Final, Generic, NamedTuple, TypeVar, cast
 from weakref import WeakSet
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.checkers.registry import is_from_a_signal_handler
+from gauntlet.harness.application.routes import process_name
 from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.scripted import Script
-from gauntlet.harness.errors import HarnessError, ScenarioError, unknown
+from gauntlet.harness.errors import HarnessError, ScenarioError
 from gauntlet.harness.faults.blocks import Blocks
-from gauntlet.harness.faults.roles import FOLLOWER, LEADER, assign_roles, wait_for_leader
-from gauntlet.harness.plan import DEFAULT
+from gauntlet.harness.faults.process import wake
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.runner.drivers import Driver
+from gauntlet.harness.records.schema import ScenarioRecord
+from gauntlet.harness.runner.drivers import Driver, InTurns
+from gauntlet.harness.scenario.calls import Callers
+from gauntlet.harness.scenario.members import MemberChoice
+from gauntlet.harness.scenario.names import NamedClients
 from gauntlet.harness.targets import Target
-from gauntlet.harness.targets.base import SHELL
-from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.targets.roster import without_members_down
 from gauntlet.harness.tools.tasks import ended, raise_errors
-from gauntlet.workloads.client import Client
 
 T = TypeVar("T")
 
 WAIT_SECONDS: Final = 30.0
-_PATIENT_SECONDS: Final = 10.0
-# Seconds for a leader to confirm a read. One that is cut off uses them up, so a wait begins with few.
-_CONFIRMATION: Final = 3.0
-_FIRST_CONFIRMATION: Final = 0.3
 _FIRST_CALL: Final = 0.1  # seconds for a thread or task that the test has just started
 
 
@@ -45,8 +43,19 @@ class _Outcome(NamedTuple, Generic[T]):
     error: Exception | None = None
 
 
+class _Running(NamedTuple):
+    live: LiveRun
+    blocks: Blocks
+    members: MemberChoice
+    callers: Callers
+    record: ScenarioRecord
+
+
 class Session:
-    """`perform` and `is_interruption` are for the test's thread. All coroutines are for the run's loop."""
+    """`perform`, `note_error` and `is_interruption` are for the test's thread.
+
+    All coroutines are for the run's loop.
+    """
 
     def __init__(
         self,
@@ -54,17 +63,22 @@ class Session:
         driver: Driver,
         is_async: bool,
         record: Callable[[Script], Coroutine[Any, Any, RunDirectory]],
+        debug: Callable[[BaseException], None],
     ) -> None:
-        """`record` carries out one scripted run."""
+        """`record` carries out one scripted run. `debug` gets an error before any fault is healed."""
         self.target, self.driver, self.is_async = target, driver, is_async
         self.directories: list[RunDirectory] = []  # of the runs that have ended
         self.is_over = False
-        self._record = record
+        self.names = NamedClients(target)
+        self.renewals: dict[int, asyncio.Task[None]] = {}  # by lease
+        self._record, self._debug = record, debug
+        self._raised: tuple[BaseException, int] | None = None  # the latest, and when it first left a block
+        self._thread = threading.current_thread()
+        self._has_other_threads = False
         self._run: asyncio.Task[RunDirectory] | None = None
-        self._running: tuple[LiveRun, Blocks] | None = None
+        self._running: _Running | None = None
         self._leave = asyncio.Event()
-        self._idle: dict[tuple[str, str | None, str], list[Client]] = {}  # by member, user and password
-        self._watches: list[asyncio.Task[None]] = []
+        self._background: list[asyncio.Task[None]] = []
         self._unstarted: dict[Coroutine[Any, Any, Any], str] = {}  # what the test has yet to await
         self._interruption: BaseException | None = None
         self._changes: set[asyncio.Task[Any]] = set()  # of the cluster, while they are under way
@@ -81,6 +95,8 @@ class Session:
         if self.is_over:
             raise ScenarioError(f"{name}() comes after the end of its scenario")
         self._callers.add(_caller())
+        if threading.current_thread() is not self._thread:
+            self._has_other_threads = True
         if self.is_async:
             return self.expect_await(name, self._perform_later(work))
         try:
@@ -143,6 +159,21 @@ class Session:
         is_known = error is self._interruption or isinstance(error, KeyboardInterrupt)
         return is_known or is_from_a_signal_handler(error)
 
+    def note_error(self, error: BaseException | None, ends_the_test: bool = False) -> None:
+        """Is told of what leaves a block, before that is healed. The test may still catch it."""
+        if error is None or self._running is None or self.is_interruption(error):
+            return
+        is_new = self._raised is None or self._raised[0] is not error
+        if self._raised is None or is_new:
+            self._raised = error, self.live.clock.ns()
+        if ends_the_test:
+            self._running.record.raised, self._running.record.raised_ns = (
+                type(error).__name__,
+                self._raised[1],
+            )
+        if is_new:
+            self._debug(error)
+
     # The life of a run.
 
     async def start(self) -> None:
@@ -151,13 +182,21 @@ class Session:
         self.now, ready, leave = loop.time, loop.create_future(), asyncio.Event()
 
         async def script(live: LiveRun, blocks: Blocks) -> None:
-            self._running, self._leave = (live, blocks), leave
+            record = ScenarioRecord(of_faults=blocks.senders, unnamed=process_name(os.getpid()))
+            live.journal.members.scenario, members = record, MemberChoice(live, blocks)
+            if live.application:
+                await self.names.listen_again(live.application)
+            self._running = _Running(
+                live, blocks, members, Callers(live, members, self.names, record), record
+            )
+            self._leave = leave
             ready.set_result(None)
             try:
                 await leave.wait()
             finally:
-                self._running, self._idle = None, {}
-                await ended(*self._watches)
+                self._running = None
+                await ended(*self._background)
+            record.left_down = await _end_stops(live, blocks)
 
         run = self._run = asyncio.create_task(self._record(script), name="scenario")
         await asyncio.wait((ready, run), return_when=asyncio.FIRST_COMPLETED)
@@ -183,23 +222,32 @@ class Session:
     async def abort(self) -> None:
         """Heals everything, and ends the run without a verdict."""
         await ended(*self._changes, *filter(None, [self._run]))
+        self.names.close()
 
     @property
     def live(self) -> LiveRun:
-        return self._require_run()[0]
+        return self._require_run().live
 
     @property
     def blocks(self) -> Blocks:
-        return self._require_run()[1]
+        return self._require_run().blocks
 
-    def _require_run(self) -> tuple[LiveRun, Blocks]:
+    @property
+    def members(self) -> MemberChoice:
+        return self._require_run().members
+
+    @property
+    def callers(self) -> Callers:
+        return self._require_run().callers
+
+    def _require_run(self) -> _Running:
         if self._running is None and self.restoring.locked():
             raise RpcError(Code.UNAVAILABLE, "the cluster is being restored")
         if self._running is None:
             raise ScenarioError("the run behind this scenario has ended")
         return self._running
 
-    # Members and clients.
+    # What goes on beside a step.
 
     async def may_get_writes(self) -> bool:
         """Returns whether anybody may write while the caller waits: a workload, another client library, or
@@ -209,133 +257,41 @@ class Session:
         await asyncio.sleep(_FIRST_CALL)
         return sum(map(_is_alive, list(self._callers))) > 1
 
-    def check_name(self, member: str) -> None:
-        """Raises ScenarioError unless this is a member, a spare, `leader` or `follower`."""
-        known = [*self.target.members, LEADER, FOLLOWER]
-        if not isinstance(cast(object, member), str):
-            raise ScenarioError(f"a member is given by its name, such as {known[0]!r}, not as {member!r}")
-        if member not in known and member not in self.target.spares:
-            raise ScenarioError(unknown("member", member, known))
+    def waited_in_vain(self, sentence: str) -> ScenarioError:
+        """Returns the error for a wait that has timed out."""
+        if self._has_other_threads and isinstance(self.driver, InTurns):
+            sentence = (
+                "threads cannot wait for each other on a simulated cluster, because one that waits stops all"
+                f" others; use `async with` and tasks, or the target reference: {sentence}"
+            )
+        return ScenarioError(sentence + (self.members.circumstances() if self._running else ""))
 
-    async def resolve(self, *members: str) -> list[str]:
-        """Returns the names with `leader` and each `follower` replaced by a member that is one now."""
-        for member in members:
-            self.check_name(member)
-        if not {LEADER, FOLLOWER} & set(members):
-            return list(members)
-        names = assign_roles(members, await self.wait_for_leader(), self.by_health())
-        if names is None:
-            raise ScenarioError(f"the cluster has too few followers for {', '.join(members)}")
-        return names
-
-    def by_health(self) -> list[str]:
-        """Returns the members: first those that no fault hits, and last those that do not run."""
-        members = self.target.members
-        return sorted(members, key=lambda name: (not members[name].running, self._is_hit(name)))
-
-    def _is_hit(self, member: str) -> bool:
-        """Returns whether a fault names the member, or names none and so may hit any."""
-        is_gone = member not in self.target.members or not self.target.members[member].running
-        return is_gone or any(member in fault.members or not fault.members for fault in self.blocks.in_force)
-
-    def timeout_at(self, member: str) -> float:
-        """Returns the seconds for a call that names none.
-
-        The run's timeout is short, so that a call which a fault has stopped ends soon. Other calls get more,
-        unless the user has set it, so that a busy machine does not fail the test.
-        """
-        timeout = self.live.run.plan.timeout
-        members = self.target.members
-        may_lack_quorum = 2 * sum(map(self._is_hit, members)) >= len(members)
-        if timeout != DEFAULT.timeout or self._is_hit(member) or may_lack_quorum:
-            return timeout
-        return _PATIENT_SECONDS
-
-    async def leader(self, seconds: float = _CONFIRMATION) -> str | None:
-        """Returns the member that leads and confirms a read with a quorum within so many seconds, or None.
-
-        A leader that is cut off goes on claiming to lead for a while, so its claim alone is not enough.
-        """
-        observer = self.live.members
-        claimed = await observer.sample()
-        member = self.target.members.get(claimed.member or "")
-        if member is None or await self._is_cut_off(member.name) or not await member.is_healthy(seconds):
-            return None
-        return member.name if await observer.sample() == claimed else None
-
-    async def _is_cut_off(self, member: str) -> bool:
-        """Returns whether faults have closed the member's links to a majority. A store that serves stale
-        reads would confirm one even then."""
-        members = self.target.members
-        closed = [other for other in members if await self._are_cut_apart(member, other)]
-        return 2 * (len(members) - len(closed)) <= len(members)
-
-    async def _are_cut_apart(self, one: str, other: str) -> bool:
-        faults, both_ways = self.blocks.in_force, {f"{one}>{other}", f"{other}>{one}"}
-        if any(fault.needs == SHELL and both_ways <= set(fault.links) for fault in faults):
-            return True
-        if not both_ways <= {link for fault in faults for link in fault.links}:
-            return False
-        links = self.target.links
-        states = [await links.state(links.peer(*ends)) for ends in ((one, other), (other, one))]
-        return not any(state.enabled for state in states)
-
-    async def wait_for_leader(self, timeout: float | None = None, other_than: str | None = None) -> str:
-        began = self.now()
-        if timeout is None:
-            timeout = deadlines_of(self.target).recovery
-
-        async def confirmed() -> str | None:
-            return await self.leader(_FIRST_CONFIRMATION + (self.now() - began) / 4)
-
-        leader = await wait_for_leader(confirmed, timeout, other_than)
-        if leader is None or leader == other_than:
-            found = f"{leader} still leads" if leader else "no leader with a quorum"
-            raise ScenarioError(f"{found} after {timeout:g} s{self.circumstances()}")
-        return leader
-
-    def circumstances(self) -> str:
-        """Returns the faults in force, as the end of a sentence."""
-        faults = self.blocks.in_force if self._running else []
-        return f", with {' and '.join(fault.words() for fault in faults)}" if faults else ""
-
-    async def _choose(self, member: str) -> str:
-        """Returns the member for a call."""
-        return (await self.resolve(member) if member else self.by_health())[0]
-
-    async def connect(self, member: str, user: str | None, password: str) -> Client:
-        """Returns a new client. An empty `member` means any, and `user` None the run's own."""
-        name = await self._choose(member)
-        client = self.live.connect(name)
-        if not self._is_hit(name):  # a slow dial is not to count against the first call
-            await self.live.clients.wait_for_connection(client, _PATIENT_SECONDS)
-        if user:
-            client.be(user, password)
-        elif user is not None:
-            client.logout()
-        return client
-
-    @asynccontextmanager
-    async def borrowed(self, member: str, user: str | None, password: str) -> AsyncIterator[Client]:
-        """Lends a client that makes no other call meanwhile, as the history requires."""
-        name = await self._choose(member)
-        idle = self._idle.setdefault((name, user, password), [])
-        client = idle.pop() if idle else await self.connect(name, user, password)
-        client.timeout = self.timeout_at(name)
-        try:
-            yield client
-        finally:
-            idle.append(client)
-
-    async def reconnect(self) -> None:
-        """Closes the idle clients. One whose connection a fault has broken would refuse its next call."""
-        idle, self._idle = self._idle, {}
-        await self.live.clients.release(client for clients in idle.values() for client in clients)
-
-    def keep_watching(self, watch: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        """Runs the watch until it is cancelled, or until the run ends."""
-        self._watches.append(task := asyncio.create_task(watch, name="watch of the test"))
+    def in_background(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
+        """Runs a watch or the renewal of a lease until it is cancelled, or until the run ends."""
+        self._background.append(task := asyncio.create_task(work, name=name))
         return task
+
+
+async def _end_stops(live: LiveRun, blocks: Blocks) -> list[str]:
+    """Takes the members that the test has left down out of the run, and returns their names.
+
+    The final checks need a quorum, so without one the members are started again instead.
+    """
+    target = live.run.target
+    await blocks.notice_stops()
+    if not (stopped := blocks.stopped):
+        return []
+    if blocks.has_a_running_quorum:
+        live.stack.enter_context(without_members_down(target))
+        await live.follow_members()
+    else:
+        for member in (member for name, member in target.members.items() if name in stopped):
+            await wake(member)
+            if member.pid is None:
+                await member.restart()
+    for fault in stopped.values():
+        await blocks.end(fault)
+    return [name for name in stopped if name not in target.members]
 
 
 def _is_new(pending: Coroutine[Any, Any, Any]) -> bool:

@@ -11,6 +11,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.decoding import backups
 from gauntlet.checkers.etcd.calls import KV
 from gauntlet.harness.errors import RunFailed, ScenarioError
+from gauntlet.harness.scenario.calls import Identity
 from gauntlet.harness.scenario.session import Session
 from gauntlet.harness.settings.terms import DISPOSABLE
 from gauntlet.harness.targets.deadlines import deadlines_of
@@ -21,7 +22,7 @@ from gauntlet.workloads.client import ALL
 async def save(session: Session, member: str, path: Path) -> None:
     if session.live.run.plan.confined:
         raise ScenarioError(f"a snapshot has everybody's keys, so on this cluster it needs {DISPOSABLE}")
-    async with session.borrowed(member, None, "") as client:
+    async with session.callers.borrowed(Identity(member)) as client:
         pieces = await client.collect(
             "Maintenance/Snapshot", pb.SnapshotRequest(), timeout=deadlines_of(session.target).recovery
         )
@@ -44,7 +45,7 @@ async def restore(session: Session, snapshot: Path, token: str) -> None:
 
 async def _restore(session: Session, snapshot: Path, token: str) -> None:
     target, live = session.target, session.live
-    if session.blocks.in_force:
+    if not session.blocks.has_only_stops:
         raise ScenarioError("a restore replaces the whole cluster: call it outside the blocks of faults")
     if live.run.absent:
         raise ScenarioError(f"a restore needs every member, and {live.run.absent[0]} is down")
@@ -79,7 +80,7 @@ async def _compare(session: Session, content: bytes) -> None:
     if not saved or saved.get("damaged"):  # it is in a format of another store
         return
     for member in session.target.members:
-        async with session.borrowed(member, None, "") as client:
+        async with session.callers.borrowed(Identity(member, in_background=True)) as client:
             read = partial(client.insist, "KV/Range")
             request = pb.RangeRequest(key=ALL, range_end=ALL, count_only=True)
             if (reached := (await read(request)).header.revision) < saved["revision"]:

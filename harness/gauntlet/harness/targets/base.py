@@ -415,6 +415,14 @@ def examination_of(target: Target) -> Examination:
     return target._gauntlet_examination or Examination()
 
 
+async def wait_for_members(target: Target, names: Sequence[str], timeout: float) -> None:
+    """Does what `Target.wait_healthy` does, for only these members or spares."""
+    connect_members(target)
+    began, known = asyncio.get_running_loop().time(), target.members | target.spares
+    for name in names:
+        await target._wait_member(known[name], began, timeout)
+
+
 def connect_members(target: Target) -> None:
     """Lets the target's members make their connections as the target does."""
     for member in (*target.members.values(), *target.spares.values()):

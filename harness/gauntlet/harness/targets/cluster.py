@@ -72,6 +72,7 @@ from gauntlet.harness.targets.programs import (
     check_together,
     successor,
 )
+from gauntlet.harness.targets.programs import program as program_named
 from gauntlet.harness.targets.switchboard_client import SwitchboardClient
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.tasks import shielded
@@ -171,6 +172,18 @@ class LocalCluster(Target):
         self._own_ports.add(str(port))
         return port
 
+    def offer(self, name: str) -> None:
+        """Adds a version or a path to the `programs` of the running cluster. It may take long."""
+        if name not in self._programs:
+            new = program_named(name, self.options.mutant)
+            self._find(new)
+            self._programs[name] = new
+
+    def _find(self, program: Program) -> None:
+        program.find(self.options.say)
+        if self.options.failpoints:
+            program.take_failpoints(self.options.say)
+
     def program_for(self, member: LocalMember, name: str) -> Program:
         """TargetError when the member cannot go on with it, beside the others as they are."""
         others = (self._local[each].runs for each in self.members if each != member.name)
@@ -190,9 +203,7 @@ class LocalCluster(Target):
     def prepare(self) -> None:
         """Finds the programs."""
         for program in self._programs.values():
-            program.find(self.options.say)
-            if self.options.failpoints:
-                program.take_failpoints(self.options.say)
+            self._find(program)
         check_together(self._given[: self.options.nodes])  # of a path the version is known only now
 
     def check(self) -> None:

@@ -7,6 +7,7 @@ from typing import Final
 from gauntlet.harness.transport import http
 
 VARIABLE: Final = "GOFAIL_HTTP"  # tells a member where to offer them
+AT_START: Final = "GOFAIL_FAILPOINTS"  # arms them as a member starts: NAME=TERMS;NAME=TERMS
 PANIC: Final = "failpoint panic: "  # in the log of a member that has ended at one, before the point's name
 _SECONDS: Final = 3.0
 
@@ -18,9 +19,13 @@ class Failpoints:
         self.host, self.port = host, port
 
     async def names(self) -> list[str]:
+        return sorted(await self.terms())
+
+    async def terms(self) -> dict[str, str]:
+        """Returns the terms of each point. They are empty unless it is armed."""
         answer = await self._ask("GET", "")
         listed = answer.body.decode(errors="replace") if answer.status == 200 else ""
-        return sorted(line.partition("=")[0] for line in listed.splitlines() if "=" in line)
+        return dict(line.split("=", 1) for line in listed.splitlines() if "=" in line)
 
     async def arm(self, name: str, terms: str) -> None:
         """terms: as `sleep(20)`, or `3*off->panic`. ValueError when the member refuses them."""

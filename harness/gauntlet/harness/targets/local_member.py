@@ -7,7 +7,8 @@ import os
 import re
 import shutil
 import signal
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from random import Random
@@ -34,12 +35,13 @@ from gauntlet.harness.targets.data import (
     tear_log,
 )
 from gauntlet.harness.targets.disk import Disk as DiskTracer
-from gauntlet.harness.targets.failpoints import PANIC, VARIABLE, Failpoints
+from gauntlet.harness.targets.failpoints import AT_START, PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.joining import ATTEMPT_LINES, was_turned_away
 from gauntlet.harness.targets.launch import Launch
 from gauntlet.harness.targets.member import avoids_bug
 from gauntlet.harness.targets.parts import (
     Clock,
+    ConfigurableProcess,
     DiskCounts,
     FailpointProcess,
     HostDisk,
@@ -119,7 +121,9 @@ class LocalMember(Member):
             log.write(f"{line}\n")
 
 
-class LocalProcess(JoiningProcess, UpgradableProcess, FailpointProcess, InspectableProcess):
+class LocalProcess(
+    JoiningProcess, ConfigurableProcess, UpgradableProcess, FailpointProcess, InspectableProcess
+):
     """A child process of Gauntlet.
 
     States: down -> running (start, restart); running -> paused (pause) -> running (resume); running or paused
@@ -132,6 +136,7 @@ class LocalProcess(JoiningProcess, UpgradableProcess, FailpointProcess, Inspecta
         # A power loss and a change of the clock both stop the process to work on it, and then continue it.
         # They take this lock, so that neither continues it while the other needs it stopped.
         self.suspension = asyncio.Lock()
+        self.armed_at_start = {}
         self._member = member
         self._cluster = cluster
         self._log = log
@@ -166,6 +171,18 @@ class LocalProcess(JoiningProcess, UpgradableProcess, FailpointProcess, Inspecta
         self._member.runs = self._cluster.program_for(self._member, program)
         self._member.version = self._member.runs.version or self._member.version
 
+    def reconfigure(self) -> None:
+        self._cluster.launch_of(self._member)  # which refuses the flags that cannot work
+
+    @contextmanager
+    def may_refuse_to_start(self) -> Iterator[None]:
+        self.excused = True
+        try:
+            yield
+        finally:
+            self.note_end()
+            self.excused = False
+
     def state(self, pid: int) -> str | None:
         state = process_state(pid)
         return "T" if state == "t" and self._paused else state  # as it is spelled under strace
@@ -187,10 +204,13 @@ class LocalProcess(JoiningProcess, UpgradableProcess, FailpointProcess, Inspecta
         if options.coverage:
             environment[COUNTERS] = counters_file(self._member.name, self._lives)
         environment |= launch.env
+        if armed := [f"{point}={terms}" for point, terms in self.armed_at_start.items()]:
+            environment[AT_START] = ";".join(filter(None, [environment.get(AT_START), *armed]))
         command = self._member.runs.command_with(self._member.plan, launch.flags)
         self.note_end()
         self._log_start = self._log.stat().st_size if self._log.exists() else 0
-        self._told_to_end = self._may_crash = self._paused = False
+        self._told_to_end = self._paused = False
+        self._may_crash = bool(armed)
         files = FEW_FILES if options.few_files else 0
         child = spawn(command, self._log, env=environment, cwd=options.directory, files=files)
         self._child = child
@@ -259,9 +279,8 @@ class LocalProcess(JoiningProcess, UpgradableProcess, FailpointProcess, Inspecta
             raise TargetError(f"{self._member.name} was not started with failpoints")
         return Failpoints(HOST, port)
 
-    async def crash_at(self, point: str, passes: int) -> None:
+    def expect_panic(self) -> None:
         self._may_crash = True
-        await self.failpoints.arm(point, f'{passes}*off->panic("{point}")')
 
     def crashed_at(self) -> str:
         with self._log.open("rb") as log:

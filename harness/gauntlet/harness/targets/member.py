@@ -205,7 +205,8 @@ class Member:
     async def crash_at(self, point: str, passes: int) -> None:
         """It is to end at this failpoint, after it has passed so many times. That is then no death of its
         own. Raises as `Failpoints.arm` does."""
-        await self.__part(FailpointProcess).crash_at(point, passes)
+        self.__part(FailpointProcess).expect_panic()
+        await self.failpoints.arm(point, f'{passes}*off->panic("{point}")')
 
     def crashed_at(self) -> str:
         """The failpoint at which its last process ended; empty if there is none."""

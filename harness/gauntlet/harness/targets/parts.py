@@ -8,6 +8,7 @@ the parts: they call the methods of `Member`, which have the same names and the 
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -79,15 +80,31 @@ class UpgradableProcess(Process):
     def install(self, program: str) -> None: ...
 
 
+class ConfigurableProcess(Process):
+    """A process that can be started with other flags."""
+
+    @abstractmethod
+    def reconfigure(self) -> None:
+        """Takes the flags that its target's options have now, for its next start. Raises TargetError."""
+
+    @abstractmethod
+    def may_refuse_to_start(self) -> AbstractContextManager[None]:
+        """Returns a block in which it is no crash if the process ends."""
+
+
 class FailpointProcess(Process):
     """A process that can crash or wait at named places of its code."""
+
+    armed_at_start: dict[str, str]
+    """The terms with which its next start arms these points."""
 
     @property
     @abstractmethod
     def failpoints(self) -> Failpoints: ...
 
     @abstractmethod
-    async def crash_at(self, point: str, passes: int) -> None: ...
+    def expect_panic(self) -> None:
+        """Makes it no crash if the running process ends at a failpoint."""
 
     @abstractmethod
     def crashed_at(self) -> str: ...

@@ -37,6 +37,7 @@ REFERENCE = Kind.REFERENCE.value
 MODULE = "gauntlet.reference.server.main"
 _MUTANTS = "gauntlet.reference.mutants"
 _FAILPOINTS = "gauntlet.reference.failpoints"
+_ONCE_EXPERIMENTAL = ("watch-progress-notify-interval", "compaction-batch-limit", "compaction-sleep-interval")
 FOLLOWS = 3, 7  # the release of etcd that our node is
 
 
@@ -273,11 +274,11 @@ def respelled(flag: str, known: Collection[str]) -> str | None:
 
 
 def as_spelled(flags: Iterable[str], release: tuple[int, int] | None) -> list[str]:
-    """For that release. Workloads ask for flags by their present names; one was experimental before 3.6."""
-    name = "watch-progress-notify-interval"
+    """For that release. Workloads and tests name flags as today; some were experimental before 3.6."""
     words = list(flags)
     if release is not None and release < (3, 6):
         for flag in parse_flags(words):
-            if flag.setting == name:
-                words[words.index(flag.words[0])] = respelled(flag.words[0], [f"experimental-{name}"]) or ""
+            if flag.setting in _ONCE_EXPERIMENTAL:
+                spelling = respelled(flag.words[0], [f"experimental-{flag.setting}"])
+                words[words.index(flag.words[0])] = spelling or ""
     return words

@@ -21,6 +21,11 @@ def member_names(target: Target) -> list[str]:
     return list(target.members) or target.member_names
 
 
+def member_or_spare(target: Target, name: str) -> Member:
+    """Returns the member of that name. A learner is among the spares, because it serves no workload."""
+    return target.members.get(name) or target.spares[name]
+
+
 async def admit(target: Target, name: str) -> None:
     """Counts a spare that has joined the cluster as a member."""
     member = target.spares[name]

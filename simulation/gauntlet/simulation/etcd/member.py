@@ -41,7 +41,7 @@ class EtcdMember(SimulatedMember):
         program_for: Callable[[EtcdMember, str], Program],
         aims: bool,
     ) -> None:
-        super().__init__(EtcdProcess(self, process, cluster.join, aims))
+        super().__init__(EtcdProcess(self, process, cluster, aims))
         self._cluster, self._options, self._program_for = cluster, options, program_for
         self._data = data_of(options.directory, self.name)
         self.disk = EtcdDisk(self, self._data)
@@ -90,10 +90,8 @@ class EtcdMember(SimulatedMember):
 
 
 class EtcdProcess(SimulatedProcess, UpgradableProcess):
-    def __init__(
-        self, member: EtcdMember, simulated: Process, join: Callable[[str, str], None], aims: bool
-    ) -> None:
-        super().__init__(simulated, join, aims)
+    def __init__(self, member: EtcdMember, simulated: Process, cluster: Cluster, aims: bool) -> None:
+        super().__init__(simulated, cluster, aims)
         self._member = member
 
     def install(self, program: str) -> None:

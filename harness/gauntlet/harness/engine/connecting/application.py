@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+import os
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -15,6 +16,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd.watches import order
 from gauntlet.harness.application.access import access, address
 from gauntlet.harness.application.debts import Debts
+from gauntlet.harness.application.gate import Gate
 from gauntlet.harness.application.habits import LONGEST_TTL, Habits
 from gauntlet.harness.application.moments import Moments
 from gauntlet.harness.application.output import Output, last_lines, log_of
@@ -30,7 +32,7 @@ from gauntlet.harness.application.process import (
 from gauntlet.harness.application.readiness import Readiness
 from gauntlet.harness.application.recovery import Recovery
 from gauntlet.harness.application.routes import HOST as LOOPBACK
-from gauntlet.harness.application.routes import Dialers, own_links
+from gauntlet.harness.application.routes import Dialers, own_links, process_name
 from gauntlet.harness.engine.connecting.store_watch import StoreWatch
 from gauntlet.harness.engine.fault_choice import possible
 from gauntlet.harness.engine.load.usage import Usage
@@ -66,6 +68,7 @@ class Application:
         self._ready = Readiness(run.plan.ready)
         self._copies: list[Copy] = []
         self._helpers: dict[str, Copy] = {}
+        self._given_names: dict[str, str] = {}  # by process
         self._moments: Moments | None = None
         self.recovery: Recovery | None = None
         self._verified: list[Recovered] = []
@@ -138,6 +141,19 @@ class Application:
         )
         self.recovery = Recovery(plan, self._run.target, debts, self._copies, self._ready, self._say)
 
+    async def listen_for(self, client: str, addresses: Mapping[str, Address], gate: Gate) -> None:
+        """Opens a further address before each member. Whoever connects there is the client of this name."""
+        self._relay.gates[client] = gate
+        for member, where in addresses.items():
+            route = partial(self._route_as, client, member, where)
+            await self._relay.listen(member, where, route, self._access.tls, self._members[member].tls)
+
+    async def _route_as(self, client: str, member: str, ours: Address, peer: Address) -> Route:
+        """Another process than the test's keeps the name at the addresses that members advertise."""
+        if (process := await self._dialers.name(peer, ours)) != process_name(os.getpid()):
+            self._given_names[process] = client
+        return Route(client, 0, address(self._members[member].endpoint), member)
+
     def address_of(self, member: str) -> str:
         """Returns the `HOST:PORT` of the relay before a member or a spare."""
         return "{}:{}".format(*self._access.addresses[member])
@@ -151,6 +167,7 @@ class Application:
     async def _route(self, member: str, ours: Address, peer: Address) -> Route:
         """The other commands go past the links that faults break."""
         name = await self._dialers.name(peer, ours)
+        name = self._given_names.get(name, name)
         member, life = self._relay.gates[name].member or member, 0
         direct = self._run.target.direct_endpoints if name in self._helpers else {}
         upstream = address(direct.get(member, self._members[member].endpoint))

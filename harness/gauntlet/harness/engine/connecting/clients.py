@@ -10,9 +10,11 @@ from functools import partial
 
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.application.gate import Gate
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.confinement.guard import Guard
+from gauntlet.harness.engine.connecting.named import GatedConnection, NamedHistory
 from gauntlet.harness.engine.connecting.store_watch import StoreWatch
 from gauntlet.harness.engine.recorder import Recorder
 from gauntlet.harness.faults.fault import ROOT
@@ -21,8 +23,9 @@ from gauntlet.harness.plan import DEFAULT, NotPossible, Plan
 from gauntlet.harness.targets import Target, TargetError
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.foreign import not_offered
+from gauntlet.harness.targets.roster import member_or_spare
 from gauntlet.harness.transport.channel import Dial
-from gauntlet.workloads.client import PATHS, Client
+from gauntlet.workloads.client import PATHS, Client, Connection
 from gauntlet.workloads.logins import Logins
 from google.protobuf.message import Message
 
@@ -58,6 +61,13 @@ class ClientPool:
     def connect(self, member: str) -> Client:
         there = self._target.spares.get(member) or self._target.members[member]
         return self._on(there.endpoint, self._target.dial, member)
+
+    def connect_as(self, member: str, name: str, gate: Gate) -> Client:
+        """Returns a client that the checks take for a part of the service of this name."""
+        connection = self._connection(member_or_spare(self._target, member).endpoint, self._target.dial)
+        client = self.of(GatedConnection(connection, gate), member, name=name)
+        self._open[-1] = client, connection
+        return client
 
     def lend(self, member: str) -> Client:
         """To a fault, which has it until the first border after its phase."""
@@ -119,13 +129,13 @@ class ClientPool:
         self._open[-1] = client, connection
         return client
 
-    def of(self, connection: EtcdClient, member: str, timeout: float | None = None) -> Client:
+    def of(self, connection: Connection, member: str, timeout: float | None = None, name: str = "") -> Client:
         """On a connection that somebody else closes. timeout: seconds; None: that of the plan."""
         client = Client(
             next(self.numbers),
             member,
             connection,
-            self._recorder,
+            NamedHistory(self._recorder, name) if name else self._recorder,
             self._timeout_at(member) if timeout is None else timeout,
             self._meets_a_bug,
             self._witnessed,

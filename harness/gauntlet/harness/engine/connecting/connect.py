@@ -18,7 +18,7 @@ from gauntlet.harness.engine.connecting.clients import CONNECT_SECONDS, ClientPo
 from gauntlet.harness.engine.connecting.compaction_probe import CompactionProbe
 from gauntlet.harness.engine.connecting.connections import WATCH_SECONDS, Connections
 from gauntlet.harness.engine.connecting.election_timeout import election_timeout
-from gauntlet.harness.engine.connecting.facts import gather_facts, member_flags
+from gauntlet.harness.engine.connecting.facts import gather_facts, save_facts
 from gauntlet.harness.engine.connecting.journal import Journal
 from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.connecting.resources import leftovers, levels
@@ -46,7 +46,6 @@ from gauntlet.harness.targets.examination.start import examine_again
 from gauntlet.harness.targets.member import avoid_bugs
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.tasks import ended
-from msgspec import to_builtins
 from msgspec.structs import replace
 
 
@@ -170,15 +169,7 @@ async def _learn_facts(run: PreparedRun, journal: Journal) -> Facts:
             f"etcd {built.version} ({built.go}, binary {built.digest})" for built in target.instrumented
         )
     facts = await gather_facts(plan, target)
-    journal.epochs.root.update_plan(
-        versions=programs,
-        facts=to_builtins(facts),
-        # Programs that were written for earlier releases read these four.
-        etcd_versions=facts.etcd_versions,
-        member_flags=member_flags(target),
-        election_ms=facts.election_ms,
-        others_compact=facts.others_compact,
-    )
+    save_facts(journal.epochs.root, facts, target, versions=programs)
     for member in (*target.members.values(), *target.spares.values()):
         avoid_bugs(member, avoided_by_disks(plan, [*facts.etcd_versions, plan.bugs_of]))
     if not facts.virtual_time:

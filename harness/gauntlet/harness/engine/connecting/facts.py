@@ -13,12 +13,20 @@ from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.provision.cluster import settings_of
-from gauntlet.harness.settings.member_facts import cluster_facts, flags_for_users, member_facts, visibility_of
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.settings.member_facts import (
+    Visibility,
+    cluster_facts,
+    flags_for_users,
+    member_facts,
+    visibility_of,
+)
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.identity import identified_versions
 from gauntlet.harness.text.redaction import redact_arguments
 from gauntlet.harness.tools.cache import cached
+from msgspec import to_builtins
 
 if TYPE_CHECKING:
     from gauntlet.harness.transport.channel import Dial
@@ -29,12 +37,7 @@ GATEWAY_SECONDS: Final = 3.0  # for each request that looks for a gateway
 async def gather_facts(plan: Plan, target: Target) -> Facts:
     """Flags and variables come from the target, because it may have been started for another plan."""
     spec, options = target.spec, target.options
-    scripted = spec.features.local_processes and any(map(_is_script, spec.etcds))
-    visibility = visibility_of(spec, scripted=scripted)
-    members = {
-        name: member_facts(settings_of(target, name), visibility, tls=options.tls)
-        for name in (*target.members, *target.spares)
-    }
+    members = {name: facts_of_member(target, name) for name in (*target.members, *target.spares)}
     if dial := target.gateway:
         for name, endpoint in target.direct_endpoints.items():
             if members[name].gateway is None:
@@ -46,13 +49,35 @@ async def gather_facts(plan: Plan, target: Target) -> Facts:
         {name: target.versions.get(name, "") for name in target.members},
         await identified_versions(target),
         members=members,
-        hidden_by=visibility.hidden_by,
+        hidden_by=_visibility(target).hidden_by,
         full_api=target.whole,
         others_write=plan.others_write,
         used_before=choose_nemesis(plan).follows_other_runs,
         distinct_members=examination.has_distinct_members,
         latency_ms={endpoint.name: endpoint.latency_ms for endpoint in examination.endpoints},
         flags=flags_for_users(spec, member_flags(target), variables, tls=options.tls),
+    )
+
+
+def facts_of_member(target: Target, name: str) -> MemberFacts:
+    return member_facts(settings_of(target, name), _visibility(target), tls=target.options.tls)
+
+
+def _visibility(target: Target) -> Visibility:
+    spec = target.spec
+    return visibility_of(spec, scripted=spec.features.local_processes and any(map(_is_script, spec.etcds)))
+
+
+def save_facts(directory: RunDirectory, facts: Facts, target: Target, **more: object) -> None:
+    """Writes the facts into the run's plan, and `more` beside them."""
+    directory.update_plan(
+        **more,
+        facts=to_builtins(facts),
+        # Programs that were written for earlier releases read these four.
+        etcd_versions=facts.etcd_versions,
+        member_flags=member_flags(target),
+        election_ms=facts.election_ms,
+        others_compact=facts.others_compact,
     )
 
 

@@ -12,6 +12,8 @@ Rules:
 from __future__ import annotations
 
 import asyncio
+import math
+import re
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Final
@@ -117,7 +119,7 @@ class Liveness:
         seconds = self._seconds + self._on_the_way(trial.member, service.calls)
         async with self._control.measuring():
             for patience in PATIENCE:
-                error = await self._try(service.ask, trial.member, patience * seconds + service.takes)
+                error = await self._try(service.ask, trial.member, patience * seconds, service.takes)
                 if not error:
                     break
                 trial.error, failures = error, failures + 1
@@ -138,7 +140,7 @@ class Liveness:
             not await self._try(self._services.write, member, prompt + self._on_the_way(member, 1))
             for member in self._controls
         ]
-        trial.helped = any(writes) and not await self._try(service.ask, trial.member, seconds + service.takes)
+        trial.helped = any(writes) and not await self._try(service.ask, trial.member, seconds, service.takes)
         # Of a disk that is not ours, only a write shows that it is not the reason.
         disk = self._control.covers_the_disk or (any(writes) and not trial.helped)
         trial.control_healthy = healthy and disk and self._services.usage.fastest_write is not None
@@ -148,12 +150,15 @@ class Liveness:
         """Returns the seconds that so many calls in a row may spend between us, the member and its peers."""
         return LATENCIES * calls * self._examination.endpoint(member).latency_ms / 1000
 
-    async def _try(self, ask: Ask, member: str, seconds: float) -> str:
-        """What went wrong; empty if it was served in time. After an error it is asked again at once."""
-        error = NO_RESPONSE
+    async def _try(self, ask: Ask, member: str, seconds: float, takes: float = 0.0) -> str:
+        """What went wrong; empty if it was served in time. After an error it is asked again at once.
+
+        A request may need `takes` seconds more, but one that is refused is not repeated for so long.
+        """
+        error, last_start = NO_RESPONSE, self._clock.seconds() + seconds
         with suppress(TimeoutError):
-            async with asyncio.timeout(seconds):
-                while True:
+            async with asyncio.timeout(seconds + takes):
+                while self._clock.seconds() <= last_start:
                     try:
                         await ask(member)
                         return ""
@@ -165,10 +170,24 @@ class Liveness:
                             raise _NotOwed(error) from refusal
                         if refusal.code.name in FAILURES:
                             self._failure = error
+                            last_start = math.inf  # the member may only be busy
                     await asyncio.sleep(2 * _PAUSE)
         return error
 
     async def _excused(self, error: RpcError, ask: Ask, member: str) -> bool:
         if not_offered(error):
             return not self._run.target.whole
-        return await self._remedies.excuse(error, ask, member)
+        return await self._is_from_a_failpoint(error, member) or await self._remedies.excuse(
+            error, ask, member
+        )
+
+    async def _is_from_a_failpoint(self, error: RpcError, member: str) -> bool:
+        """Returns whether the user has armed a failpoint of the member to return this error."""
+        target = self._run.target
+        if not target.options.failpoints:
+            return False
+        try:
+            terms = " ".join((await target.members[member].failpoints.terms()).values())
+        except OSError:
+            return False
+        return any(text in error.message for text in re.findall(r'return\("([^"]+)"\)', terms))

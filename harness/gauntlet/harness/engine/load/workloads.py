@@ -166,6 +166,8 @@ class Load:
         return [self._note(client, kind) for client in clients.lanes(member, count)]
 
     def _note(self, client: Client, kind: type[Workload], probe: bool = False) -> Client:
+        if self._run.nemesis.keeps_revisions and kind in BUILT_IN and kind is not Maintenance:
+            client.lacks = {*self._run.profile.lacks, "KV/Compact"}
         if kind in self._again:
             self._generation.append(client)
         if probe or kind is Probe:

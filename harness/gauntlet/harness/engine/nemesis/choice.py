@@ -31,6 +31,8 @@ class NemesisPlan:
     """Whether a test or an application uses the store, and may count on its keys, leases and alarms."""
     follows_other_runs: bool = False
     """Whether earlier tests may have left keys, leases and users anywhere in the store."""
+    keeps_revisions: bool = False
+    """Whether built-in workloads must not compact, because a test may still read its old revisions."""
     has_command_line: bool = True
     """Whether a command repeats the run. Otherwise only its test does."""
 
@@ -38,7 +40,11 @@ class NemesisPlan:
 def choose_nemesis(plan: Plan) -> NemesisPlan:
     if plan.scripted:
         return NemesisPlan(
-            NemesisKind.SCRIPT, has_outside_calls=True, follows_other_runs=True, has_command_line=False
+            NemesisKind.SCRIPT,
+            has_outside_calls=True,
+            follows_other_runs=True,
+            keeps_revisions=True,
+            has_command_line=False,
         )
     if plan.episodes:
         episodes = [Episode.parse(text) for text in plan.episodes]

@@ -71,6 +71,8 @@ class Scripted(Nemesis):
         elif blocks.has_begun_any or load.usage.calls:
             key = f"{run.prefix}/end-of-scenario"
             client = self._live.connect(next(iter(run.target.members)))
+            if scenario := self._live.journal.members.scenario:
+                scenario.background.append(client.number)
             with suppress(RpcError, Avoided):
                 request = pb.TxnRequest(compare=[compare(key, "mod", "=", 0)], success=[put(key, "1")])
                 await client.insist("KV/Txn", request)

@@ -1,0 +1,65 @@
+"""What pytest shows of a scenario whose test has failed: its last steps, and the debugger."""
+
+from __future__ import annotations
+
+import asyncio
+import bdb
+import shutil
+from collections.abc import Sequence
+from typing import Final
+
+import pytest
+from gauntlet.harness.records.rundir import TEST_FAILURE, RunDirectory, RunDirectoryError
+from gauntlet.harness.records.schema import members_of
+from gauntlet.harness.records.tests import Step
+from gauntlet.harness.report.data import load_run
+from gauntlet.harness.report.steps import as_lines, steps_of
+from gauntlet.harness.report.timeline import contradicting
+from gauntlet.harness.report.write import write_report
+
+STEPS: Final = 8
+STEPS_OF_A_VERDICT: Final = 3  # whose explanation needs the rest of the screen
+_NO_FAILURES: Final = (
+    *(pytest.skip.Exception, pytest.xfail.Exception, pytest.exit.Exception),
+    *(bdb.BdbQuit, asyncio.CancelledError, GeneratorExit),
+)
+
+
+def last_steps(directory: RunDirectory, is_for_verdict: bool) -> list[Step]:
+    """Returns the steps before the failure, or none if the run is no scenario or cannot be read."""
+    try:
+        if members_of(directory).scenario is None:
+            return []
+        run = load_run(directory.path)
+    except RunDirectoryError:
+        return []
+    calls = [record["call_ns"] for record in contradicting(run)] if is_for_verdict else []
+    return steps_of(run, max(calls, default=None)) or steps_of(run)
+
+
+def for_the_terminal(steps: Sequence[Step], config: pytest.Config, is_for_verdict: bool) -> list[str]:
+    """-v shows all steps, whole."""
+    if not steps:
+        return []
+    if config.getoption("verbose") > 0:
+        return as_lines(steps, None)
+    count = STEPS_OF_A_VERDICT if is_for_verdict else STEPS
+    return as_lines(steps[-count:], shutil.get_terminal_size().columns)
+
+
+def mark_as_failed(directory: RunDirectory, failure: str) -> None:
+    """Makes the report of a scenario begin with its test's failure."""
+    if members_of(directory).scenario is not None:
+        directory.update_plan(**{TEST_FAILURE: failure.partition("\n")[0]})
+        write_report(directory.path)
+
+
+def debug(item: pytest.Item, error: BaseException) -> None:
+    """Does now what --pdb does after the test."""
+    if not item.config.getoption("usepdb", False) or isinstance(error, _NO_FAILURES):
+        return
+    call = pytest.CallInfo.from_call(lambda: None, "call")
+    assert error.__traceback__ is not None
+    call.excinfo = pytest.ExceptionInfo.from_exc_info((type(error), error, error.__traceback__))
+    report = pytest.TestReport.from_item_and_call(item, call)
+    item.ihook.pytest_exception_interact(node=item, call=call, report=report)

@@ -1,0 +1,38 @@
+"""What a member says of itself beside etcd's API: its log and its metrics."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from http import HTTPStatus
+from typing import Final
+
+from gauntlet.api.errors import Code, RpcError
+from gauntlet.harness.errors import ScenarioError
+from gauntlet.harness.targets.base import Member, Target
+from gauntlet.harness.targets.member import get_page
+
+_ALL_LINES: Final = 10**9
+_LABEL: Final = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
+
+
+def log_of(target: Target, member: Member) -> str:
+    features = target.spec.features
+    if member.log is None and not features.virtual_time:
+        raise ScenarioError(f"Gauntlet does not have the logs of {target.spec.short}")
+    if member.log is not None and features.local_processes:  # whose tail is only that of its last process
+        return member.log.read_text(encoding="utf-8", errors="replace") if member.log.exists() else ""
+    return "\n".join(member.log_tail(_ALL_LINES))
+
+
+async def metric_of(member: Member, name: str, labels: Mapping[str, object]) -> float | None:
+    try:
+        page = await get_page(member, "/metrics")
+    except OSError as error:
+        raise RpcError(Code.UNAVAILABLE, f"{member.name} did not send its metrics: {error}", True) from error
+    if page.status != HTTPStatus.OK:
+        raise ScenarioError(f"{member.name} serves no /metrics at its address for clients")
+    wanted = {(label, str(value)) for label, value in labels.items()}
+    samples = re.findall(rf"(?m)^{re.escape(name)}(\{{.*\}})? (\S+)", page.body.decode(errors="replace"))
+    values = [float(value) for own, value in samples if wanted <= set(_LABEL.findall(own))]
+    return sum(values) if values else None

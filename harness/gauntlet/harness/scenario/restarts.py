@@ -1,0 +1,139 @@
+"""The steps of a scenario that stop a member, and start it again with other flags or another version."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from typing import Final
+
+from gauntlet.harness.engine.connecting.facts import facts_of_member, save_facts
+from gauntlet.harness.engine.connecting.live_run import LiveRun
+from gauntlet.harness.errors import ScenarioError
+from gauntlet.harness.faults.process import until_it_serves
+from gauntlet.harness.faults.request import FaultRequest
+from gauntlet.harness.faults.stop import KillMember, StopMember
+from gauntlet.harness.scenario.fault_block import begin, end
+from gauntlet.harness.scenario.session import Session
+from gauntlet.harness.targets.base import PROCESS, Member, Target
+from gauntlet.harness.targets.cluster import LocalCluster
+from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.targets.parts import ConfigurableProcess
+from gauntlet.harness.targets.roster import member_or_spare
+from gauntlet.harness.text.redaction import redact, redact_arguments, remember_arguments
+
+_REFUSAL_SECONDS: Final = 2.0  # in which a member that cannot serve yet may still refuse its flags
+_LOG_LINES: Final = 6
+
+
+async def stop(session: Session, member: str, kill: bool) -> str:
+    name = (await _own_member(session, member)).name
+    if name in session.blocks.stopped:
+        raise ScenarioError(f"{name} is stopped already")
+    await begin(session, FaultRequest(KillMember if kill else StopMember, {"members": [name]}))
+    return name
+
+
+async def restart(session: Session, name: str, flags: Sequence[str] | None, version: str | None) -> str:
+    """A member that refuses a change stays stopped, with its earlier flags and version."""
+    target, member = session.target, await _own_member(session, name)
+    if flags is not None:
+        _check_flags(target, member, flags)
+    if version is not None:
+        await _find_program(target, version)
+    if member.name not in session.blocks.stopped:
+        await stop(session, member.name, kill=False)
+    await member.leave()  # the test may have paused or started it through the target
+    with ExitStack() as undo:
+        if version is not None:
+            earlier = member.program
+            member.install(version)
+            undo.callback(member.install, earlier)
+        if flags is not None:
+            undo.callback(_give_flags, target, member, target.options.member_flags.get(member.name, ()))
+            _give_flags(target, member, flags)
+        await _start(session, member, is_changed=flags is not None or version is not None)
+        undo.pop_all()
+    fault = session.blocks.stopped[member.name]
+    if flags is not None:
+        fault.proof.append(
+            f"it was restarted with {' '.join(redact_arguments(flags)) or 'no flags of its own'}"
+        )
+    if version is not None:
+        fault.proof.append(f"it was restarted as {version}")
+    if flags is not None or version is not None:
+        _note_change(session.live, member)
+    await end(session, fault)
+    return member.name
+
+
+async def _own_member(session: Session, member: str) -> Member:
+    target = session.target
+    if not target.can(PROCESS):
+        raise ScenarioError(
+            f"Gauntlet does not start or stop the members of {target.spec.short}: use a fault"
+        )
+    target.check()  # or a restart would hide a crash
+    (name,) = await session.members.present(member)
+    return member_or_spare(target, name)
+
+
+def _check_flags(target: Target, member: Member, flags: object) -> None:
+    if not (isinstance(flags, list | tuple) and all(isinstance(flag, str) for flag in flags)):
+        raise ScenarioError(f'flags are a list such as ["--snapshot-count=10"], not {flags!r}')
+    if not (isinstance(member.process, ConfigurableProcess) and target.spec.features.takes_flags):
+        raise ScenarioError(f"the members of {target.spec.short} cannot be given other flags")
+    remember_arguments(flags)
+
+
+def _give_flags(target: Target, member: Member, flags: Sequence[str]) -> None:
+    """Whatever starts or describes a member shares this table of the options."""
+    assert isinstance(member.process, ConfigurableProcess)
+    assert isinstance(target.options.member_flags, dict)
+    target.options.member_flags[member.name] = tuple(flags)
+    member.process.reconfigure()
+
+
+async def _find_program(target: Target, version: object) -> None:
+    if not isinstance(version, str):
+        raise ScenarioError(f'a version is a text such as "3.7.4", not {version!r}')
+    if isinstance(target, LocalCluster) and not target.spec.features.any_program:
+        await asyncio.to_thread(target.offer, version)
+    if version not in target.programs:
+        raise ScenarioError(
+            f"{target.spec.short} cannot run {version}: use the target etcd:VERSION, or name the version"
+            " after those of the members, as in simulated:etcd:3.6.17,3.6.17,3.6.17,3.7.4"
+        )
+
+
+async def _start(session: Session, member: Member, is_changed: bool) -> None:
+    """Waits until the member serves, or only briefly if faults may keep it from that."""
+    process, blocks = member.process, session.blocks
+    with ExitStack() as stack:
+        if is_changed and isinstance(process, ConfigurableProcess):
+            stack.enter_context(process.may_refuse_to_start())
+        await member.restart()
+        others = (fault for fault in blocks.in_force if not isinstance(fault, StopMember))
+        is_hit = any(member.name in fault.members or not fault.members for fault in others)
+        may_serve = blocks.has_a_running_quorum and not is_hit
+        await until_it_serves(member, deadlines_of(session.target).restart if may_serve else _REFUSAL_SECONDS)
+    if member.pid is None and not member.crashed_at():
+        said = redact("\n".join(member.log_tail(_LOG_LINES)))
+        raise ScenarioError(f"{member.name} ended as it started. Its log says:\n{said}")
+
+
+def _note_change(live: LiveRun, member: Member) -> None:
+    """Tells the checks. They allow for all settings that a member has had in the run."""
+    target, members = live.run.target, live.facts.members
+    settings = facts_of_member(target, member.name)
+    if settings not in members.values():
+        members[f"{member.name} after change {len(members)}"] = settings
+    if member.name in target.members:
+        target.versions[member.name] = member.version
+    if settings.election_timeout and target._gauntlet_election_timeout:
+        target._gauntlet_election_timeout = max(
+            target._gauntlet_election_timeout, settings.election_timeout / 1000
+        )
+    versions = tuple(sorted({*live.facts.etcd_versions, *target.etcd_versions}))
+    save_facts(live.journal.epochs.root, replace(live.facts, etcd_versions=versions), target)
