@@ -40,7 +40,7 @@ PARTS = {
         "tox run -e native",
     ],
     "alone": ["pytest --tier nightly -m alone"],
-    "clients": ["tox run -e clients,applications"],
+    "clients": ["tox run -e clients,applications,ports"],
     "packages": ["tox run -e lowest,newest,release"],
 }
 

@@ -33,6 +33,7 @@ def test_every_example_is_listed_and_tested() -> None:
     assert folders == {
         "ci",
         "container",
+        "failpoints",
         "go-service",
         "local-etcd",
         "lost-events",
@@ -41,6 +42,12 @@ def test_every_example_is_listed_and_tested() -> None:
         "sqlite-bank",
         "toxiproxy-hang",
     }
+
+
+@pytest.mark.nightly
+@pytest.mark.needs("etcd", "etcd with failpoints")
+def test_failpoints(tmp_path: Path) -> None:
+    assert " 4 passed in " in shell(copy("failpoints", tmp_path), tmp_path)
 
 
 @pytest.mark.integration

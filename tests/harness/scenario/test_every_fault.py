@@ -1,11 +1,18 @@
 """Every fault of the catalogue is a block, on every target that has it."""
 
+from contextlib import suppress
+from itertools import product
+
 import pytest
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.faults import known_faults
+from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.provision.cluster import provide
-from gauntlet.harness.scenario import ScenarioError
+from gauntlet.harness.records.rundir import read_lines
+from gauntlet.harness.records.schema import members_of
+from gauntlet.harness.scenario import RpcError, ScenarioError
+from gauntlet.workloads.client import READS
 from support.docker_daemon import docker_daemon
 from support.needs import need
 
@@ -67,6 +74,85 @@ def test_it_is_recorded_proven_and_healed(request, start, name, target, seed, wo
     assert record["effects"] is not None or fault.causes is None  # a disaster may cause anything
     assert record["evidence"]["took_effect"] == (scenario.result.verdict == "valid")
     assert record["words"].replace("'", "&#x27;") in scenario.result.report.read_text()
+
+
+DOWN = {"kill", "pause", "restart", "power", "lost-disk", "bit-flip"}
+DEFRAGMENTATIONS = "etcd_disk_backend_defrag_duration_seconds_count"
+
+
+def refuses(call, words=""):
+    try:
+        call()
+    except RpcError as error:
+        return words in error.message
+    return False
+
+
+def is_in_force(name, running, cluster, block, old_leader):
+    """Looks at the cluster, where it can, and not at what the fault says of itself."""
+    target, first = running.target, (*block.members, "m1")[0]
+    client, member = cluster.client(first), (target.members | target.spares)[first]
+    looks = {
+        "move-leader": lambda: cluster.wait_for_leader() != old_leader,
+        "compact": lambda: refuses(lambda: client.get("k", revision=1), "compacted"),
+        "defragment": lambda: all(cluster.metric(name, DEFRAGMENTATIONS) for name in block.members),
+        "no-space": lambda: refuses(lambda: client.put("full", "1"), "space"),
+        "switch-auth": lambda: refuses(lambda: cluster.client(user="").get("k")),
+        "grow": lambda: len(client.call("Cluster/MemberList").members) > len(cluster.members),
+        "snapshot-recovery": lambda: cluster.metric(first, "etcd_network_snapshot_receive_success"),
+        "clock": lambda: abs(running.call(member.wall_clock()) - target.now().timestamp()) > 5,
+        "failing-disk": lambda: refuses(lambda: client.put("lost", "1")) or member.disk_counts().refused,
+        "slow-disk": lambda: refuses(lambda: client.put("slow", "1")) or member.disk_counts().slowed,
+    }
+    if name in looks:
+        return looks[name]()
+    if name in DOWN:
+        return not any(target.members[name].running for name in block.members)
+    if name in ("reset", "client-reset"):
+        return block.proof == ["a connection of ours broke"]
+    if name in ("stalled-disk", "stalled-database", "unread-log"):
+        cluster.sleep(1)
+        return member.disk_counts().held
+    return any(map(target.links.is_held, target.links.all()))
+
+
+def simulated_cases():
+    for spec, seeds in (("simulated", (1, 2, 3, 4)), ("simulated:etcd:3.7.4", (2,))):
+        target = provide(Plan(spec, nodes=5))
+        for (name, fault), seed in product(known_faults().items(), seeds):
+            marks = [] if seed == 1 else [pytest.mark.nightly, pytest.mark.needs("go")]
+            if fault.refusal(target.capabilities, target.member_names) is None:
+                yield pytest.param(name, spec, seed, marks=marks)
+
+
+def undeclared_writes(result, fault):
+    """Returns the RPCs that anybody but the test sent while the fault lasted, and that it does not declare."""
+    (record,), own = result.directory.faults(), members_of(result.directory).scenario.clients
+    sent = {
+        line["rpc"]
+        for line in read_lines(result.directory.history_file)
+        if "rpc" in line and line["client"] not in own
+        if record["start_ns"] <= line.get("call_ns", -1) <= record["end_ns"]
+    }
+    return sent - READS - set(declaration_of(fault).sends)
+
+
+@pytest.mark.gauntlet_expect("valid", "unknown")
+@pytest.mark.parametrize(("name", "target", "seed"), list(simulated_cases()))
+def test_it_is_in_force_at_the_first_line_and_sends_only_what_it_declares(start, name, target, seed):
+    fault = known_faults()[name]
+    running = start(target=target, seed=seed, faults=name, nodes=5 if fault.least_members > 3 else 3)
+    members = ["follower"] if name == "move-leader" else []
+    with suppress(RunFailed), running.scenario() as cluster:
+        revision = cluster.client().put("k", "1")
+        old_leader = cluster.wait_for_leader()
+        with cluster.fault(name, *members) as block:
+            assert is_in_force(name, running, cluster, block, old_leader)
+            cluster.sleep(0.5)
+        if not declaration_of(fault).sends and "disk" not in name:  # nor anything that is not recorded
+            assert cluster.client().put("k", "2") == revision + 1
+    assert cluster.result.verdict == "valid" or "took no effect" in cluster.result.headline
+    assert not undeclared_writes(cluster.result, fault)
 
 
 def test_one_that_the_target_lacks_is_refused_with_the_reason(start):

@@ -193,6 +193,18 @@ MISTAKES = {
     "still leads after 1 s": lambda cluster: cluster.wait_for_leader(other_than="leader", timeout=1),
     "0 of 1 events": lambda cluster: cluster.client().watch("none").take(timeout=1),
     "did you mean KV/Put": lambda cluster: cluster.client().call("KV/Puts"),
+    "use the target etcd:VERSION or reference": lambda c: enter(c.failpoint("m1", point="p", terms="panic")),
+    "use restart_member": lambda cluster: enter(cluster.fault("restart", "m1", flags=[])),
+    "flags are a list": lambda cluster: cluster.restart_member("m1", flags="--x"),
+    "cannot run 3.6.17": lambda cluster: cluster.restart_member("m1", version="3.6.17"),
+    "m4 is not in the cluster": lambda cluster: cluster.stop_member("m4"),
+    "m1 is no learner": lambda cluster: cluster.promote_member("m1"),
+    "the name of one client": lambda cluster: enter(cluster.fault("app-cut")),
+    "only app-cut": lambda cluster: enter(cluster.fault("app-pause")),
+    "another meaning": lambda cluster: cluster.client(name="m1"),
+    "one word": lambda cluster: cluster.client(name="a>b"),
+    "use --target reference": lambda cluster: cluster.endpoints_of("a"),
+    "not granted with renew": lambda cluster: cluster.client().stop_renewing(1),
     "result after its block": lambda cluster: cluster.result,
 }
 

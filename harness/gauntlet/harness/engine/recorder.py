@@ -120,6 +120,10 @@ class Recorder:
         self._latest = max(self._clock.ns(), self._latest + 1)
         return self._latest
 
+    def present(self) -> int:
+        """Returns a time that no line so far is after. Unlike `now`, it leaves no trace."""
+        return max(self._clock.ns(), self._latest)
+
     def number(self) -> int:
         return next(self._numbers)
 
@@ -177,7 +181,7 @@ class Recorder:
 
     def in_flight(self) -> list[Mapping[str, Any]]:
         """The lines that the calls in flight would get if the run were stopped now."""
-        now = max(self._clock.ns(), self._latest)  # checkpoints come in real time, and must leave no trace
+        now = self.present()  # checkpoints come in real time
         ended = {"return_ns": now, "error": {"code": "CANCELLED", "message": "the run was stopped"}}
         return [self._without_secrets({**line, **ended}) for line in self.pending.values()]
 

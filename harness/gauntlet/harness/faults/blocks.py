@@ -56,7 +56,7 @@ class Blocks:
         broke_off: Callable[[TargetError], None],
     ) -> None:
         """`broke_off` is told when a fault has not healed, or the cluster has not recovered."""
-        self.senders: dict[int, str] = {}
+        self.senders: dict[str, str] = {}
         """The name of the fault, by the number of each client that one has used."""
         self._injector, self._context, self._clock, self._broke_off = injector, context, clock, broke_off
         self._numbers = count(1)
@@ -125,7 +125,7 @@ class Blocks:
 
     def _connect(self, kind: type[Fault], member: str) -> Client:
         client = self._context.connect(member)
-        self.senders[client.number] = kind.name()
+        self.senders[str(client.number)] = kind.name()
         return client
 
     async def end(self, fault: Fault) -> None:

@@ -325,11 +325,12 @@ class ScenarioRecord(Struct):
 
     clients: list[int] = []  # those of `client()`
     background: list[int] = []  # that call on the test's behalf, as to renew a lease
-    of_faults: dict[int, str] = {}  # with the fault's name
+    of_faults: dict[str, str] = {}  # with the fault's name
     unnamed: str = ""  # the process that stands for all client libraries in the test's that have no name
     left_down: list[str] = []  # members that the test had stopped when it ended
     raised: str = ""  # the class of the exception that ended the test's block
-    raised_ns: int | None = None
+    raised_ns: int = 0
+    raised_under: list[str] = []  # the IDs of the faults in force then
 
 
 class Members(Struct):

@@ -20,10 +20,11 @@ from gauntlet.workloads.client import READS
 from msgspec.structs import replace
 
 MOST_STEPS: Final = 200  # on a page
-_SLACK_NS: Final = 1000  # in simulated time, the history is a few ns ahead of the clock
-_LONGEST: Final = 300  # characters of a call
+_LONGEST: Final = 300  # characters of a step
+_SHORTEST: Final = 30
 _OF_READS: Final = frozenset(("range", *READS))
 _LASTING: Final = tuple(kind.name() for kind in (AddMember, AddLearner, PromoteMember, RemoveMember))
+_KEEP_DOWN: Final = ("kill", "kill-all", "power", "crash-at", "lost-disk", "bit-flip")
 _STOPS: Final = (StopMember.name(), KillMember.name())
 
 
@@ -32,8 +33,8 @@ def steps_of(run: RunFiles, until_ns: int | None = None) -> list[Step]:
     if (scenario := run.members.scenario) is None:
         return []
     steps = [*_faults(run, scenario), *_calls(run, scenario), *_watches(run, scenario)]
-    if scenario.raised_ns is not None and (until_ns is None or scenario.raised_ns < until_ns):
-        until_ns = scenario.raised_ns + _SLACK_NS
+    if scenario.raised and (until_ns is None or scenario.raised_ns < until_ns):
+        until_ns = scenario.raised_ns
         steps.append(Step(until_ns, f"the test raised {scenario.raised}"))
     steps = sorted(
         (step for step in steps if until_ns is None or step.at_ns <= until_ns), key=lambda step: step.at_ns
@@ -70,18 +71,22 @@ def _name_of(run: RunFiles, scenario: ScenarioRecord, client: Hashable) -> str:
 def _calls(run: RunFiles, scenario: ScenarioRecord) -> Iterator[Step]:
     """Of the writes that a fault sends between two calls of the test, it lists the last of each kind."""
     log, own = run.history, calls_of_the_test(run)
-    for record in map(log.record, own):
-        caller = _name_of(run, scenario, record["client"])
-        yield Step(record["call_ns"], record["text"], record["member"] or "", caller)
-    clients, kinds = log.clients.listed(), log.ops.listed()
+    clients, kinds, errors = log.clients.listed(), log.ops.listed(), log.errors.listed()
+
+    def step(index: int, caller: str) -> Step:
+        record, error = log.record(index), errors[log.error[index]].partition(": ")[2]
+        words = record["text"] if error in record["text"] else f"{record['text']}: {error}"
+        return Step(record["call_ns"], words, record["member"] or "", caller)
+
+    for index in own:
+        yield step(index, _name_of(run, scenario, clients[log.client[index]]))
     sent: dict[tuple[str, int, int], list[int]] = defaultdict(list)
     for index, client in enumerate(log.client):
-        if (fault := scenario.of_faults.get(clients[client])) and kinds[log.op[index]] not in _OF_READS:
+        if (fault := scenario.of_faults.get(str(clients[client]))) and kinds[log.op[index]] not in _OF_READS:
             sent[fault, log.op[index], bisect_left(own, index)].append(index)
     for (fault, _, _), indices in sent.items():
-        record = log.record(indices[-1])
         caller = f"sent by {fault}" + (f", last of {len(indices)}" if len(indices) > 1 else "")
-        yield Step(record["call_ns"], record["text"], record["member"] or "", caller)
+        yield step(indices[-1], caller)
 
 
 def _watches(run: RunFiles, scenario: ScenarioRecord) -> Iterator[Step]:
@@ -108,10 +113,16 @@ def _faults(run: RunFiles, scenario: ScenarioRecord) -> Iterator[Step]:
             yield Step(fault.end_ns or fault.start_ns, fault.words, member)
         else:
             yield Step(fault.start_ns, f"fault: {fault.words}", member)
-            is_last = all(other.start_ns <= fault.start_ns for other in run.faults if member in other.targets)
-            stays = fault.name in _STOPS and member in scenario.left_down and is_last
-            if fault.end_ns is not None and not (stays or fault.evidence.cut_short):
-                yield Step(fault.end_ns, f"healed: {fault.words} ({fault.evidence.proof})", member)
+            if (
+                fault.end_ns is None
+                or fault.evidence.cut_short
+                or (scenario.raised and fault.id in scenario.raised_under)
+            ):
+                continue
+            if fault.name not in _STOPS:
+                yield Step(fault.end_ns, f"healed: {fault.words} ({fault.evidence.proof})")
+            elif restart := fault.evidence.proof.partition("; ")[2]:
+                yield Step(fault.end_ns, restart)
 
 
 def _only_member(fault: FaultRecord) -> str:
@@ -127,7 +138,7 @@ def _in_context(run: RunFiles, step: Step) -> Step:
     )
     return replace(
         step,
-        text=printable(redact(step.text))[:_LONGEST],
+        text=_shortened(printable(redact(step.text)), _LONGEST),
         role=_role(run, step.member, step.at_ns) if step.member else "",
         faults=printable(", ".join(in_force)),
     )
@@ -137,10 +148,9 @@ def _role(run: RunFiles, member: str, at_ns: int) -> str:
     """Returns the member's role as it was last seen. The first look stands for the moment before it too."""
     own = [fault for fault in run.faults if member in fault.targets and fault.start_ns < at_ns]
     for fault in own:
-        ends_it = (
-            fault.name in (*_STOPS, "kill", "power", "lost-disk") or fault.params.get("rolling") is False
-        )
-        if ends_it and at_ns <= (fault.end_ns or run.end_ns):
+        is_killed = member in fault.evidence.crashed and fault.name in _KEEP_DOWN
+        is_stopped = fault.name in _STOPS or fault.params.get("rolling") is False
+        if (is_killed or is_stopped) and fault.since_ns <= at_ns <= (fault.end_ns or run.end_ns):
             return "down"
     changes = [fault.name for fault in own if fault.name in _LASTING]
     if changes[-1:] == [AddLearner.name()]:
@@ -158,10 +168,23 @@ def as_lines(steps: Sequence[Step], columns: int | None) -> list[str]:
     """Returns a line for each step, cut to so many columns. A heading names the faults that began earlier."""
     width = max(len(step.asked) for step in steps)
     lines = ["last steps" + (f", with {steps[0].faults}:" if steps[0].faults else ":")]
-    lines += (f"{step.at_ns / 1e9:7.3f} s  {step.asked:{width}}  {step.words}" for step in steps)
-    return [
-        line if columns is None or len(line) <= columns else f"{line[: columns - 3]}..." for line in lines
-    ]
+    for step in steps:
+        start = f"{step.at_ns / 1e9:7.3f} s  {step.asked:{width}}  "
+        lines.append(
+            start + _shortened(step.words, max(columns - len(start), _SHORTEST) if columns else _LONGEST)
+        )
+    return lines
+
+
+def _shortened(words: str, room: int) -> str:
+    """Cuts a call and its result apart, so that the beginning of both is left."""
+
+    def cut(part: str, length: int) -> str:
+        return part if len(part) <= length else f"{part[: length - 3]}..."
+
+    call, arrow, result = words.partition(" -> ")
+    call = cut(call, max(room // 2, room - len(arrow) - len(result)))
+    return cut(call + arrow + result, room)
 
 
 def as_section(steps: Sequence[Step]) -> str:

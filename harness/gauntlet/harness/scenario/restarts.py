@@ -55,13 +55,12 @@ async def restart(session: Session, name: str, flags: Sequence[str] | None, vers
             _give_flags(target, member, flags)
         await _start(session, member, is_changed=flags is not None or version is not None)
         undo.pop_all()
-    fault = session.blocks.stopped[member.name]
-    if flags is not None:
-        fault.proof.append(
-            f"it was restarted with {' '.join(redact_arguments(flags)) or 'no flags of its own'}"
-        )
+    fault, words = session.blocks.stopped[member.name], f"{member.name} restarted"
     if version is not None:
-        fault.proof.append(f"it was restarted as {version}")
+        words += f" as {version}"
+    if flags is not None:
+        words += f" with {' '.join(redact_arguments(flags)) or 'no flags of its own'}"
+    fault.proof.append(words)
     if flags is not None or version is not None:
         _note_change(session.live, member)
     await end(session, fault)

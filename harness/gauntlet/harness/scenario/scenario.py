@@ -165,11 +165,11 @@ class Scenario(Verbs[Mode]):
         password: str = "",
         name: str = "",
     ) -> RecordedClient[Mode]:
-        """Returns a recorded client of one member. Without a member, each call goes to one that no fault hits.
+        """Returns a recorded client of one member. By default, each call goes to one that no fault hits.
 
         `timeout` is that of each call. By default it is the mark's; without one, 1.5 s while faults hit
         the member or a majority, and else 10 s. With authentication on, the client is root, unless it has a
-        `user`; an empty one stays anonymous. A `name` means the same as in `endpoints_of`.
+        `user`; an empty one stays anonymous. A `name` is as in `endpoints_of`.
         """
         __tracebackhide__ = True
         if member != "":

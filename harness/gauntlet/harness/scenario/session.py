@@ -72,7 +72,7 @@ class Session:
         self.names = NamedClients(target)
         self.renewals: dict[int, asyncio.Task[None]] = {}  # by lease
         self._record, self._debug = record, debug
-        self._raised: tuple[BaseException, int] | None = None  # the latest, and when it first left a block
+        self._raised: BaseException | None = None  # the latest error that has left a block
         self._thread = threading.current_thread()
         self._has_other_threads = False
         self._run: asyncio.Task[RunDirectory] | None = None
@@ -163,15 +163,12 @@ class Session:
         """Is told of what leaves a block, before that is healed. The test may still catch it."""
         if error is None or self._running is None or self.is_interruption(error):
             return
-        is_new = self._raised is None or self._raised[0] is not error
-        if self._raised is None or is_new:
-            self._raised = error, self.live.clock.ns()
+        record = self._running.record
         if ends_the_test:
-            self._running.record.raised, self._running.record.raised_ns = (
-                type(error).__name__,
-                self._raised[1],
-            )
-        if is_new:
+            record.raised = type(error).__name__
+        if error is not self._raised:
+            self._raised, record.raised_ns = error, self.live.recorder.present()
+            record.raised_under = [fault.id for fault in self.blocks.in_force]
             self._debug(error)
 
     # The life of a run.
