@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.harness.faults import Fault, known_faults
+from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import APPLICATION, LEADER
 from gauntlet.harness.faults.registry import TRAFFIC, group_of
 from gauntlet.harness.faults.request import FEW, usual_values
@@ -30,6 +31,11 @@ LEGEND = (
 BY_SHELL = (
     "With [a shell](../test/break-a-deployed-cluster.md), `endpoints:...` also has `kill`, `pause`, `isolate`"
     " and `cut`."
+)
+SENDERS = (
+    "These faults change the cluster by requests of their own, which are in the history and among a"
+    " scenario's steps. Their keys are below `/gauntlet/`. Apart from those of `traffic`, the others"
+    " at most read."
 )
 TARGETS = {
     "reference": "reference",
@@ -93,7 +99,20 @@ def tables() -> str:
             seconds = "" if kind == TRAFFIC else " to ".join(f"{each:g}" for each in fault.seconds)
             lines.append(f"| `{fault.name()}` | {fault.about()}{few} | {seconds} | {parameters(fault)} |")
         lines.append("")
+    lines += ["### Requests that faults send", "", SENDERS, "", *_senders(), ""]
     return "\n".join([*lines, "### Support by target", "", BY_SHELL, "", *_targets(), "", ""])
+
+
+def _senders() -> list[str]:
+    rows: dict[str, list[str]] = defaultdict(list)
+    for name, fault in known_faults().items():
+        if rpcs := declaration_of(fault).sends:
+            rows[", ".join(f"`{rpc}`" for rpc in rpcs)].append(f"`{name}`")
+    return [
+        "| faults | may send |",
+        "|---|---|",
+        *(f"| {', '.join(names)} | {rpcs} |" for rpcs, names in rows.items()),
+    ]
 
 
 def _targets() -> list[str]:

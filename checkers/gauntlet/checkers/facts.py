@@ -9,6 +9,7 @@ UNLIMITED: Final = 1 << 62
 DEFAULT_QUOTA: Final = 2 << 30  # bytes
 DEFAULT_TOKEN_SECONDS: Final = 300  # of simple and of signed tokens
 DEFAULT_MAX_LEARNERS: Final = 1
+_CHANGED: Final = ", restarted as entry "
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,3 +104,15 @@ class Facts:
 
     def _values(self, setting: str) -> list[int | None]:
         return [getattr(member, setting) for member in self.members.values()] or [None]
+
+
+def add_later_settings(facts: Facts, member: str, settings: MemberFacts) -> None:
+    """Notes that a member was restarted with these settings. They get an entry of their own in `members`, so
+    that rules allow for the earlier ones too."""
+    if settings != facts.members[member]:
+        facts.members[f"{member}{_CHANGED}{len(facts.members)}"] = settings
+
+
+def with_changed_settings(facts: Facts | None) -> set[str]:
+    """Returns the members that have had more than one set of settings."""
+    return {name.partition(_CHANGED)[0] for name in (facts.members if facts else ()) if _CHANGED in name}

@@ -126,7 +126,7 @@ def simulated_cases():
 
 
 def undeclared_writes(result, fault):
-    """Returns the RPCs that anybody but the test sent while the fault lasted, and that it does not declare."""
+    """Returns the RPCs that anybody but the test sent during the fault, and that it does not declare."""
     (record,), own = result.directory.faults(), members_of(result.directory).scenario.clients
     sent = {
         line["rpc"]

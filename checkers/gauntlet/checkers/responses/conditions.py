@@ -19,6 +19,7 @@ from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import puts
+from gauntlet.checkers.facts import with_changed_settings
 from gauntlet.checkers.model.requests import txn_size
 from gauntlet.checkers.run import Failure, Fields, Run, began_new
 from gauntlet.checkers.timeline.alarms import alarms_of
@@ -158,6 +159,8 @@ class Conditions:
                 operations, size = most[member := each.tags.get("member")]
                 written = sum(len(put.key) + len(put.value) for put in puts(each.call))
                 most[member] = max(operations, txn_size(each.call)), max(size, written)
+        for member in with_changed_settings(self.run.facts):  # whose limits may have been lowered since
+            most.pop(member, None)
         return most
 
     def too_large(self, failure: Failure) -> bool:

@@ -32,42 +32,49 @@ class AddMember(Resize):
 
     async def start(self) -> None:
         await super().start()
-        (name,) = self.members
-        newcomer = Newcomer(self.target.spares[name], self.context)
-        newcomer.most_learners = len(self.target.spares)  # the scenario has checked the cluster's limit
-        came_into_force(self)
-        await self._change(newcomer)
-
-    async def _change(self, newcomer: Newcomer) -> None:
-        await self._admit(await newcomer.add())
-
-    async def _admit(self, voters: int) -> None:
-        await admit(self.target, self.members[0])
-        self.proof.append(f"{voters} voters with {self.members[0]}")
+        await _admit(self, voters=await _newcomer(self).add())
 
     def words(self) -> str:
         return f"{self.members[0]} added"
 
 
-class AddLearner(AddMember):
+class AddLearner(Resize):
     """A new member joins as a learner."""
 
-    async def _change(self, newcomer: Newcomer) -> None:
-        await newcomer.add_as_learner()
+    causes = (Effect.MEMBERSHIP,)
+
+    async def start(self) -> None:
+        await super().start()
+        await _newcomer(self).add_as_learner()
         self.proof.append(f"the cluster lists {self.members[0]} as started")
 
     def words(self) -> str:
         return f"{self.members[0]} added as a learner"
 
 
-class PromoteMember(AddMember):
+class PromoteMember(Resize):
     """A learner becomes a voter."""
 
-    async def _change(self, newcomer: Newcomer) -> None:
-        await self._admit(await newcomer.promote())
+    causes = (Effect.MEMBERSHIP,)
+
+    async def start(self) -> None:
+        await super().start()
+        await _admit(self, voters=await _newcomer(self).promote())
 
     def words(self) -> str:
         return f"{self.members[0]} promoted"
+
+
+def _newcomer(fault: Resize) -> Newcomer:
+    came_into_force(fault)
+    newcomer = Newcomer(fault.target.spares[fault.members[0]], fault.context)
+    newcomer.most_learners = len(fault.target.spares)  # the scenario has checked the cluster's limit
+    return newcomer
+
+
+async def _admit(fault: Resize, voters: int) -> None:
+    await admit(fault.target, fault.members[0])
+    fault.proof.append(f"{voters} voters with {fault.members[0]}")
 
 
 class RemoveMember(Resize):

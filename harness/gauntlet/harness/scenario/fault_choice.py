@@ -136,7 +136,7 @@ def _ready_for(session: Session, fault: str | type[Fault], given: Mapping[str, A
         and known_faults()[fault].needs == APPLICATION
     ):
         raise ScenarioError(f"{fault} is for a service that Gauntlet starts; a scenario has only app-cut")
-    kind = allowed_kind(fault, given, list(target.members), target.capabilities)
+    kind = allowed_kind(fault, given, [*target.members, *session.members.learners], target.capabilities)
     if lacking := lacks(target, needs_of_fault(kind)):
         raise ScenarioError(f"{kind.name()} {lacking}; name it among the `faults` of the test's mark")
     for name in kind.checks:

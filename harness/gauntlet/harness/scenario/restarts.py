@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import Final
 
+from gauntlet.checkers.facts import add_later_settings
 from gauntlet.harness.engine.connecting.facts import facts_of_member, save_facts
 from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.errors import ScenarioError
@@ -124,10 +125,9 @@ async def _start(session: Session, member: Member, is_changed: bool) -> None:
 
 def _note_change(live: LiveRun, member: Member) -> None:
     """Tells the checks. They allow for all settings that a member has had in the run."""
-    target, members = live.run.target, live.facts.members
+    target = live.run.target
     settings = facts_of_member(target, member.name)
-    if settings not in members.values():
-        members[f"{member.name} after change {len(members)}"] = settings
+    add_later_settings(live.facts, member.name, settings)
     if member.name in target.members:
         target.versions[member.name] = member.version
     if settings.election_timeout and target._gauntlet_election_timeout:
