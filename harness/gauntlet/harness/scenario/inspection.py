@@ -16,10 +16,11 @@ _ALL_LINES: Final = 10**9
 _LABEL: Final = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
 
-def log_of(target: Target, member: Member) -> str:
+def log_of(target: Target, member: Member) -> str | None:
+    """Returns None if Gauntlet does not have the member's log."""
     features = target.spec.features
     if member.log is None and not features.virtual_time:
-        raise ScenarioError(f"Gauntlet does not have the logs of {target.spec.short}")
+        return None
     if member.log is not None and features.local_processes:  # whose tail is only that of its last process
         return member.log.read_text(encoding="utf-8", errors="replace") if member.log.exists() else ""
     return "\n".join(member.log_tail(_ALL_LINES))

@@ -16,6 +16,7 @@ from gauntlet.harness.faults.process import until_it_serves
 from gauntlet.harness.faults.request import FaultRequest
 from gauntlet.harness.faults.stop import KillMember, StopMember
 from gauntlet.harness.scenario.fault_block import begin, end
+from gauntlet.harness.scenario.inspection import log_of
 from gauntlet.harness.scenario.session import Session
 from gauntlet.harness.targets.base import PROCESS, Member, Target
 from gauntlet.harness.targets.cluster import LocalCluster
@@ -25,7 +26,8 @@ from gauntlet.harness.targets.roster import member_or_spare
 from gauntlet.harness.text.redaction import redact, redact_arguments, remember_arguments
 
 _REFUSAL_SECONDS: Final = 2.0  # in which a member that cannot serve yet may still refuse its flags
-_LOG_LINES: Final = 6
+_LOG_LINES: Final = 3
+_LONGEST_LINE: Final = 400
 
 
 async def stop(session: Session, member: str, kill: bool) -> str:
@@ -110,6 +112,7 @@ async def _find_program(target: Target, version: object) -> None:
 async def _start(session: Session, member: Member, is_changed: bool) -> None:
     """Waits until the member serves, or only briefly if faults may keep it from that."""
     process, blocks = member.process, session.blocks
+    logged = len(log_of(session.target, member) or "")
     with ExitStack() as stack:
         if is_changed and isinstance(process, ConfigurableProcess):
             stack.enter_context(process.may_refuse_to_start())
@@ -119,8 +122,15 @@ async def _start(session: Session, member: Member, is_changed: bool) -> None:
         may_serve = blocks.has_a_running_quorum and not is_hit
         await until_it_serves(member, deadlines_of(session.target).restart if may_serve else _REFUSAL_SECONDS)
     if member.pid is None and not member.crashed_at():
-        said = redact("\n".join(member.log_tail(_LOG_LINES)))
+        said = redact("\n".join(_last_words(session.target, member, logged)))
         raise ScenarioError(f"{member.name} ended as it started. Its log says:\n{said}")
+
+
+def _last_words(target: Target, member: Member, since: int) -> list[str]:
+    """Returns the first and the last lines of its log from an offset on. A wrong flag is named first."""
+    lines = (log_of(target, member) or "")[since:].strip().splitlines()
+    lines = lines[:_LOG_LINES] + lines[_LOG_LINES:][-_LOG_LINES:]
+    return [line[:_LONGEST_LINE] for line in lines]
 
 
 def _note_change(live: LiveRun, member: Member) -> None:

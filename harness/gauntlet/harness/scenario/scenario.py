@@ -181,7 +181,10 @@ class Scenario(Verbs[Mode]):
     @verb
     async def log(self, member: str) -> str:
         """Returns all that the member has logged since the cluster was started, across its restarts."""
-        return inspection.log_of(self._session.target, await self.__member(member))
+        target = self._session.target
+        if (log := inspection.log_of(target, await self.__member(member))) is None:
+            raise ScenarioError(f"Gauntlet does not have the logs of {target.spec.short}")
+        return log
 
     @verb
     async def metric(self, member: str, name: str, /, **labels: str) -> float | None:
