@@ -75,3 +75,12 @@ def test_a_thread_that_waits_in_the_simulator_is_told_to_use_async(start):
         waiting = pool.submit(cluster.client().watch("k").take, timeout=1)
         with pytest.raises(ScenarioError, match="use `async with`"):
             waiting.result()
+
+
+def test_a_watch_that_requires_a_leader_ends_without_one(start):
+    with start().scenario() as cluster:
+        strict, patient = (cluster.client("m1", require_leader=wish).watch("k") for wish in (True, False))
+        with cluster.fault("isolate", "m1"), pytest.raises(RpcError, match="no leader"):
+            strict.take()
+        cluster.client().put("k", "1")
+        assert patient.take()[0].value == "1"

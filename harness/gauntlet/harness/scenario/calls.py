@@ -24,6 +24,7 @@ class Identity(NamedTuple):
     user: str | None = None
     password: str = ""
     name: str = ""
+    requires_leader: bool = False
     in_background: bool = False
     """Whether the calls are left out of the test's steps."""
 
@@ -49,6 +50,8 @@ class Callers:
         numbers.append(client.number)
         if not self._members.is_hit(member):  # a slow dial is not to count against the first call
             await live.clients.wait_for_connection(client, PATIENT_SECONDS)
+        if identity.requires_leader:
+            client.require_leader()
         if identity.user:
             client.be(identity.user, identity.password)
         elif identity.user is not None:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from typing import Any, Final, NamedTuple, TypeVar
 
-from gauntlet.api.errors import COMPACTED, Code, RpcError
+from gauntlet.api.errors import COMPACTED, NO_LEADER, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb, services
 from gauntlet.checkers.etcd.requests import overlap
@@ -50,9 +50,10 @@ class RecordedClient(Verbs[Mode]):
         user: str | None,
         password: str,
         name: str = "",
+        require_leader: bool = False,
     ) -> None:
         super().__init__(session)
-        self._identity = Identity(member, user, password, name)
+        self._identity = Identity(member, user, password, name, require_leader)
         self._timeout = timeout
 
     async def _ask(self, ask: Callable[[Client], Awaitable[T]]) -> T:
@@ -202,6 +203,8 @@ class Watch(Verbs[Mode]):
         self._task = session.in_background(self._follow(keys, start), "watch of the test")
 
     async def _follow(self, keys: tuple[bytes, bytes], start: int) -> None:
+        if self._client.requires_leader:
+            self._session.live.recorder.taps.append(self.__end_without_a_leader)
         try:
             await self._client.watch(*keys, start_revision=start, seen=self._note)
         except Avoided as error:
@@ -211,6 +214,15 @@ class Watch(Verbs[Mode]):
         finally:
             self._error = self._error or ScenarioError("the watch was cancelled, or the cluster restored")
             self._changed.set()
+
+    def __end_without_a_leader(self, line: Mapping[str, Any]) -> None:
+        """Gets each line of the history. The client itself would resume the watch after any error."""
+        if (
+            line.get("client") == self._client.number
+            and line.get("ended", {}).get("message") == NO_LEADER.message
+        ):
+            self._error = NO_LEADER.fresh()
+            self._task.cancel()
 
     def _note(self, response: pb.WatchResponse) -> None:
         if response.compact_revision:

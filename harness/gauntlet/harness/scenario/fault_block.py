@@ -8,6 +8,7 @@ from typing import Any, Self, cast
 
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.faults.armed import Failpoint
+from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import Fault, Refused
 from gauntlet.harness.faults.process import until_it_serves
 from gauntlet.harness.faults.request import FaultRequest
@@ -123,8 +124,13 @@ async def begin(session: Session, asked: FaultRequest) -> Fault:
     for fault in session.blocks.in_force:
         if isinstance(fault, Failpoint):  # a member that is killed or paused no longer tells
             await fault.hits()
+    # etcd ends gracefully only after its streams, or after seven seconds. The run's own must not hold it up.
+    is_a_stop = declaration_of(asked.kind).stops_gracefully and not asked.params.get("rolling")
     try:
-        return await session.blocks.begin(asked)
+        async with session.live.connections.store.suspended(
+            asked.params.get("members", ()) if is_a_stop else ()
+        ):
+            return await session.blocks.begin(asked)
     except Refused as refusal:
         raise ScenarioError(f"{asked.kind.name()} was refused: {refusal}") from refusal
 

@@ -31,6 +31,7 @@ from gauntlet.harness.scenario.members import check_name
 from gauntlet.harness.scenario.session import WAIT_SECONDS, Session
 from gauntlet.harness.scenario.verbs import Async, Mode, Sync, Verbs, verb
 from gauntlet.harness.targets import Member, Target
+from gauntlet.harness.targets.local_member import LocalMember
 from gauntlet.harness.targets.roster import member_or_spare
 from gauntlet.harness.tools.tasks import shielded
 from porcupine.search import Verdict
@@ -164,19 +165,21 @@ class Scenario(Verbs[Mode]):
         user: str | None = None,
         password: str = "",
         name: str = "",
+        require_leader: bool = False,
     ) -> RecordedClient[Mode]:
         """Returns a recorded client of one member. By default, each call goes to one that no fault hits.
 
         `timeout` is that of each call. By default it is the mark's; without one, 1.5 s while faults hit
         the member or a majority, and else 10 s. With authentication on, the client is root, unless it has a
-        `user`; an empty one stays anonymous. A `name` is as in `endpoints_of`.
+        `user`; an empty one stays anonymous. A `name` is as in `endpoints_of`. With `require_leader`, a
+        member without a leader refuses its calls and ends its watches.
         """
         __tracebackhide__ = True
         if member != "":
             check_name(self._session.target, member)
         if name != "":
             self._session.names.add(name)
-        return RecordedClient(self._session, member, timeout, user, password, name)
+        return RecordedClient(self._session, member, timeout, user, password, name, require_leader)
 
     @verb
     async def log(self, member: str) -> str:
@@ -191,6 +194,16 @@ class Scenario(Verbs[Mode]):
         """Returns the sum of the member's Prometheus samples with this name and these labels, or None if it
         has none. Raises `RpcError` if the member does not respond."""
         return await inspection.metric_of(await self.__member(member), name, labels)
+
+    @verb
+    async def data_directory(self, member: str) -> Path:
+        """Returns the member's data directory, to read or damage while the member is down."""
+        found = await self.__member(member)
+        if not isinstance(found, LocalMember):
+            raise ScenarioError(
+                f"the files of {found.name} are out of reach: use the target etcd:VERSION or reference"
+            )
+        return found.plan.data
 
     async def __member(self, member: str) -> Member:
         (name,) = await self._session.members.resolve(member)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -63,6 +63,19 @@ class StoreWatch:
         if member in self._tasks:
             await ended(self._tasks.pop(member))
         del self._clients[member], self._seen[member]
+
+    @contextlib.asynccontextmanager
+    async def suspended(self, members: Collection[str]) -> AsyncIterator[None]:
+        """Ends the watches of these members, and resumes them after the block."""
+        tasks = {member: self._tasks[member] for member in members if member in self._tasks}
+        try:
+            if tasks:
+                await ended(*tasks.values())
+            yield
+        finally:
+            for member, task in tasks.items():
+                if self._tasks.get(member) is task:
+                    self._watch(member)
 
     async def _read(self, seconds: float, **fields: Any) -> Any:
         loop = asyncio.get_running_loop()
