@@ -251,6 +251,7 @@ class Code(StrEnum):
     WATCH_STALLED = "watch went silent"
     REQUIRE_LEADER_IGNORED = "stream that requires a leader stayed open without one"
     NO_FAILOVER = "no failover"
+    OUTAGE_TOO_LONG = "outage too long"
 
     # members
     CRASH_IN_LOG = "crash"

@@ -85,6 +85,7 @@ class Load(NamedTuple):
     probes: Collection[Hashable] = ()  # clients that give calls up at once: that says nothing of the service
     triers: Collection[Hashable] = ()  # the clients of the liveness trials
     missing: Sequence[tuple[str, str]] = ()  # (workload, RPC) that had to succeed in its steps, and did not
+    end_ns: int = UNLIMITED  # when the final checks began
 
 
 class ScenarioClients(NamedTuple):

@@ -20,11 +20,11 @@ from gauntlet.harness.analysis.member_checks import Cluster, check_hashes
 from gauntlet.harness.analysis.member_logs import check_logs, findings
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.cli import call
-from gauntlet.harness.engine.final_checks.aftermath import Hashes, _equal, compare_hashes
 from gauntlet.harness.hunt.symptoms import Symptom, symptoms
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 from gauntlet.harness.records.schema import Members
 from gauntlet.harness.targets.base import DAMAGED, MENDED
+from gauntlet.harness.targets.examination.hashes import Hashes, _equal, compare_hashes
 from gauntlet.harness.targets.joining import was_turned_away
 from gauntlet.simulation.testing import simulated_cluster
 from porcupine.search import Verdict

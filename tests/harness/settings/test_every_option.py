@@ -56,6 +56,7 @@ GROUPS = {
             "clients": 7,
             "keys": 3,
             "timeout": 2.5,
+            "max_outage": 7.0,
             "seed": 77,
             "checks": ("watch",),
             "strict": True,

@@ -13,16 +13,15 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
-from itertools import pairwise
 from typing import Any
 
 from gauntlet.checkers.check import checker
 from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.environment.effects import Effect
-from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd.calls import Other, Put, Refused, Txn
 from gauntlet.checkers.guarantees import Tally
 from gauntlet.checkers.run import CARRIED, UNLIMITED, Load, Run, error_of
+from gauntlet.checkers.service import downtime
 from gauntlet.checkers.service.refusals import ANSWERS, Refusals
 from gauntlet.checkers.timeline.writers import observed_writes
 from gauntlet.checkers.verdict import CheckResult
@@ -32,8 +31,6 @@ from porcupine.search import Verdict
 QUANTILES = (0.5, 0.9, 0.99, 0.999, 1.0)
 LEAST_SUCCESS = 0.5
 ENOUGH = 20  # calls of the workload outside faults, to tell anything of their share
-OUTAGE_NS = 1_000_000_000  # no operation succeeded for so long: the cluster was out of service
-REST_NS = 250_000_000  # after a call, in which its client is about to ask again
 
 
 def quantiles(latencies_ns: Sequence[int]) -> dict[str, float]:
@@ -57,24 +54,17 @@ def _latency_quantiles(latencies_ns: Sequence[int]) -> dict[str, float]:
     return quantiles(timed or [0])
 
 
-def _service(operations: Sequence[Operation], begin: int = 0) -> dict[str, float]:
-    """What clients got of the whole run: successes a second, the latency that 99 % kept to, and the seconds
-    of all outages together. While nobody asks there is none."""
+def _service(run: Run, operations: Sequence[Operation]) -> dict[str, float]:
+    """What clients got of the whole run: successes a second, the latency that 99 % kept to, and outages."""
     succeeded = [each for each in operations if each.is_ok]
     ends = sorted(each.return_time_ns or each.call_time_ns for each in succeeded)
     if not ends:
         return {}
     latencies = [_latency(each) for each in succeeded]
-    silences = [gap for gap in pairwise([begin, *ends]) if gap[1] - gap[0] >= OUTAGE_NS]
-    asked = Windows(
-        Span(each.call_time_ns, (each.return_time_ns or each.call_time_ns) + REST_NS)
-        for each in (operations if silences else ())
-    )
-    gaps = [asked.within(*gap) for gap in silences]
     return {
-        "ok_per_second": round(len(ends) / max((ends[-1] - begin) / 1e9, 1e-9), 1),
+        "ok_per_second": round(len(ends) / max((ends[-1] - run.begin_ns) / 1e9, 1e-9), 1),
         "p99_ms": round(_latency_quantiles(latencies)["p99"], 3),
-        "outage_seconds": round(sum(gap for gap in gaps if gap >= OUTAGE_NS) / 1e9, 3),
+        **downtime.figures(run),
     }
 
 
@@ -143,7 +133,7 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
             for name, by_outcome in sorted(counts.items())
         },
         "latency_ms": {name: _latency_quantiles(values) for name, values in sorted(latencies.items())},
-        "service": _service(history, run.begin_ns),
+        "service": _service(run, history),
         "elections": _elections(run),
         "outside_faults": clear,
         "inside_faults": faulty,

@@ -24,3 +24,5 @@ class Cluster:
     idle_sites: Sequence[str] = ()
     unmet_needs: Sequence[str] = ()
     scripted: bool = False
+    max_outage: float = 0.0
+    """The longest outage that the user allows, in seconds, if it is above 0."""

@@ -6,6 +6,7 @@ from gauntlet.checkers.check import checker
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
+from gauntlet.checkers.service.downtime import outages
 from gauntlet.checkers.service.silence import (
     LOSSES,
     Promptness,
@@ -32,10 +33,13 @@ LEADERLESS = 6  # election time-outs; etcd ends streams after three or four
     "observer with its election",
     require_leader="a member without a leader ends the streams that require one (fault: leaderless)",
     failover="a quorum that the faults have left up and connected serves within the deadline of an election",
+    outage="no outage lasts longer than --max-outage, if that is given",
 )
 def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     members = cluster.members
     trials = [each for each in members.trials if not each.not_owed]
+    if cluster.max_outage > 0:
+        _check_outages(run, cluster.max_outage, tally)
     for quorum in members.quorums:
         _check_quorum(quorum, tally)
     for trial in trials:
@@ -98,6 +102,21 @@ def _check_trial(trial: Trial, tally: Tally) -> None:
     text += " It was served once the cluster was written to." * trial.helped
     records = [to_builtins(trial)]
     tally.fail(Finding(guarantee, code, text, records, at_ns=trial.at_ns, part=trial.member, brief=brief))
+
+
+def _check_outages(run: Run, limit: float, tally: Tally) -> None:
+    tally.saw("outage")
+    longest = max(outages(run), key=lambda outage: outage.seconds, default=None)
+    if longest is not None and longest.seconds > limit:
+        brief = (
+            f"the cluster was unavailable for {longest.seconds:.2f} s, and --max-outage allows {limit:g} s"
+        )
+        text = (
+            f"From {longest.start_ns / 1e9:.2f} s to {longest.end_ns / 1e9:.2f} s of the run, no member"
+            f" served a write or a linearizable read: {brief}."
+        )
+        middle = (longest.start_ns + longest.end_ns) // 2
+        tally.fail(Finding("outage", Code.OUTAGE_TOO_LONG, text, at_ns=middle, brief=brief))
 
 
 def _check_quorum(trial: QuorumTrial, tally: Tally) -> None:

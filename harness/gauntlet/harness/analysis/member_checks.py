@@ -15,7 +15,7 @@ from gauntlet.harness.analysis.member_logs import check_logs
 from gauntlet.harness.faults.episode import TRAP
 from gauntlet.harness.faults.triggered import NEVER_AROSE
 from gauntlet.harness.records import earlier
-from gauntlet.harness.records.examination import Examination
+from gauntlet.harness.records.examination import Comparison, Examination
 from gauntlet.harness.records.schema import Examined, FaultRecord, Hashes
 from gauntlet.harness.settings.terms import in_mib
 from msgspec import to_builtins
@@ -122,6 +122,10 @@ def check_members(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
 def check_hashes(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     """Invalid when two members that can be compared differ; unknown when some could not be compared."""
     hashes, examined = cluster.members.hashes, cluster.members.examined
+    examination = cluster.members.last_examination or cluster.members.examination
+    comparison = examination.comparison if examination else None
+    if comparison and comparison.differences and not (hashes and hashes.equal is False):
+        return _of_differences(comparison, cluster.members.differed_from_the_start, tally)
     if hashes is None:
         interrupted = "the run was interrupted before the members could be compared"
         return CheckResult("hashes", Verdict.UNKNOWN, interrupted if cluster.interrupted else "not compared")
@@ -132,7 +136,6 @@ def check_hashes(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     )
     if hashes.equal is None:
         return CheckResult("hashes", Verdict.UNKNOWN, f"not comparable {at}: {listed}", details)
-    examination = cluster.members.examination
     if examined and examination and hashes.ids:  # a load balancer leads to more members than it has addresses
         examined = Examined(len(hashes.ids), examined.of)
     if hashes.equal:
@@ -151,6 +154,15 @@ def check_hashes(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     if tally.excuses(finding):
         return CheckResult("hashes", Verdict.VALID, f"members differ {at}", details)
     return CheckResult("hashes", Verdict.INVALID, f"members differ {at}", details, finding.to_json())
+
+
+def _of_differences(comparison: Comparison, is_from_the_start: bool, tally: Tally) -> CheckResult:
+    when = "before the load, so nothing was written" if is_from_the_start else "at the end of the run"
+    brief = f"{comparison.causes} ({when}); {comparison.remedy}"
+    finding, details = Finding("", Code.MEMBERS_DIFFER, brief, brief=brief), to_builtins(comparison)
+    if not is_from_the_start and tally.excuses(finding):
+        return CheckResult("hashes", Verdict.VALID, comparison.causes, details)
+    return CheckResult("hashes", Verdict.INVALID, comparison.causes, details, finding.to_json())
 
 
 def _outliers(hashes: Hashes) -> list[str]:

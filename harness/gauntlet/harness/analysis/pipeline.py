@@ -18,7 +18,7 @@ from gauntlet.checkers.guarantees import Finding, Known
 from gauntlet.checkers.history import Run, read
 from gauntlet.checkers.registry import BESIDE, UnknownCheck, find
 from gauntlet.checkers.registry import applied as applied
-from gauntlet.checkers.run import Load, ScenarioClients
+from gauntlet.checkers.run import UNLIMITED, Load, ScenarioClients
 from gauntlet.checkers.timeline.misreported import correct_revisions
 from gauntlet.checkers.traits import apply_traits
 from gauntlet.checkers.verdict import CheckResult, first_explanation
@@ -204,17 +204,22 @@ def judge(
         named_in_vain(stored),
         stored.get("unmet_needs", ()),
         plan.scripted,
+        plan.max_outage,
     )
     beside = (*BESIDE, *(name for each in cluster.faults for name in each.checks))
     beside += Sizes.checks * bool(plan.episodes and not plan.profile)
     absent = {
         "logs": not facts.managed,
         "guard": cluster.members.guard is None,
-        "liveness": not (cluster.members.trials or cluster.members.quorums or cluster.members.border),
+        "liveness": not (
+            cluster.members.trials or cluster.members.quorums or cluster.members.border or plan.max_outage > 0
+        ),
         "members": cluster.members.border,
         "hashes": cluster.members.border,
     }
     always = ("stats", *(name for name in MEMBER_CHECKS if not absent.get(name)))
+    if cluster.members.differed_from_the_start:
+        asked, beside, always = (), (), ("stats", "faults", "hashes")
     of_members = {
         name: check.given(directory.members if check is check_logs else cluster)
         for name, check in MEMBER_CHECKS.items()
@@ -231,7 +236,7 @@ def judge(
             except (HistoryError, UnknownCheck) as error:
                 raise RunDirectoryError(f"{directory.history_file}: {error}") from error
         unused = plan.relayed and not (run.processes or run.undecoded or plan.scripted)
-        has_parts = bool(run.processes) if plan.scripted else plan.relayed
+        has_parts = APPLICATION in checked and (bool(run.processes) if plan.scripted else plan.relayed)
         weakened, hints = weakened_rules(facts, run), _hints(facts, run, checked.values())
         happened = went_through(directory, run, cluster, facts)
         if lend:
@@ -358,7 +363,13 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
         answered = load.answered or _application_was_served(run)
         clients = frozenset((*load.clients, *run.processes))
         run.load = Load(
-            plan.load, clients, answered, frozenset(load.probes), frozenset(load.triers), load.missing
+            plan.load,
+            clients,
+            answered,
+            frozenset(load.probes),
+            frozenset(load.triers),
+            load.missing,
+            load.end_ns or UNLIMITED,
         )
     run.scenario = scenario_clients(members, run)
     run.locks = [lock.partition("=")[::2] for lock in plan.locks]

@@ -16,6 +16,7 @@ _BY_NAME: Final[Mapping[str, _Combine]] = {
     "first_revision": min,
     "ok_per_second": lambda values: round(fmean(values), 1),
     **dict.fromkeys(("last_revision", "drift", "bounds_ns", "latency_ms", "p99_ms"), max),
+    **dict.fromkeys(("longest_outage_seconds", "longest_outage_resolution_seconds"), max),
     **dict.fromkeys(("peak_memory_bytes", "peak_bytes", "search_bytes"), max),
 }
 """How to combine the numbers in and below a field, where a sum makes no sense."""

@@ -11,6 +11,7 @@ from gauntlet.harness.analysis.cluster import Cluster
 from gauntlet.harness.analysis.parts import APPLICATION
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.plan import NO_WORKLOAD, Plan
+from gauntlet.harness.records.examination import SLOW_DISK_REMEDY
 from gauntlet.harness.records.schema import Undecided
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.terms import DISPOSABLE
@@ -79,8 +80,12 @@ def why_undecided(
     if plan.shell and (member := cluster.members.unserved_member):
         killed = any(fault.name == "kill" and member in fault.targets for fault in cluster.faults)
         if killed:
-            reason = f"{reason}: start it by hand, because `kill` leaves that to a supervisor"
-            return Undecided(reason, ["a supervisor that restarts the member, such as Restart=always"])
+            reason += ": `kill` leaves its start to a supervisor, so wait for that, or start it by hand"
+            advice = [
+                "a longer wait, if the supervisor backs off as the kubelet does: --serve-timeout 6m",
+                "a supervisor that restarts the member, such as Restart=always",
+            ]
+            return Undecided(reason, advice)
     if plan.shell and first == "faults" and not cluster.members.broke_off_unserved:
         return Undecided(
             reason, ["the command of --shell by hand: it must open a root shell there, without a question"]
@@ -102,6 +107,9 @@ def why_undecided(
     if first == "stats" and _most_calls_timed_out(unknown[first]):
         longer = max(2 * plan.timeout, Options().timeout)
         advice.insert(0, f"a longer timeout, because most calls timed out: --timeout {longer:g}")
+    examination = cluster.members.last_examination
+    if examination and any(problem.remedy == SLOW_DISK_REMEDY for problem in examination.problems):
+        advice.insert(0, f"a faster disk: {SLOW_DISK_REMEDY}")
     return Undecided(reason, advice)
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from gauntlet.checkers.environment.effects import OUTSIDE
 from gauntlet.harness.errors import printable
-from gauntlet.harness.records.examination import UNSEEN_VOTERS, Examination, Severity
+from gauntlet.harness.records.examination import SLOW_DISK_REMEDY, UNSEEN_VOTERS, Examination, Severity
 from gauntlet.harness.records.schema import FaultRecord, Hashes, Members, RequestedFault
 
 
@@ -27,11 +27,16 @@ def _of_an_external_cluster(
 ) -> list[str]:
     if (examination := members.examination) is None:
         return []
-    said = [problem.cause for problem in examination.problems_of(Severity.WARNING)]
+    last = members.last_examination or examination
+    warnings = (*examination.problems_of(Severity.WARNING), *last.problems_of(Severity.WARNING))
+    said = list(dict.fromkeys(problem.cause for problem in warnings if problem.remedy != SLOW_DISK_REMEDY))
+    said += [problem.cause for problem in warnings if problem.remedy == SLOW_DISK_REMEDY][-1:]
+    if members.last_examination and last.comparison:
+        said += last.comparison.gaps
     if risky := dict.fromkeys(fault.name for fault in faults if UNSEEN_VOTERS in fault.measured):
         said.append(f"under {', '.join(risky)} the quorum depended on a voter without an endpoint")
     if members.hashes:
-        said += _not_compared(examination, members.hashes)
+        said += _not_compared(last if last.members else examination, members.hashes)
     injected = {fault.name for fault in faults if not (fault.evidence.refused or fault.unplanned)}
     refused = {fault.name: fault.evidence.refused for fault in faults if fault.evidence.refused}
     if injected:  # else the verdict itself is about them

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple
 COMMANDS: Final = {
     "Test a store or a service": {
         "run": "Run a load under faults, and check every response.",
+        "examine": "Compare the members of a running cluster, without writing.",
         "up": "Keep a cluster under faults for your own clients.",
         "conformance": "Compare a store's API with etcd's, case by case.",
         "bench": "Compare the speed of stores.",

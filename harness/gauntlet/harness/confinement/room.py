@@ -31,13 +31,14 @@ LEAST: Final = 32 << 10  # bytes; with less room, nothing begins
 class Room:
     def __init__(self, target: Target, session: Session) -> None:
         self._target = target
+        self._members = list(target.members.values())
         self._session = session
         self._quotas: dict[str, int] = {}
         self._has_alarm = False
 
     async def measure(self) -> int:
         """Bytes."""
-        return min(await asyncio.gather(*map(self._of, self._target.members.values(), self._session.clients)))
+        return min(await asyncio.gather(*map(self._of, self._members, self._session.clients)))
 
     async def require(self) -> int:
         """The same; TargetError if that is too little."""

@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import AsyncExitStack, closing
 
-from gauntlet.harness.engine.connecting.connect import connect
+from gauntlet.harness.engine.connecting.connect import MembersDiffer, connect
 from gauntlet.harness.engine.connecting.journal import Journal
 from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.final_checks.steps import FinalChecks
@@ -49,6 +49,8 @@ async def play(
                     live.recorder.now_and_then()
                     after_load()
                 await FinalChecks(live, nemesis).run()
+        except MembersDiffer:
+            pass
         except (Stopped, asyncio.CancelledError):
             epochs.seal_all(INTERRUPTED)
             raise

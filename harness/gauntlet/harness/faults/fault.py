@@ -358,6 +358,10 @@ def ignored_causes(fault: Fault | type[Fault]) -> str:
 
 def _why_no_leader(target: Target) -> str:
     examination = examination_of(target)
+    if examination.hides_status:
+        from gauntlet.harness.records.examination import STATUS_DENIED  # loads msgspec
+
+        return STATUS_DENIED
     if len(examination.given) < len(examination.voters):
         return "no endpoint leads: give the address of every member"
     return "there is no leader, or a new member leads" if target.spares else "there is no leader"

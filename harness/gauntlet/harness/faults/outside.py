@@ -8,6 +8,7 @@ they are causes for the checks, and never count as faults that took effect.
 | `outside-restart` | another start time; without that, a broken connection     | a restart               |
 | `outside-silence` | no response twice in a row, or once while it was deposed  | a pause, or the network |
 | `outside-deposal` | it lost the lead, or twice had no leader while others had | a partition, or a stall |
+| `outside-removal` | the cluster stopped listing it as a voter                 | a change of members     |
 
 Of a leader that no status comes from, as behind a load balancer, only its deposal shows. It is taken to be
 away for UNSEEN_NS.
@@ -47,6 +48,7 @@ UNSEEN_NS: Final = 15_000_000_000
 _ABOUT: Final = {
     "restart": "The member's process ended or was restarted, and not by a fault of this run.",
     "silence": "The member did not respond, and not because of a fault of this run.",
+    "removal": "The member was removed from the cluster, and perhaps replaced, by somebody else.",
     "deposal": "The member lost the lead or its leader, and not because of a fault of this run.",
 }
 
@@ -68,12 +70,16 @@ class _Absence:
     disconnections: int = 0
     without_leader: int = 0
     broke_its_stream: bool = False
+    was_removed: bool = False
     unseen_until: int = 0  # in ns, for a leader that no status comes from
     restarted: bool | None = None  # None while its start time does not tell
 
     def symptom(self, term: int) -> _Symptom | None:
         """Returns the row of the module's table that fits, now that the cluster is in this term."""
         was_deposed = 0 < self.led_in < term
+        if self.was_removed:
+            proof = "the cluster no longer listed it"
+            return _Symptom("removal", "was removed", [Effect.RESTART, Effect.MEMBERSHIP], proof)
         if self.restarted or (self.disconnections and self.restarted is None):
             proof = "its process has another start time" if self.restarted else "its connection broke"
             return _Symptom("restart", "restarted", [Effect.RESTART], proof)
@@ -139,7 +145,9 @@ class OutsideFaults:
             if name in self._broken_streams:
                 self._note_broken_stream(name, self._broken_streams.pop(name))
             is_deposed = name == self._leader and self._led_in < self._term and name not in self._absences
-            if is_silence(outcome):
+            if name in self._target._gauntlet_departed:
+                self._absence_of(name).was_removed = True
+            elif is_silence(outcome):
                 self._absence_of(name).silences += 1
             elif is_disconnection(outcome):
                 self._absence_of(name).disconnections += 1
@@ -236,6 +244,8 @@ class OutsideFaults:
 
 def _can_explain(cause: Cause, member: str, what: str) -> bool:
     """A fault of any member can cost another its leader. A partition keeps none from responding."""
+    if what == "removal":
+        return False
     if what == "deposal":
         return True
     if what == "restart":

@@ -61,6 +61,8 @@ async def protect_quorum(fault: Fault, taken: Sequence[str], trust_unseen: bool)
     its entry in `FaultContext.holding` when it heals.
     """
     context, now = fault.context, asyncio.get_running_loop().time
+    if gone := fault.target._gauntlet_departed.intersection(taken):
+        raise Refused(f"{', '.join(sorted(gone))} is no member any more")
     context.holding[fault.id] = list(taken)
     deadline = now() + max(PATIENCE_SECONDS, 2 * (fault.target._gauntlet_election_timeout or 0.0))
     while True:

@@ -13,6 +13,8 @@ from gauntlet.harness.errors import printable
 from msgspec import Struct
 
 UNSEEN_VOTERS = "unseen_voters"  # a fault measures how many there were, if the quorum depended on them
+SLOW_DISK_REMEDY = "etcd needs a disk that syncs within about 10 ms"
+STATUS_DENIED = "this release denies Status to users without the role root, so the leader is unknown"
 
 
 class Severity(StrEnum):
@@ -35,6 +37,61 @@ def in_a_line(problems: Iterable[object]) -> str:
     return printable("; ".join(map(str, problems)))
 
 
+class State(StrEnum):
+    """The kinds of replicated state."""
+
+    KEYS = "keys"
+    REVISION = "revision"
+    COMPACTION = "compaction"
+    LEASES = "leases"
+    MEMBERS = "member lists"
+    ALARMS = "alarms"
+    AUTHENTICATION = "authentication"
+    AUTH_REVISION = "auth revision"
+    USERS = "users"
+    ROLES = "roles"
+
+
+class Difference(Struct, frozen=True):
+    """`members` are those that differ from the majority, or all if there is none. `cause` has no key, value
+    or name of a user."""
+
+    state: State
+    members: tuple[str, ...]
+    cause: str
+
+
+class Comparison(Struct):
+    """`members` has the IDs of those that took part. `unread` says why some state was not compared."""
+
+    members: list[int] = []
+    differences: list[Difference] = []
+    unread: dict[State, str] = {}
+    has_failed: bool = False  # to read something that the store offers and the user may read
+    has_auth: bool = False
+
+    @property
+    def causes(self) -> str:
+        return in_a_line(difference.cause for difference in self.differences)
+
+    @property
+    def remedy(self) -> str:
+        names = sorted({name for difference in self.differences for name in difference.members})
+        if 2 * len(names) < len(self.members):
+            return f"remove {' and '.join(names)} from the cluster, and add it again without its data"
+        return "no majority agrees, so restore every member from a snapshot of the one that you trust"
+
+    @property
+    def gaps(self) -> list[str]:
+        """A clause for each reason why something was not compared."""
+        by_reason: dict[str, list[str]] = {}
+        for state, reason in self.unread.items():
+            by_reason.setdefault(reason, []).append(state)
+        return [
+            printable(f"not compared: {', '.join(states)} ({reason})") for reason, states in by_reason.items()
+        ]
+
+
 class ListedMember(Struct):
     """An entry of `MemberList`. The texts are the cluster's, and must not be trusted."""
 
@@ -54,6 +111,10 @@ class Responder(Struct):
     version: str = ""
     leads: bool = False
     learner: bool = False
+    size_bytes: int = 0  # of its database; this and the next two are 0 if it does not tell
+    quota_bytes: int = 0
+    sync_ms: float = 0.0  # that 99% of the syncs of its log kept to, since it started
+    hides_status: bool = False  # from this user
 
 
 class Endpoint(Struct):
@@ -85,6 +146,34 @@ class Examination(Struct):
     alarms: dict[int, list[str]] = {}
     problems: list[Problem] = []
     is_split: bool = False  # into several clusters
+    comparison: Comparison | None = None
+
+    @property
+    def differences(self) -> list[Difference]:
+        return self.comparison.differences if self.comparison else []
+
+    @property
+    def hides_status(self) -> bool:
+        """Whether a member denies `Status` to this user, so that its role is unknown."""
+        return any(responder.hides_status for endpoint in self.endpoints for responder in endpoint.responders)
+
+    @property
+    def serving_voters(self) -> set[int]:
+        serving = {
+            responder.id
+            for endpoint in self.endpoints
+            if endpoint.serves
+            for responder in endpoint.responders
+        }
+        return serving & {voter.id for voter in self.voters}
+
+    @property
+    def can_lose(self) -> int | None:
+        """How many of the voters that were seen to serve can fail without costing the quorum. None if the
+        voters are unknown, or none serves."""
+        if not self.serving_voters:
+            return None
+        return max(0, len(self.serving_voters) - len(self.voters) // 2 - 1)
 
     def endpoint(self, name: str) -> Endpoint:
         """Returns the endpoint of that name, or one of which nothing is known."""

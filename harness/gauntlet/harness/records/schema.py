@@ -160,6 +160,7 @@ class Clients(Struct):
     triers: list[int] = []  # of `probes`, those who made the trials, or work for the harness otherwise
     missing: list[tuple[str, str]] = []  # (workload, RPC) that had to succeed in its steps, and did not
     ignored: list[str] = []  # a clause for each workload whose `needs` declared nothing
+    end_ns: int | None = None  # when the members had recovered from the load, and the final checks began
 
 
 # These are services of trials.
@@ -361,6 +362,12 @@ class Members(Struct):
     examination: Examination | None = None  # of an external cluster, before the load
     quorums: list[QuorumTrial] = []
     scenario: ScenarioRecord | None = None
+    last_examination: Examination | None = None  # after the load
+
+    @property
+    def differed_from_the_start(self) -> bool:
+        """Whether the run sent nothing, because the members of its external cluster disagreed."""
+        return self.examination is not None and bool(self.examination.differences)
 
     def to_json(self) -> dict[str, Any]:
         """Earlier releases expect an optional part to be absent, not null."""
@@ -373,7 +380,8 @@ class Members(Struct):
             "border",
             "episodes",
         )
-        optional += ("recovered", "stopped_after", "not_undone", "absent", "examination", "scenario")
+        optional += ("recovered", "stopped_after", "not_undone", "absent", "examination")
+        optional += ("scenario", "last_examination")
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 
@@ -574,6 +582,6 @@ def results_of(run: RunDirectory) -> Results | None:
 
 def _typed(value: object, kind: type[T], path: Path) -> T:
     try:
-        return convert(value, kind)
+        return convert(value, kind, str_keys=True)
     except ValidationError as error:
         raise RunDirectoryError(f"{path} is damaged: {error}") from error

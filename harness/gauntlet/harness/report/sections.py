@@ -16,7 +16,7 @@ from gauntlet.harness.report.about import drawn
 from gauntlet.harness.report.data import COUNTED_NS, Record, RunFiles, leader_spans
 from gauntlet.harness.report.html import chip, facts, fold, numbers, table, text
 from gauntlet.harness.report.timeline import contradicting
-from gauntlet.harness.report.words import Lead, lasted, lead, machine_words, moment, seconds
+from gauntlet.harness.report.words import Lead, downtime_words, lasted, lead, machine_words, moment, seconds
 from msgspec import to_builtins
 
 MOST_LOG_LINES = 24  # around the contradiction
@@ -38,6 +38,8 @@ def banner(run: RunFiles) -> str:
         more += facts(rows)
     if run.results.went_through:
         more += f"<p>Went through: {text(run.results.went_through)}.</p>"
+    if downtime := downtime_words(run.results):
+        more += f"<p>Outages: {text(downtime)}.</p>"
     if "interrupted" in (run.plan.get("state"), run.results.state):
         more += "<p>The run was interrupted; this is what it had recorded by then.</p>"
     if said.verdict == "unknown" and machine_words(run):

@@ -226,7 +226,11 @@ def _examined(examination: Examination | None) -> str:
     if examination is None:
         return ""
     cells = ([text(cell) for cell in row] for row in examination_table.rows(examination))
-    notes = [*map(str, examination.problems), examination_table.advertised(examination)]
+    notes = [
+        examination_table.margin(examination),
+        *map(str, examination.problems),
+        examination_table.advertised(examination),
+    ]
     return (
         "<h3>The cluster before the load</h3>"
         + table([heading.capitalize() for heading in examination_table.HEADINGS], cells)

@@ -39,6 +39,19 @@ def all_valid(checks: Sequence[CheckResult]) -> str:
     return "the history is linearizable, and " * linearizable + "no guarantee was violated"
 
 
+def downtime_words(results: Results) -> str:
+    """Returns the longest outage and the total with their resolutions, or nothing if there was none."""
+    service = results.stats.get("service") or {}
+
+    def figure(name: str) -> str:
+        resolution = max(service[f"{name}_resolution_seconds"], 0.1)
+        return f"{service[f'{name}_seconds']:.1f} s (within {resolution:.1f} s)"
+
+    if not service.get("longest_outage_seconds"):
+        return ""
+    return f"longest {figure('longest_outage')}, in all {figure('outage')}"
+
+
 def epoch_words(results: Results) -> str:
     """How far a long run came."""
     epochs, deciding = results.epochs, results.deciding_epoch

@@ -40,6 +40,7 @@ class ScenarioOptions(TypedDict, total=False):
     allow_quorum_loss: bool
     profile: str
     port: int
+    max_outage: float | str
 
 
 class RunOptions(ScenarioOptions, total=False):

@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
-from http import HTTPStatus
 from typing import Final
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.targets.base import Member, Target
-from gauntlet.harness.targets.member import get_page
+from gauntlet.harness.targets.metrics import Metrics
 
 _ALL_LINES: Final = 10**9
-_LABEL: Final = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
 
 def log_of(target: Target, member: Member) -> str | None:
@@ -28,12 +25,9 @@ def log_of(target: Target, member: Member) -> str | None:
 
 async def metric_of(member: Member, name: str, labels: Mapping[str, object]) -> float | None:
     try:
-        page = await get_page(member, "/metrics")
+        metrics = await Metrics.of(member)
     except OSError as error:
         raise RpcError(Code.UNAVAILABLE, f"{member.name} did not send its metrics: {error}", True) from error
-    if page.status != HTTPStatus.OK:
+    if not metrics.page:
         raise ScenarioError(f"{member.name} serves no /metrics at its address for clients")
-    wanted = {(label, str(value)) for label, value in labels.items()}
-    samples = re.findall(rf"(?m)^{re.escape(name)}(\{{.*\}})? (\S+)", page.body.decode(errors="replace"))
-    values = [float(value) for own, value in samples if wanted <= set(_LABEL.findall(own))]
-    return sum(values) if values else None
+    return metrics.total(name, **labels)

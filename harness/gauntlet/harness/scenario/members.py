@@ -11,7 +11,8 @@ from gauntlet.harness.faults.fault import APPLICATION
 from gauntlet.harness.faults.roles import FOLLOWER, LEADER, assign_roles, wait_for_leader
 from gauntlet.harness.faults.survivors import survivors
 from gauntlet.harness.plan import DEFAULT
-from gauntlet.harness.targets.base import SHELL, Target
+from gauntlet.harness.records.examination import STATUS_DENIED
+from gauntlet.harness.targets.base import SHELL, Target, examination_of
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.roster import member_or_spare
 
@@ -78,7 +79,11 @@ class MemberChoice:
         """Returns whether a fault names the member, or names none and so may hit any."""
         faults = (fault for fault in self._blocks.in_force if fault.needs != APPLICATION)
         is_named = any(member in fault.members or not fault.members for fault in faults)
-        return is_named or not member_or_spare(self._target, member).running
+        return (
+            is_named
+            or member in self._target._gauntlet_departed
+            or not member_or_spare(self._target, member).running
+        )
 
     def timeout_at(self, member: str) -> float:
         """Returns the seconds for a call that names none.
@@ -123,6 +128,8 @@ class MemberChoice:
         return not any(state.enabled for state in states)
 
     async def wait_for_leader(self, timeout: float | None = None, other_than: str | None = None) -> str:
+        if examination_of(self._target).hides_status:
+            raise ScenarioError(f"{STATUS_DENIED}: name the member, or give the user that role")
         began = self._live.clock.seconds()
         if timeout is None:
             timeout = deadlines_of(self._target).recovery

@@ -426,6 +426,13 @@ class Options:
         "Wait at least this long for members to start, recover or elect a leader.",
         validate=validators.within(0, 86_400),
     )
+    max_outage: float = option(
+        validators.NO_LIMIT,
+        Scope.RUN,
+        "--max-outage TIME",
+        "Fail if the cluster serves no call that needs a quorum for longer than this; -1 is no limit.",
+        validate=validators.outage,
+    )
 
 
 OPTIONS: Final[dict[str, Option]] = {field.name: field.metadata["option"] for field in fields(Options)}

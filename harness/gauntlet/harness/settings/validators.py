@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 LEAST_DURATION: Final = 0.5  # seconds
+NO_LIMIT: Final = -1.0  # not 0, which a user who allows no outage might give
 
 
 def for_member(setting: str) -> tuple[str | None, str]:
@@ -39,6 +40,12 @@ def within(least: float, most: float) -> Callable[[float], str | None]:
         return None
 
     return validate
+
+
+def outage(seconds: float) -> str | None:
+    if seconds != NO_LIMIT and not 0.5 <= seconds < math.inf:
+        return f"must be at least 0.5 s, the shortest outage that is measured, not {seconds:g}"
+    return None
 
 
 def duration(seconds: float) -> str | None:

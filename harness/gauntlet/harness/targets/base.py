@@ -133,6 +133,7 @@ class Target(ABC):
     _gauntlet_ports: PortPool | None = None  # of `free_address`
     _gauntlet_examination: Examination | None = None  # the latest, of an external cluster
     _gauntlet_examination_is_used = False  # by a run
+    _gauntlet_departed: frozenset[str] = frozenset()  # endpoints whose members their owner has removed
     _gauntlet_election_timeout: float | None = None  # in seconds, if a run has learned it
     _gauntlet_start_seconds: float | None = None  # until its members first served
 

@@ -17,11 +17,13 @@ from gauntlet.harness.targets.base import (
     NETWORK,
     PACKETS,
     SHELL,
+    Member,
     Target,
     TargetError,
     TargetOptions,
     TargetSpecError,
     connect_members,
+    examination_of,
 )
 from gauntlet.harness.targets.foreign import ApiOnlyMember, offers_all
 from gauntlet.harness.targets.links import CLIENT, links_through
@@ -126,11 +128,11 @@ class EndpointsTarget(Target):
         else:
             await self._interpose()
             await self.wait_healthy(self.options.start_timeout)
-        connect_members(self)
-        versions = await asyncio.gather(*(member.ask_version() for member in self._remote.values()))
-        for member, version in zip(self._remote.values(), versions, strict=True):
-            member.version = self.versions[member.name] = version
-        self.whole = all(await asyncio.gather(*map(offers_all, self._remote.values())))
+        await describe_members(self)
+
+    async def _serves(self, member: Member, through_link: bool) -> bool:
+        """Nobody waits for a member that its owner has removed."""
+        return member.name in self._gauntlet_departed or await super()._serves(member, through_link)
 
     async def _interpose(self) -> None:
         server = await start_toxiproxy(self.options.toxiproxy, self.options.directory / "toxiproxy.log")
@@ -156,3 +158,16 @@ class EndpointsTarget(Target):
         if self._ports is not None:
             self._ports.close()
             self._ports = None
+
+
+async def describe_members(target: Target) -> None:
+    """Notes the versions of the members that have responded, and whether they have all of the API."""
+    connect_members(target)
+    found = examination_of(target)
+    reached = [endpoint for endpoint in found.endpoints if endpoint.serves or endpoint.responders]
+    for endpoint in reached:
+        member, told = target.members[endpoint.name], (responder.version for responder in endpoint.responders)
+        member.version = target.versions[member.name] = next(told, "") or await member.ask_version()
+    target.whole = all(
+        await asyncio.gather(*(offers_all(target.members[endpoint.name]) for endpoint in reached))
+    )

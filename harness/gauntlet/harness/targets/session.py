@@ -51,23 +51,31 @@ class Session:
             self._current = (tried + 1) % len(self.clients)
             await asyncio.sleep(_PAUSE)
 
-    async def call_at(self, client: EtcdClient, rpc: str, request: Message) -> Any:
-        """At one of `clients`, with a login if that is what the call lacks."""
+    async def call_at(
+        self, client: EtcdClient, rpc: str, request: Message, seconds: float | None = None
+    ) -> Any:
+        """At one of `clients`, with a login if that is what the call lacks. Raises TimeoutError if the call
+        itself takes more than `seconds`."""
+
+        async def call() -> Any:
+            async with asyncio.timeout(seconds):
+                return await client.call(PATHS[rpc], request)
+
         token = self._tokens[client]
         try:
-            return await client.call(PATHS[rpc], request)
+            return await call()
         except RpcError as error:
             lacks_token = error.message in OLD_TOKEN or (error == PERMISSION_DENIED and token is NO_TOKEN)
             if not (self._user and lacks_token):
                 raise
 
         async def authenticate() -> Token:
-            client.token = None
+            client.token, self._tokens[client] = None, NO_TOKEN
             return Token((await client.authenticate(self._user, "", timeout=LOGIN_SECONDS)).token)
 
         self._logins[client].forget(token)
         self._tokens[client] = await self._logins[client].token(authenticate)
-        return await client.call(PATHS[rpc], request)
+        return await call()
 
     async def aclose(self) -> None:
         for client, login in self._logins.items():

@@ -21,6 +21,7 @@ class Tls:
         authorities = None if self.ca is None else self.ca.decode("ascii", "ignore")  # comments may be more
         context = ssl.create_default_context(cadata=authorities)
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # on since Python 3.13; Go and grpcio ask for less
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as Go, it trusts an intermediate authority
         if self.certificate is not None:
             with NamedTemporaryFile() as file:
                 file.write(self.certificate + b"\n" + (self.key or b""))

@@ -8,16 +8,12 @@ from contextlib import aclosing
 from functools import partial
 from typing import TYPE_CHECKING
 
-import click
 from gauntlet.harness.cli import settings
+from gauntlet.harness.cli.external import attach_to
 from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import cluster, plan_options, result_as_json
-from gauntlet.harness.cli.terminal import layout
 from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.errors import HarnessError, printable
-from gauntlet.harness.settings.options import Options
-from gauntlet.harness.settings.spec import TargetSpec
-from gauntlet.harness.settings.terms import Terms
 
 if TYPE_CHECKING:
     from gauntlet.harness.targets.endpoints import EndpointsTarget
@@ -35,24 +31,13 @@ def cleanup(as_json: bool, **values: str) -> int:
     member broken, because your `undo` never succeeded, it says how to repair that, and exits with 3.
     """
     from gauntlet.api.errors import RpcError
-    from gauntlet.harness.provision.cluster import attach
     from gauntlet.harness.records.examination import Severity, in_a_line
     from gauntlet.harness.targets.examination.survey import examine
     from gauntlet.harness.tools.tasks import run_until_interrupted
     from gauntlet.harness.tools.undo import needing_repair
 
-    resolved = settings.resolve_command(settings.typed(values))
-    resolved.keep_only(values, "cleanup has no use for that")
-    if "target" not in resolved.settings:
-        raise click.UsageError("Missing option '--target'.")
-    if TargetSpec.parse(resolved.target).features.managed:
-        raise HarnessError(f"cleanup is for --target endpoints:HOST:PORT,..., not for {resolved.target}")
-    terms = Terms.of(Options(**resolved.values))
-    if terms.mistake:
-        raise HarnessError(terms.mistake)
-    for sentence in resolved.notes():
-        layout.say(sentence)
-    cluster, prefix = attach(resolved.target, terms), terms.prefix
+    cluster = attach_to("cleanup", values)
+    prefix = cluster.options.prefix
     addresses = list(cluster.direct_endpoints.values())
     say = partial(print, file=sys.stderr if as_json else sys.stdout, flush=True)
     examination = run_until_interrupted(examine(cluster))

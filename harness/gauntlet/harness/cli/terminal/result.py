@@ -15,7 +15,7 @@ from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.triggered import NEVER_AROSE
 from gauntlet.harness.instrumented.coverage import PROFILE, Profile
 from gauntlet.harness.records.schema import Results, faults_of, members_of
-from gauntlet.harness.report.words import all_valid, epoch_words
+from gauntlet.harness.report.words import all_valid, downtime_words, epoch_words
 from gauntlet.harness.run import RunResult
 from gauntlet.harness.settings.instrumentation import instrumentation
 from porcupine.search import Verdict
@@ -190,6 +190,8 @@ def _details(result: RunResult, _plan: Mapping[str, Any]) -> Iterator[tuple[str,
 def _went_through(results: Results) -> Iterator[tuple[str, str]]:
     if results.went_through:
         yield "went through", str(results.went_through)
+    if downtime := downtime_words(results):
+        yield "outages", downtime
 
 
 def _service(results: Results) -> Iterator[str]:

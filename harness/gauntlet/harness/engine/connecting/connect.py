@@ -17,10 +17,12 @@ from gauntlet.harness.engine.connecting.application import Application
 from gauntlet.harness.engine.connecting.clients import CONNECT_SECONDS, ClientPool
 from gauntlet.harness.engine.connecting.compaction_probe import CompactionProbe
 from gauntlet.harness.engine.connecting.connections import WATCH_SECONDS, Connections
-from gauntlet.harness.engine.connecting.election_timeout import election_timeout
+from gauntlet.harness.engine.connecting.departures import follow_departures
+from gauntlet.harness.engine.connecting.election_timeout import add_to_facts, election_timeout
 from gauntlet.harness.engine.connecting.facts import gather_facts, save_facts
 from gauntlet.harness.engine.connecting.journal import Journal
 from gauntlet.harness.engine.connecting.live_run import LiveRun
+from gauntlet.harness.engine.connecting.quorum_probe import QuorumProbe, measures_outages
 from gauntlet.harness.engine.connecting.resources import leftovers, levels
 from gauntlet.harness.engine.final_checks.audit import Audit
 from gauntlet.harness.engine.final_checks.audit_steps import Steps
@@ -42,6 +44,7 @@ from gauntlet.harness.records.schema import Examined
 from gauntlet.harness.records.versions import versions
 from gauntlet.harness.settings.terms import probe_key
 from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.targets.examination.start import examine_again
 from gauntlet.harness.targets.member import avoid_bugs
 from gauntlet.harness.text.redaction import redact_json
@@ -49,8 +52,15 @@ from gauntlet.harness.tools.tasks import ended
 from msgspec.structs import replace
 
 
+class MembersDiffer(Exception):
+    """The run has sent nothing, and its directory is ready for the verdict."""
+
+
 async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncExitStack) -> LiveRun:
-    """Returns the run, ready for its load. The stack undoes all of it. Raises Stopped and TargetError."""
+    """Returns the run, ready for its load. The stack undoes all of it.
+
+    Raises Stopped, MembersDiffer and TargetError.
+    """
     plan, target = run.plan, run.target
     claim = await _claim(run, journal, stop, stack)
     guard = claim.guard if claim else None
@@ -81,6 +91,8 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
     await stop.unless(connections.store.start(WATCH_SECONDS))
 
     target._gauntlet_election_timeout = await stop.unless(election_timeout(run, facts, connections.direct))
+    if add_to_facts(facts, target):
+        save_facts(journal.epochs.root, facts, target)
     members = MemberObserver(target, connections.witnesses(), run.prefix, clock, journal.leaders)
     trials = Trials(run, facts, journal, clients, connections, load, observed, members, clock)
     audit = Audit(Steps(run, load, clients, observed, connections.scope, recorder.reveal), trials)
@@ -107,10 +119,21 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
         await application.listen(recorder, clients.numbers, load.usage, connections.store)
         await _start_application(application, run, journal, stop)
         context = application.added_to(context)
-    schedule = Schedule(run.faults, context, journal.faults, deadlines_of(target).recovery)
+    recovery = deadlines_of(target).recovery
+    if plan.shell and not plan.serve_timeout:  # a supervisor may back off: the kubelet soon waits 40 s
+        recovery *= 2
+    schedule = Schedule(run.faults, context, journal.faults, recovery)
     recorder.now_and_then = lambda: _checkpoint(journal, recorder, load, schedule.unwritten(clock.ns()))
     observing = await _observe(run, members, schedule, journal, clock, stack)
+    beside = await stack.enter_async_context(AsyncExitStack())
+    if measures_outages(run):
+        probe = QuorumProbe(run, trials.client_of, clock)
+        recorder.taps.append(probe.note)
+        beside.push_async_callback(ended, asyncio.create_task(probe.run(), name="quorum probe"))
+    if not facts.managed:
+        beside.push_async_callback(ended, asyncio.create_task(follow_departures(target, members, load)))
     return LiveRun(
+        until_recovery=beside,
         run=run,
         facts=facts,
         journal=journal,
@@ -140,6 +163,14 @@ async def _claim(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncExi
     if not run.plan.spec.features.managed:
         found = members.examination = await stop.unless(examine_again(run.target))
         members.examined = Examined(len(found.given) or 1, len(found.voters))
+        if found.comparison and found.differences:
+            if run.plan.standing or not run.nemesis.has_command_line:  # whose user is waiting to make calls
+                raise TargetError(
+                    f"the members disagree: {found.comparison.causes}; {found.comparison.remedy}"
+                )
+            await _learn_facts(run, journal)
+            _begin_history(run, journal, journal.begin())
+            raise MembersDiffer
     after_the_claim = stack.enter_context(ExitStack())
     claim = await stack.enter_async_context(claimed(run.plan, run.target, journal.observer.announce))
     if claim is not None:

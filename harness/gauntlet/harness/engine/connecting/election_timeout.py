@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.facts import Facts
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.deadlines import ASSUMED_ELECTION_TIMEOUT
 from gauntlet.workloads.client import Avoided
+from gauntlet.workloads.registry import checks
 
 LEAST_TTL: Final = 1.5  # election timeouts; etcd raises a shorter TTL to that, rounded up to a second
 
@@ -22,11 +25,29 @@ async def election_timeout(run: PreparedRun, facts: Facts, members: Mapping[str,
         return seconds if seconds and seconds > ASSUMED_ELECTION_TIMEOUT else None
     if seconds and not any("election_timeout" in member.assumed for member in facts.members.values()):
         return seconds
-    return await _by_least_ttl(members) if _may_break_members(run) else None
+    judges_leases = _is_external_etcd(facts) and "lease" in checks(run.workloads)
+    return await _by_least_ttl(members) if judges_leases or _may_break_members(run) else None
+
+
+def add_to_facts(facts: Facts, target: Target) -> bool:
+    """Tells the checks the timeout that an external etcd has given. Returns whether it did.
+
+    They may rely on it only if every voter was asked, and if every election will be seen.
+    """
+    found, seconds = examination_of(target), target._gauntlet_election_timeout
+    sees_all = found.has_distinct_members and len(found.given) >= len(found.voters) and not found.hides_status
+    if not (seconds and sees_all and _is_external_etcd(facts)):
+        return False
+    for name, member in facts.members.items():
+        facts.members[name] = replace(member, election_timeout=int(1000 * seconds))
+    return True
+
+
+def _is_external_etcd(facts: Facts) -> bool:
+    return not facts.managed and bool(facts.etcd_versions)
 
 
 def _may_break_members(run: PreparedRun) -> bool:
-    """Only then is the timeout worth a lease."""
     if not (run.has_faults and run.target.whole) or len(run.target.members) < 2:
         return False
     return not run.nemesis.has_schedule or any(

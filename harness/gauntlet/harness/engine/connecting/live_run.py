@@ -35,6 +35,8 @@ class LiveRun:
     stop: Stop
     stack: AsyncExitStack
     """Closes when the run leaves this cluster."""
+    until_recovery: AsyncExitStack
+    """Closes when the members have recovered from the load."""
     claim: Claim | None
     """The run's claim on an external cluster, unless that is disposable."""
     clock: RunClock

@@ -22,6 +22,7 @@ from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WA
 from gauntlet.harness.known_bugs.table import KEEPS_ABANDONED_KEY
 from gauntlet.harness.records.schema import EARLIER_SPEED, LEASE_EXPIRY
 from gauntlet.harness.settings.member_settings import read_settings
+from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import Avoided, Client, Stream, compare, put
 from gauntlet.workloads.recipes import ByService
@@ -147,7 +148,9 @@ class Services:
 
     @property
     def logged_in(self) -> bool:
-        return any(etcd.user for etcd in self.at.values())
+        """A client certificate can name the user too."""
+        comparison = examination_of(self._run.target).comparison
+        return any(etcd.user for etcd in self.at.values()) or bool(comparison and comparison.has_auth)
 
     def _notify_interval(self) -> float:
         """Returns the seconds between progress notifications, or 0 if they are unknown or too many.

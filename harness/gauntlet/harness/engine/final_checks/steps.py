@@ -3,29 +3,28 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
+from dataclasses import replace
 from typing import Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.traits import Trait
-from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.engine.connecting.facts import save_facts
 from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.final_checks.aftermath import (
-    HASH_SECONDS,
     READ_ATTEMPTS,
     Writer,
-    compare_hashes,
     final_reads,
     until_leases_end,
 )
-from gauntlet.harness.engine.final_checks.external_members import one_for_each_member
 from gauntlet.harness.engine.final_checks.space import Space
 from gauntlet.harness.engine.nemesis.base import Nemesis
-from gauntlet.harness.settings.terms import probe_key
-from gauntlet.harness.targets.base import examination_of
+from gauntlet.harness.records.schema import Examined
 from gauntlet.harness.targets.capabilities import PROCESS
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetError
+from gauntlet.harness.targets.examination.hashes import HASH_SECONDS, compare_hashes
+from gauntlet.harness.targets.examination.survey import Survey, surveyed
 from gauntlet.workloads.client import ALL
 
 SECOND_CHANCE: Final = 5.0  # seconds for the members to serve, where the nemesis has waited in vain
@@ -61,12 +60,23 @@ class FinalChecks:
     async def _recover(self) -> None:
         self._journal.phase("waiting until every member serves")
         began = self._live.clock.seconds()
-        seconds = SECOND_CHANCE if self._members.broke_off_unserved else deadlines_of(self._target).recovery
+        problems = (problem for status in self._live.members.statuses.values() for problem in status.errors)
+        is_corrupt = self._live.run.nemesis.has_outside_calls and any(
+            "CORRUPT" in problem for problem in problems
+        )
+        is_hopeless = self._members.broke_off_unserved or is_corrupt  # nobody disarms a test's alarm
+        seconds = SECOND_CHANCE if is_hopeless else deadlines_of(self._target).recovery
         try:
             await self._unless_stopped(self._target.wait_healthy(seconds))
         except TargetError as error:
             self._journal.note_no_recovery(error)
         self._members.recovery_seconds = round(self._live.clock.seconds() - began, 3)
+        await self._live.until_recovery.aclose()
+        self._load.end_ns = self._live.recorder.present()
+        if departed := self._target._gauntlet_departed.intersection(self._target.members):
+            for name in departed:
+                del self._target.members[name]
+            await self._live.follow_members()
 
     async def _stop_application(self) -> None:
         """This follows the recovery, so that the application can shut down on a healthy cluster."""
@@ -143,17 +153,29 @@ class FinalChecks:
         seconds = LOST_SECONDS if self._nemesis.members_have_caught_up else HASH_SECONDS
         if self._journal.found_down:
             seconds = 0.0
+        scope, others_compact = connections.scope, self._live.facts.others_compact
+        async with AsyncExitStack() as stack:
+            members = connections.direct
+            if not self._live.facts.managed:
+                tokens = {name: connection.token for name, connection in members.items()}
+                survey = await stack.enter_async_context(surveyed(target, tokens))
+                await self._examine_again(survey)
+                members = survey.one_for_each_member(members)
+            self._members.hashes = await compare_hashes(
+                members, seconds, None if target.whole else scope, scope, others_compact
+            )
 
-        async def connect_again(member: str) -> EtcdClient:
-            return connections.open(target.members[member].direct)
-
-        members = await one_for_each_member(
-            connections.direct, examination_of(target), connect_again, probe_key(self._plan.prefix)
-        )
-        scope = connections.scope
-        self._members.hashes = await compare_hashes(
-            members, seconds, None if target.whole else scope, scope, self._live.facts.others_compact
-        )
+    async def _examine_again(self, survey: Survey) -> None:
+        """The owner may have changed the members, and their releases."""
+        found, facts, examined = survey.found, self._live.facts, self._members.examined
+        await survey.compare(with_keys=False)
+        self._members.last_examination = found
+        if examined and not examined.partly and found.voters and not self._journal.found_down:
+            self._members.examined = Examined(len(found.given) or 1, len(found.voters))
+        told = {responder.version for endpoint in found.endpoints for responder in endpoint.responders}
+        if facts.etcd_versions and (new := told.difference(facts.etcd_versions, [""])):
+            versions = (*facts.etcd_versions, *sorted(new))
+            save_facts(self._journal.epochs.root, replace(facts, etcd_versions=versions), self._target)
 
     async def _try_to_free_space(self) -> None:
         """Only where the administrator has compacted, and nobody will need the history of the store."""

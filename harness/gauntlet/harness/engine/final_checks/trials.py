@@ -36,17 +36,19 @@ class Trials:
     members: MemberObserver
     clock: RunClock
 
+    def client_of(self, member: str, timeout: float | None = None) -> Client:
+        """Returns a client past the links that faults break, whose calls are no part of the load."""
+        client = self.clients.of(
+            self.connections.open(self.run.target.tested_endpoints[member]), member, timeout
+        )
+        self.load.hidden.append(client.number)
+        return client
+
     def connect(self, area: str) -> Services:
         """Returns the services of the present members, with their keys below `area`."""
-
-        def client_of(member: str, endpoint: str) -> Client:
-            client = self.clients.of(self.connections.open(endpoint), member, TRIAL_SECONDS)
-            self.load.hidden.append(client.number)
-            return client
-
         pairs = {
-            member: (client_of(member, endpoint), client_of(member, endpoint))
-            for member, endpoint in self.run.target.tested_endpoints.items()
+            member: (self.client_of(member, TRIAL_SECONDS), self.client_of(member, TRIAL_SECONDS))
+            for member in self.run.target.tested_endpoints
         }
         return Services(self.run, self.facts, self.load.usage, pairs, self.connections.store, area)
 

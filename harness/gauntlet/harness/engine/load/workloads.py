@@ -47,6 +47,7 @@ class Load:
         self.hidden: list[int] = []  # the harness's own, whose calls users' checks do not see
         self.tasks: list[asyncio.Task[None]] = []
         self.usage = Usage()
+        self.end_ns: int | None = None  # when the members had recovered from it
         self._only = frozenset(filter(None, plan.calls.split(",")))
         self.evidence = Evidence(self._only)
         self._mixed = plan.workload == MIXED  # which is one workload, whose clients need not all get a turn
@@ -96,7 +97,8 @@ class Load:
 
     async def follow_members(self) -> None:
         """Moves the clients of members that have left the cluster to the others."""
-        self._members[:] = self._run.target.members
+        target = self._run.target
+        self._members[:] = (name for name in target.members if name not in target._gauntlet_departed)
         await self._clients.move({*self._own, *self.probes}, self._members)
 
     def rest(self, resting: bool, but_beside: bool = False) -> None:
@@ -224,6 +226,7 @@ class Load:
             hidden,
             self.evidence.missing,
             ignored,
+            self.end_ns,
         )
 
 

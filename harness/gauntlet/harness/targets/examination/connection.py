@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import datetime
+import re
 import socket
 import ssl
-from contextlib import suppress
+from contextlib import closing, suppress
 from typing import Final
 
 from gauntlet.harness.records.examination import Problem, Severity
@@ -16,11 +17,15 @@ SECONDS: Final = 2.0  # for each step
 _GREETING: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes(
     (0, 0, 0, 4, 0, 0, 0, 0, 0)
 )  # with no settings
+# A SETTINGS frame with a frame size of 16 KiB, and nothing else but perhaps a limit of streams.
+_SETTINGS_OF_GO: Final = re.compile("000006040000000000000500004000|00000c0400000000000005000040000003")
 _TLS_ALERT: Final = b"\x15\x03"
 # OpenSSL's results of verifying a certificate.
 _NOT_YET_VALID, _EXPIRED = 9, 10
 _WRONG_NAME: Final = (62, 64)  # for a host name, and for an IP address
-_FROZEN: Final = "its process may be frozen, starting or overloaded: look at it and at its log"
+_FROZEN: Final = (
+    "its process may be frozen or overloaded, or it is starting and cannot reach its peers: see its log"
+)
 
 
 async def why_unreachable(address: str, tls: Tls | None) -> Problem | None:
@@ -39,6 +44,23 @@ async def why_unreachable(address: str, tls: Tls | None) -> Problem | None:
         return Problem(Severity.TEMPORARY, "accepts connections but does not respond", _FROZEN)
     finally:
         writer.transport.abort()
+
+
+async def is_served_by_go(address: str, tls: Tls | None) -> bool:
+    """Returns whether the server opens HTTP/2 as grpc-go does with etcd's options."""
+    host, _, port = address.rpartition(":")
+    context = tls.context() if tls else None
+    if context is not None:
+        context.set_alpn_protocols(["h2"])
+    try:
+        async with asyncio.timeout(2 * SECONDS):
+            reader, writer = await asyncio.open_connection(
+                host.strip("[]"), int(port), ssl=context, server_hostname=tls.server_name if tls else None
+            )
+            with closing(writer):
+                return bool(_SETTINGS_OF_GO.match((await _greet(reader, writer)).hex()))
+    except OSError:
+        return False
 
 
 def _of_tcp(error: Exception) -> Problem:

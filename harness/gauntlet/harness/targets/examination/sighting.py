@@ -23,9 +23,12 @@ from google.protobuf.message import Message
 if TYPE_CHECKING:
     from gauntlet.harness.client import EtcdClient
 
-ASK_SECONDS: Final = 3.0  # for a call, with its connection and its login
+ASK_SECONDS: Final = 3.0  # for a call, with its connection
 _ACTIVE_PEER: Final = re.compile(
     rb'^etcd_network_active_peers\{Local="([0-9a-f]+)",Remote="([0-9a-f]+)"\} 1(?:\.0)?$', re.M
+)
+_DENIAL: Final = re.compile(
+    "permission denied|user name is empty|authentication failed|user (name )?not found"
 )
 _OF_A_MEMBER: Final = "etcdserver: "
 
@@ -45,6 +48,11 @@ def is_disconnection(outcome: object) -> bool:
         and outcome.code is Code.UNAVAILABLE
         and not outcome.message.startswith(_OF_A_MEMBER)
     )
+
+
+def is_denial(outcome: object) -> bool:
+    """Returns whether a call was denied to its user. Some releases do not translate these errors."""
+    return isinstance(outcome, RpcError) and bool(_DENIAL.search(outcome.message))
 
 
 async def start_time(target: Target, endpoint: str) -> int:
@@ -171,22 +179,22 @@ async def _timed(call: Call, rpc: str, request: Message, seconds: float) -> tupl
 
 
 class Lookout(Session):
-    """A session that looks at members outside a run. It only reads, and only the probe key."""
+    """A session that looks at members outside a run. It only reads, and of the keys only the probe key."""
 
     def __init__(self, target: Target) -> None:
         super().__init__(target)
         self.by_endpoint = dict(zip(target.direct_endpoints, self.clients, strict=True))
-        self._key = probe_key(target.options.prefix)
+        self.key = probe_key(target.options.prefix)
 
     async def look(self, client: EtcdClient, seconds: float = ASK_SECONDS) -> Sighting:
-        return await sight(partial(self.call_within, client), self._key, seconds)
+        return await sight(partial(self.call_within, client), self.key, seconds)
 
     async def list_members(self, client: EtcdClient) -> list[ListedMember]:
         return await listed_members(partial(self.call_within, client))
 
     async def call_within(self, client: EtcdClient, rpc: str, request: Message, seconds: float) -> Any:
+        """A login gets more time, because its password may be costly."""
         try:
-            async with asyncio.timeout(seconds):
-                return await self.call_at(client, rpc, request)
+            return await self.call_at(client, rpc, request, seconds)
         except TimeoutError:
             raise RpcError(Code.DEADLINE_EXCEEDED, f"no response within {seconds:.0f} s") from None

@@ -8,7 +8,7 @@ from typing import Final
 from gauntlet.harness.records.examination import Examination, Severity, in_a_line
 from gauntlet.harness.targets.base import NotServing, Target, TargetError
 from gauntlet.harness.targets.examination import table
-from gauntlet.harness.targets.examination.survey import examine
+from gauntlet.harness.targets.examination.survey import surveyed
 from gauntlet.harness.tools.undo import needing_repair
 
 QUIET_SECONDS: Final = 2.0  # of waiting, before the user is told why
@@ -16,7 +16,7 @@ _PAUSE: Final = 0.2
 
 
 async def examine_until_serving(target: Target) -> Examination:
-    """Returns the examination once every endpoint serves, and has the target say its table.
+    """Returns the examination once every endpoint serves, with its comparison. The target says its table.
 
     Raises TargetError at once for a problem that waiting cannot solve. A member that is down may be starting,
     so NotServing comes only after the target's `start_timeout`.
@@ -24,12 +24,17 @@ async def examine_until_serving(target: Target) -> Examination:
     now, say = asyncio.get_running_loop().time, target.options.say
     began, timeout, shown = now(), target.options.start_timeout, False
     while True:
-        found = await examine(target)
-        fatal, temporary = found.problems_of(Severity.FATAL), found.problems_of(Severity.TEMPORARY)
+        async with surveyed(target) as survey:
+            found = survey.found
+            fatal, temporary = found.problems_of(Severity.FATAL), found.problems_of(Severity.TEMPORARY)
+            if not (fatal or temporary):
+                await survey.compare()
         is_late = now() - began >= timeout
         if fatal or not temporary or (not shown and (is_late or now() - began >= QUIET_SECONDS)):
             for line in table.lines(found):
                 say(line)
+            if found.comparison and found.differences:
+                say(f"warning: the members disagree: {found.comparison.causes}")
             if temporary and not (fatal or is_late):
                 say(f"waiting up to {timeout:.0f} s: {await _causes(target, found)}")
             shown = True

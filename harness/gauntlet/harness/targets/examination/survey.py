@@ -1,21 +1,23 @@
 """Examines an external cluster through the addresses that the user gave, and through no others.
 
 Each endpoint gets several connections, because a load balancer leads them to different members. Then every
-member that was reached is read a few more times, which gives its latency and shows one that stays behind.
+member that was reached is read a few more times, which gives its latency. The same connections then
+serve to compare the members (comparison.py).
 """
 
 from __future__ import annotations
 
 import asyncio
-import re
-from collections.abc import Iterator, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.records.examination import (
+    STATUS_DENIED,
     Endpoint,
     Examination,
     ListedMember,
@@ -23,14 +25,19 @@ from gauntlet.harness.records.examination import (
     Responder,
     Severity,
 )
+from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets.base import Member, Target
+from gauntlet.harness.targets.examination.comparison import compare_keys, compare_state
 from gauntlet.harness.targets.examination.connection import why_unreachable
-from gauntlet.harness.targets.examination.sighting import Lookout, Sighting, unconnected
+from gauntlet.harness.targets.examination.sighting import Lookout, Sighting, is_denial, unconnected
+from gauntlet.harness.targets.examination.state import ALARM, StateReader
+from gauntlet.harness.targets.examination.storage import add_metrics, storage_problems
+from gauntlet.harness.targets.metrics import metrics_if_any
 
 CONNECTIONS: Final = 8  # to each endpoint; a balancer that draws among three then hides once in 2,000 times
 ROUNDS: Final = 2  # of reads after the first
 NO_SPACE_REMEDY: Final = "compact, defragment every member, and then run `etcdctl alarm disarm`"
-_ALARM: Final = re.compile(r"memberID:\s*(\d+)\s+alarm:\s*(\w+)")  # as `Status` reports one
+IS_A_LEARNER: Final = "is a learner, which serves no clients"
 _LEARNER: Final = "rpc not supported for learner"
 
 
@@ -51,40 +58,106 @@ class _Contact:
     def member_id(self) -> int:
         return self.first.header.member_id
 
-    @property
-    def revisions(self) -> list[int]:
-        """The revision that the linearizable read returned in each round, or 0 where that read failed."""
-        reads = (sighting.read for sighting in self.sightings)
-        return [0 if isinstance(read, RpcError) else read.header.revision for read in reads]
-
 
 async def examine(target: Target) -> Examination:
-    """Returns what is behind the target's endpoints now. That takes some round trips, or up to about five
-    seconds if one does not respond."""
+    """Returns what is behind the target's endpoints now, without comparing the members."""
+    async with surveyed(target) as survey:
+        return survey.found
+
+
+@asynccontextmanager
+async def surveyed(target: Target, tokens: Mapping[str, str | None] | None = None) -> AsyncIterator[Survey]:
+    """Looks at the endpoints, which takes some round trips, or about five seconds if one does not respond.
+
+    `tokens` are by endpoint, for a run that has turned authentication on itself.
+    """
     async with aclosing(Lookout(target)) as lookout:
+        for name, client in lookout.by_endpoint.items():
+            client.token = (tokens or {}).get(name)
         by_endpoint = await asyncio.gather(*(_connect(lookout, name) for name in target.members))
         contacts = [contact for contacts in by_endpoint for contact in _one_for_each_member(contacts)]
-        serving = [contact for contact in contacts if contact.first.serves]
         failures, _ = await asyncio.gather(
             asyncio.gather(*map(_why_not_serving, target.members.values(), by_endpoint)),
-            _read_again(lookout, serving),
+            _read_again(lookout, contacts),
         )
-    found = Examination(
-        [_endpoint(member, contacts) for member in target.members.values()],
-        list({member.id: member for contact in serving for member in contact.members}.values()),
-        _alarms(contacts),
-    )
-    found.problems = list(_several_clusters(found, serving))
-    found.is_split = bool(found.problems)
-    found.problems += [
-        *_of_alarms(found),
-        *_with_their_endpoints(found, failures),
-        *_same_member_twice(found),
-    ]
-    if not found.problems_of(Severity.FATAL):
-        found.problems += _members_behind(found, serving)
-        found.problems += await _missing_elsewhere(found, target)
-    return found
+        serving = [contact for contact in contacts if contact.first.serves]
+        found = Examination(
+            [_endpoint(member, contacts) for member in target.members.values()],
+            list(
+                {member.id: member for contact in serving or contacts for member in contact.members}.values()
+            ),
+            _alarms(contacts),
+        )
+        found.problems = list(_several_clusters(found, serving))
+        found.is_split = bool(found.problems)
+        found.problems += [
+            *_of_alarms(found),
+            *_with_their_endpoints(found, failures),
+            *_same_member_twice(found),
+        ]
+        if found.hides_status:
+            remedy = "a fault that aims at the leader needs that role, or a later release"
+            found.problems.append(Problem(Severity.WARNING, STATUS_DENIED, remedy))
+        if not found.problems_of(Severity.FATAL):
+            found.problems += await _missing_elsewhere(found, target)
+        found.problems += await _of_storage(found, target)
+        yield Survey(found, lookout, serving)
+
+
+class Survey:
+    """An examination whose connections are still open."""
+
+    def __init__(self, found: Examination, lookout: Lookout, serving: Sequence[_Contact]) -> None:
+        self.found, self._lookout = found, lookout
+        self._contacts = list({contact.member_id: contact for contact in reversed(serving)}.values())[::-1]
+
+    async def compare(self, with_keys: bool = True) -> None:
+        """Compares the members that serve, and adds the result to the examination."""
+        found, lookout, readers = self.found, self._lookout, {}
+        names = [found.name_of(contact.member_id) for contact in self._contacts]
+        for name, contact in zip(names, self._contacts, strict=True):
+            label = name if names.count(name) == 1 else f"{name} ({contact.member_id:x})"
+            call = partial(lookout.call_within, contact.client)
+            reader = StateReader(label, contact.member_id, call, lookout.key, _has_auth_status(found))
+            readers[reader] = contact.client
+        found.comparison = await compare_state(list(readers))
+        if with_keys and len(readers) > 1:
+            size = max(contact.first.known_status.dbSizeInUse for contact in self._contacts)
+            await compare_keys(found.comparison, readers, size)
+
+    def one_for_each_member(self, clients: Mapping[str, EtcdClient]) -> dict[str, EtcdClient]:
+        """Returns these clients of the endpoints, with one that leads to several members replaced by those.
+
+        They get names such as `cp2 behind m1`.
+        """
+        found = self.found
+        members = {
+            name: client for name, client in clients.items() if not found.endpoint(name).leads_to_several
+        }
+        for contact in self._contacts:
+            if contact.endpoint not in members and contact.member_id not in found.given:
+                members[f"{found.name_of(contact.member_id)} behind {contact.endpoint}"] = contact.client
+        return members or dict(clients)
+
+
+def _has_auth_status(found: Examination) -> bool:
+    """Returns whether no member can be of 3.4. Members differ by one minor release at the most."""
+    responders = [responder for endpoint in found.endpoints for responder in endpoint.responders]
+    releases = {responder.id: (Version.find(responder.version) or ())[:2] for responder in responders}
+    if any(release >= (3, 6) for release in releases.values()):
+        return True
+    return bool(found.members) and all(releases.get(member.id) == (3, 5) for member in found.members)
+
+
+async def _of_storage(found: Examination, target: Target) -> list[Problem]:
+    """Behind a load balancer, a page of metrics may be any member's."""
+    single = [endpoint for endpoint in found.endpoints if len(endpoint.responders) == 1]
+    pages = await asyncio.gather(*(metrics_if_any(target.members[endpoint.name]) for endpoint in single))
+    slow = []
+    for endpoint, metrics in zip(single, pages, strict=True):
+        if add_metrics(endpoint.responders[0], metrics):
+            slow.append(endpoint.responders[0])
+    return list(storage_problems(found, slow))
 
 
 async def _connect(lookout: Lookout, endpoint: str) -> list[_Contact]:
@@ -94,8 +167,14 @@ async def _connect(lookout: Lookout, endpoint: str) -> list[_Contact]:
     first = await contact(lookout.by_endpoint[endpoint])
     if not first.first.serves:
         return [first]
-    others = (contact(lookout.connect_again(first.client)) for _ in range(CONNECTIONS - 1))
-    return [first, *await asyncio.gather(*others)]
+
+    async def more(count: int) -> list[_Contact]:
+        return await asyncio.gather(*(contact(lookout.connect_again(first.client)) for _ in range(count)))
+
+    contacts = [first, *await more(CONNECTIONS - 1)]
+    if len(_one_for_each_member(contacts)) > 1:  # so that no member behind the balancer is missed
+        contacts += await more(2 * CONNECTIONS)
+    return contacts
 
 
 def _one_for_each_member(contacts: Sequence[_Contact]) -> list[_Contact]:
@@ -117,7 +196,7 @@ async def _read_again(lookout: Lookout, contacts: Sequence[_Contact]) -> None:
 
     await asyncio.gather(*map(list_members, contacts))
     for _ in range(ROUNDS):
-        await asyncio.gather(*map(look, contacts))
+        await asyncio.gather(*(look(contact) for contact in contacts if contact.first.serves))
 
 
 def _endpoint(member: Member, contacts: Sequence[_Contact]) -> Endpoint:
@@ -132,6 +211,9 @@ def _endpoint(member: Member, contacts: Sequence[_Contact]) -> Endpoint:
         status = sighting.known_status
         if known := responders.get((status.header.cluster_id, status.header.member_id)):
             known.version, known.leads, known.learner = status.version, sighting.leads, status.isLearner
+            known.size_bytes, known.quota_bytes = status.dbSize, status.dbSizeQuota
+        elif known := responders.get((sighting.header.cluster_id, sighting.header.member_id)):
+            known.hides_status = is_denial(sighting.status)
     endpoint = Endpoint(member.name, member.direct, list(responders.values()))
     for contact in (contact for contact in own if contact.first.serves):
         round_trip = min(sighting.local_read_seconds for sighting in contact.sightings)
@@ -145,8 +227,8 @@ def _endpoint(member: Member, contacts: Sequence[_Contact]) -> Endpoint:
 def _alarms(contacts: Sequence[_Contact]) -> dict[int, list[str]]:
     errors = (error for contact in contacts for error in contact.first.known_status.errors)
     alarms: dict[int, list[str]] = {}
-    for member_id, alarm in sorted({found for error in errors for found in _ALARM.findall(error)}):
-        alarms.setdefault(int(member_id), []).append(alarm)
+    for member_id, alarm in sorted({found for error in errors for found in ALARM.findall(error)}):
+        alarms.setdefault(int(member_id or 0), []).append(alarm)
     return alarms
 
 
@@ -162,7 +244,7 @@ async def _why_not_serving(member: Member, contacts: Sequence[_Contact]) -> Prob
         cause = f"served only {len(contacts) - len(failed)} of {len(contacts)} connections ({error})"
         return Problem(Severity.WARNING, cause, "if it is a load balancer, check each member behind it")
     if sighting.known_status.isLearner or _LEARNER in error:
-        return Problem(Severity.FATAL, "is a learner, which serves no clients", "promote it, or leave it out")
+        return Problem(Severity.FATAL, IS_A_LEARNER, "promote it, or leave it out")
     if sighting.has_no_leader:
         remedy = "the cluster has lost its quorum, or this member cannot reach the others' peer URLs"
         return Problem(Severity.TEMPORARY, "has no leader", remedy)
@@ -175,13 +257,29 @@ def _with_their_endpoints(found: Examination, failures: Sequence[Problem | None]
     """Endpoints with the same problem share one sentence."""
     alike: dict[Problem, list[Endpoint]] = {}
     for endpoint, failure in zip(found.endpoints, failures, strict=True):
-        if failure is not None:
+        if failure is None:
+            continue
+        if failure.severity is Severity.TEMPORARY and _is_no_member(found, endpoint):
+            names = ", ".join(sorted(found.name_of(member.id) for member in found.members))
+            cause = f"is no member: the cluster has a quorum, and lists only {names}"
+            alike.setdefault(Problem(failure.severity, cause, "leave its address out"), []).append(endpoint)
+        else:
             alike.setdefault(failure, []).append(endpoint)
     for failure, (first, *others) in alike.items():
         cause = f"{first.name} at {first.address} {failure.cause}"
         if others:
             cause += f" (likewise {', '.join(endpoint.name for endpoint in others)})"
         yield Problem(failure.severity, cause, failure.remedy)
+
+
+def _is_no_member(found: Examination, endpoint: Endpoint) -> bool:
+    """Returns whether every member that the cluster lists serves at another endpoint."""
+    others = {other.member_id for other in found.endpoints if other.serves}
+    return (
+        bool(found.members)
+        and endpoint.member_id not in others
+        and all(member.id in others for member in found.members)
+    )
 
 
 def _several_clusters(found: Examination, contacts: Sequence[_Contact]) -> Iterator[Problem]:
@@ -226,23 +324,6 @@ def _same_member_twice(found: Examination) -> Iterator[Problem]:
         if endpoint.member_id and first.setdefault(endpoint.member_id, endpoint.name) != endpoint.name:
             both, name = f"{first[endpoint.member_id]} and {endpoint.name}", found.name_of(endpoint.member_id)
             yield Problem(Severity.WARNING, f"{both} are the same member, {name}", "give each member once")
-
-
-def _members_behind(found: Examination, contacts: Sequence[_Contact]) -> Iterator[Problem]:
-    """A linearizable read has at least the revision of every read that ended before it began."""
-    reached = [max(revisions) for revisions in zip(*(contact.revisions for contact in contacts), strict=True)]
-    behind = {
-        contact.member_id: contact.revisions[-1]
-        for contact in contacts
-        if all(0 < own < earlier for own, earlier in zip(contact.revisions[1:], reached, strict=False))
-    }
-    for member_id, revision in behind.items():
-        yield Problem(
-            Severity.WARNING,
-            f"before the load, {found.name_of(member_id)} stayed at revision {revision} when another member"
-            f" had {reached[-2]}: its data has diverged, as after a restore from an older snapshot",
-            "replace that member, or restore all from one snapshot",
-        )
 
 
 async def _missing_elsewhere(found: Examination, target: Target) -> list[Problem]:

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from gauntlet.harness.errors import printable
+from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.records.examination import Endpoint, Examination, Responder, Severity
+from gauntlet.harness.settings.terms import MIB
 
-HEADINGS: Final = ("endpoint", "member", "role", "version", "revision", "latency")
+HEADINGS: Final = ("endpoint", "member", "role", "version", "revision", "latency", "size/quota", "sync")
 
 
 def rows(found: Examination) -> list[list[str]]:
@@ -18,7 +19,7 @@ def rows(found: Examination) -> list[list[str]]:
     for member in found.members:
         if member.id not in found.reached and has_all_endpoints:
             role = "learner" if member.learner else "voter"
-            table.append(["not given", found.name_of(member.id), role, "", "", ""])
+            table.append(["not given", found.name_of(member.id), role, "", "", "", "", ""])
     return table
 
 
@@ -26,12 +27,45 @@ def _rows_of(endpoint: Endpoint, found: Examination) -> Iterator[list[str]]:
     place = f"{endpoint.name} {endpoint.address}"
     latency = f"{endpoint.latency_ms:.0f} ms" if endpoint.serves else "does not serve"
     if not endpoint.responders:
-        yield [place, "?", "", "", "", latency]
+        yield [place, "?", "", "", "", latency, "", ""]
     for responder in endpoint.responders:
         name = found.name_of(responder.id) if responder.id else "?"
         role = ", ".join([_role(responder), *found.alarms.get(responder.id, ())])
-        yield [place, name, role, responder.version, str(responder.revision or ""), latency]
+        sync = f"{responder.sync_ms:.0f} ms" if responder.sync_ms else ""
+        yield [
+            place,
+            name,
+            role,
+            responder.version,
+            str(responder.revision or ""),
+            latency,
+            _space(responder),
+            sync,
+        ]
         place, latency = "   or", ""
+
+
+def _space(responder: Responder) -> str:
+    if not responder.size_bytes:
+        return ""
+    quota = f"{responder.quota_bytes / MIB:.0f}" if responder.quota_bytes > 0 else "?"
+    return f"{responder.size_bytes / MIB:.0f}/{quota} MiB"
+
+
+def margin(found: Examination) -> str:
+    """Returns a sentence about how many members the cluster can lose, or nothing if it does not list them."""
+    if not found.voters:
+        return ""
+    serving, voters = len(found.serving_voters), len(found.voters)
+    if found.can_lose is None:
+        return f"no endpoint has a quorum, which takes {voters // 2 + 1} of {counted(voters, 'voter')}"
+    spare = found.can_lose or "none"
+    unseen = voters - serving - sum(not endpoint.serves for endpoint in found.endpoints)
+    if unseen > 0:
+        return (
+            f"{serving} of {voters} voters seen serving: the cluster can lose {spare}, as far as that shows"
+        )
+    return f"{serving} of {counted(voters, 'voter')} serving: the cluster can lose {spare}"
 
 
 def _role(responder: Responder) -> str:
@@ -47,6 +81,7 @@ def lines(found: Examination) -> list[str]:
     table = [list(HEADINGS), *([printable(cell) for cell in row] for row in rows(found))]
     widths = [max(map(len, column)) for column in zip(*table, strict=True)]
     printed = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in table]
+    printed += filter(None, [margin(found)])
     printed += (printable(f"warning: {problem}") for problem in found.problems_of(Severity.WARNING))
     if offer := advertised(found):
         printed.append(printable(offer))

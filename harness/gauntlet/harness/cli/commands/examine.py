@@ -1,0 +1,54 @@
+"""`gauntlet examine`."""
+
+from __future__ import annotations
+
+from itertools import groupby
+
+import click
+from gauntlet.harness.cli import settings
+from gauntlet.harness.cli.external import attach_to
+from gauntlet.harness.cli.help import command
+from gauntlet.harness.cli.options import cluster, plan_options, result_as_json
+from gauntlet.harness.cli.terminal.as_json import print_json
+from gauntlet.harness.errors import printable
+
+
+@command()
+@cluster("--target", metavar="TARGET", help="The cluster, as endpoints:HOST:PORT,...")
+@plan_options("credentials", "prefix")
+@result_as_json
+@settings.no_config(reads_all=True)
+def examine(as_json: bool, **values: str) -> int:
+    """Compare the members of a running cluster, without writing.
+
+    It compares their keys, leases, member lists, alarms, users and roles. It also says how many members the
+    cluster can lose, and lists the grave known bugs of its release.
+
+    The exit code is 0 if the members agree, 1 if they differ, 2 if some could not be compared, and 3 if none
+    could be reached.
+    """
+    from gauntlet.checkers.verdict import EXIT_CODES
+    from gauntlet.harness.analysis.examination import examine_alone, grave_bugs, verdict_of
+    from gauntlet.harness.targets.examination import table
+    from gauntlet.harness.tools.tasks import run_until_interrupted
+    from msgspec import to_builtins
+
+    found, versions = run_until_interrupted(examine_alone(attach_to("examine", values)))
+    verdict, sentence = verdict_of(found)
+    headline, bugs = f"{verdict.upper()}: {sentence}", grave_bugs(versions)
+    if as_json:
+        outcome = {"verdict": verdict.value, "exit_code": EXIT_CODES[verdict], "headline": headline}
+        of_releases = {"etcd_versions": versions, "known_bugs": [bug._asdict() for bug in bugs]}
+        print_json({**outcome, "can_lose": found.can_lose, **of_releases, **to_builtins(found)})
+        return EXIT_CODES[verdict]
+    lines = table.lines(found)
+    if not versions:
+        lines.append("the store is not identified as etcd, so no known bugs are listed")
+    for version, own in groupby(bugs, lambda bug: bug.version):
+        lines.append(f"grave known bugs of etcd {version}:")
+        for bug in own:
+            fix = f"fixed in {bug.fixed_in}" if bug.fixed_in else "not fixed yet"
+            number = "" if " " in bug.reference else f"{bug.reference}, "
+            lines.append(f"  {bug.title} ({number}{fix})")
+    click.echo("\n".join(map(printable, [*lines, headline])))
+    return EXIT_CODES[verdict]

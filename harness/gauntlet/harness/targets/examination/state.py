@@ -1,0 +1,160 @@
+"""Reads the replicated state of one member, apart from its keys, and changes none of it.
+
+Each kind of state is a table of items. It may hold the names of users, so it stays in memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Collection, Hashable
+from typing import Any, Final, Self
+
+from gauntlet.api import errors
+from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.records.examination import State
+from gauntlet.harness.targets.examination.sighting import Call, is_denial
+from gauntlet.harness.targets.foreign import not_offered
+from gauntlet.workloads.workload import together
+from google.protobuf.message import Message
+
+Items = dict[Any, Hashable]
+
+MOST_DETAILED: Final = (
+    100  # users, and as many roles, whose rights are read; each is an entry of the Raft log
+)
+DENIED: Final = "the user needs the role root"
+ONLY_NAMES: Final = f"beyond the first {MOST_DETAILED}, only by their names"
+RIGHTS: Final = "rights"  # with a name, the item that has the roles of a user or the permissions of a role
+ENABLED, ADMITS = "enabled", "admits"  # the items of authentication
+ALARM: Final = re.compile(r"(?:memberID:\s*(\d+)\s+)?alarm:\s*(\w+)")  # as `Status` reports one
+_SECONDS: Final = 5.0
+_ATTEMPTS: Final = 3
+_AT_ONCE: Final = 20  # requests
+_GONE: Final = (errors.USER_NOT_FOUND, errors.ROLE_NOT_FOUND)
+
+
+class Unreadable(Exception):
+    """Its text says why. `is_failure` is false if the member lacks the call, or denies it."""
+
+    def __init__(self, reason: str, is_failure: bool = False) -> None:
+        super().__init__(reason)
+        self.is_failure = is_failure
+
+    @classmethod
+    def of(cls, member: str, error: RpcError) -> Self:
+        if not_offered(error):
+            return cls("the store does not offer that")
+        if is_denial(error):
+            return cls(DENIED)
+        return cls(f"{member} failed: {error.message}", is_failure=True)
+
+
+class StateReader:
+    """`key` is one that may be read. `has_auth_status` is false if the cluster may have a member of 3.4,
+    which would panic as it applied that request."""
+
+    def __init__(self, name: str, member_id: int, call: Call, key: bytes, has_auth_status: bool) -> None:
+        self.name, self.member_id = name, member_id
+        self._call, self._key, self._has_auth_status = call, key, has_auth_status
+        self._turns = asyncio.Semaphore(_AT_ONCE)
+
+    async def read(self, state: State, suspects: Collection[Any] | None = None) -> Items:
+        """Returns items that are no older than this call. With `suspects`, it may leave the others out."""
+        match state:
+            case State.USERS | State.ROLES:
+                return await self._rights(state, suspects)
+            case State.AUTH_REVISION:
+                return {state: (await self._auth_status()).authRevision}
+            case State.AUTHENTICATION:
+                return await self._authentication()
+        revision = await self._catch_up()  # the rest does not go through the log
+        match state:
+            case State.REVISION:
+                return {state: revision or (await self._status()).header.revision}
+            case State.LEASES:
+                leases = (await self._ask("Lease/LeaseLeases", pb.LeaseLeasesRequest())).leases
+                return dict.fromkeys((lease.ID for lease in leases), True)
+            case State.ALARMS:  # the call Alarm can keep etcd 3.5.4 from starting again (etcd#14429)
+                return dict.fromkeys(ALARM.findall(" ".join((await self._status()).errors)), True)
+        members = (await self._ask("Cluster/MemberList", pb.MemberListRequest())).members
+        return {member.ID: _describe(member) for member in members}
+
+    async def can_read_at(self, revision: int) -> bool:
+        try:
+            await self._ask("KV/Range", pb.RangeRequest(key=self._key, revision=revision))
+        except Unreadable:
+            return False
+        return True
+
+    async def _catch_up(self) -> int:
+        """Returns the revision of a linearizable read, or 0 if that is denied. etcd denies it only after it
+        has caught up."""
+        try:
+            return int((await self._ask("KV/Range", pb.RangeRequest(key=self._key))).header.revision)
+        except Unreadable as error:
+            if str(error) != DENIED:
+                raise
+            return 0
+
+    async def _status(self) -> Any:
+        return await self._ask("Maintenance/Status", pb.StatusRequest())
+
+    async def _auth_status(self) -> Any:
+        if not self._has_auth_status:
+            raise Unreadable("every member has to run 3.5 or later")
+        return await self._ask("Auth/AuthStatus", pb.AuthStatusRequest())
+
+    async def _authentication(self) -> Items:
+        """Only a member with authentication on denies its status."""
+        items: Items = {ADMITS: bool(await self._catch_up())}
+        try:
+            items[ENABLED] = (await self._auth_status()).enabled
+        except Unreadable as error:
+            if error.is_failure:
+                raise
+            items[ENABLED] = str(error) == DENIED
+        return items
+
+    async def _rights(self, state: State, suspects: Collection[Any] | None) -> Items:
+        if state is State.USERS:
+            names = (await self._ask("Auth/UserList", pb.AuthUserListRequest())).users
+        else:
+            names = (await self._ask("Auth/RoleList", pb.AuthRoleListRequest())).roles
+        items: Items = dict.fromkeys(names, True)
+
+        async def add_rights(name: str) -> None:
+            if state is State.USERS:
+                if user := await self._ask("Auth/UserGet", pb.AuthUserGetRequest(name=name)):
+                    items[RIGHTS, name] = frozenset(user.roles)
+            elif role := await self._ask("Auth/RoleGet", pb.AuthRoleGetRequest(role=name)):
+                items[RIGHTS, name] = frozenset(
+                    (perm.permType, perm.key, perm.range_end) for perm in role.perm
+                )
+
+        wanted = sorted(name for name in names if suspects is None or (RIGHTS, name) in suspects)
+        await together(map(add_rights, wanted[:MOST_DETAILED]))
+        return items
+
+    async def _ask(self, rpc: str, request: Message, attempts: int = _ATTEMPTS) -> Any:
+        """Returns the response, or None for a user or a role that is gone."""
+        try:
+            async with self._turns:
+                response = await self._call(rpc, request, _SECONDS)
+        except RpcError as error:
+            if error in _GONE and rpc.endswith("Get"):
+                return None
+            reason = Unreadable.of(self.name, error)
+            if reason.is_failure and attempts > 1:
+                return await self._ask(rpc, request, attempts - 1)
+            raise reason from error
+        if response.header.member_id not in (0, self.member_id):
+            raise Unreadable("a load balancer sends each call to another member")
+        return response
+
+
+def _describe(member: pb.Member) -> str:
+    role = "learner" if member.isLearner else "voter"
+    urls = sorted(member.peerURLs) + sorted(member.clientURLs)
+    return f"the {role} {member.name or 'without a name'} at {' '.join(urls)}"[:300]
