@@ -94,6 +94,8 @@ class ScenarioClients(NamedTuple):
     own: Collection[Hashable]
     unnamed: str
     """The name of the test's process. It may hold any number of client libraries."""
+    has_a_restore: bool
+    """Whether the history is only what came before a restore, or after one."""
 
 
 @dataclass(slots=True)

@@ -12,7 +12,9 @@ from pathlib import Path
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.targets.base import (
+    NEW_SETTINGS,
     RESTORED,
+    START_OVER,
     DiskCounts,
     Member,
     TargetError,
@@ -150,10 +152,12 @@ class SimulatedProcess(JoiningProcess, ConfigurableProcess):
     @contextmanager
     def may_refuse_to_start(self) -> Iterator[None]:
         self.excused = True
+        self.simulated.log.write(f"{NEW_SETTINGS}\n")
         try:
             yield
         finally:
             self.simulated.ended, self.excused = None, False
+            self.simulated.log.write(f"{START_OVER}\n")
 
     async def pause(self) -> None:
         self.simulated.pause()

@@ -103,3 +103,14 @@ def test_an_error_that_the_test_has_armed_by_hand_is_no_finding(running):
         running.call(running.target.members["m1"].failpoints.arm("defragOpenFileError", 'return("full")'))
         with pytest.raises(RpcError, match="full"):
             defragment(cluster)
+
+
+@pytest.mark.nightly
+@pytest.mark.gauntlet_expect("unknown")
+def test_an_error_at_a_point_that_takes_none_is_no_pass(running):
+    with (
+        pytest.raises(RunFailed, match="ignored the value"),
+        running.scenario() as cluster,
+        cluster.failpoint("m1", point=POINT, terms='return("full")'),
+    ):
+        defragment(cluster)

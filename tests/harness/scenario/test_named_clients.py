@@ -130,3 +130,22 @@ def test_a_gap_between_watches_counts_only_within_one_name(start, names, verdict
                     cluster.sleep(0.3)
             cluster.client().put("k", "missed")
     assert (cluster.result.verdict, len(cluster.result.record.notes)) == (verdict, notes)
+
+
+def test_an_unnamed_writer_beside_a_named_holder_is_said_to_be_unjudged(start):
+    with start(nodes=1).scenario(locks=LOCKS) as cluster:
+        acquire(holder := cluster.client(name="a"), 5)
+        holder.put("/room/x", "1")
+        cluster.client().put("/room/x", "2")
+    assert cluster.result.record.caveats[0].startswith(NOT_JUDGED)
+
+
+@pytest.mark.integration
+def test_a_lock_may_be_held_across_a_restore(start):
+    with start(nodes=1).scenario(locks=LOCKS) as cluster:
+        acquire(holder := cluster.client(name="a"), 5)
+        cluster.restore_snapshot(cluster.save_snapshot())
+        holder.put("/room/x", "1")
+        holder.delete("/locks/door")
+        acquire(cluster.client(name="b"), 5)
+    assert [result.verdict for result in cluster.results] == ["valid", "valid"]

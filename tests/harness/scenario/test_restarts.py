@@ -52,6 +52,8 @@ def test_the_checks_follow_other_flags(start):
         cluster.client().txn(success=writes)
         with pytest.raises(ScenarioError, match="no-such-flag"):
             cluster.restart_member("m1", flags=["--no-such-flag"])
+        with pytest.raises(ScenarioError, match="ended as it started"):
+            cluster.restart_member("m1", flags=["--auth-token=bogus"])
         cluster.restart_member("m1")
         cluster.restart_member("m1", flags=["--max-txn-ops=30"])
         with pytest.raises(RpcError, match="too many operations"):
@@ -100,3 +102,29 @@ def test_logs_and_metrics(start):
             cluster.metric("m1", "etcd_server_is_leader")
         cluster.restart_member("m1")
         assert cluster.log("m1").count("became leader") == 2
+
+
+def test_a_change_that_the_cluster_refuses_fails_in_seconds_and_spoils_nothing(start):
+    with start().scenario() as cluster:
+        cluster.stop_member("m3")
+        began = cluster.now()
+        with pytest.raises(ScenarioError, match=r"remove-member was refused: .*unhealthy"):
+            cluster.remove_member("m1")
+        assert cluster.now() - began < 25
+        cluster.restart_member("m3")
+    assert sorted(cluster.members) == ["m1", "m2", "m3"]
+
+
+def test_tokens_and_renewals_outlast_restarts_and_restores(start):
+    running = start(nodes=1, auth=True, flags=["--bcrypt-cost=4"])
+    with running.scenario() as cluster:
+        client = cluster.client()
+        client.put("k", "1", lease=client.grant(3, renew=True))
+        cluster.restart_member("m1")
+        cluster.restore_snapshot(cluster.save_snapshot())
+        cluster.sleep(6)
+        learner = cluster.add_member(learner=True)
+        assert cluster.client(learner).get("k", serializable=True) == "1"
+        cluster.stop_member(learner)
+    with running.scenario() as cluster:
+        cluster.promote_member(learner)

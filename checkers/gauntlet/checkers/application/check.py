@@ -62,6 +62,8 @@ def check_application(run: Run, tally: Tally) -> CheckResult:
     result = _result(run, tally, bool(guards), bool(unjudged))
     if unjudged and not tally.findings:
         result.details[NOT_JUDGED] = [_not_judged(guard) for guard in unjudged]
+    elif run.scenario and not result.exercised:
+        result.details[NOT_JUDGED] = [f"on one side of the restore, {result.summary}"]
     if run.end_ns < UNLIMITED:
         result.details[HOLDERS] = [
             each for lock in named.values() for each in lock.handed_on(run.end_revision)
@@ -129,7 +131,8 @@ def _result(run: Run, tally: Tally, declared: bool, has_unnamed_writers: bool) -
     if tally.unproven and not tally.findings:
         result.summary = "; ".join(dict.fromkeys(tally.unproven.values()))
         is_an_epoch = run.continued or run.end_ns < UNLIMITED
-        result.exercised = not (is_an_epoch and all(map(fencing.is_idle, tally.unproven.values())))
+        is_a_part = is_an_epoch or bool(run.scenario and run.scenario.has_a_restore)
+        result.exercised = not (is_a_part and all(map(fencing.is_idle, tally.unproven.values())))
     elif not tally.findings and not tally.known_bugs:
         result.verdict, result.summary = Verdict.VALID, f"no mistake found ({subject})"
     return result

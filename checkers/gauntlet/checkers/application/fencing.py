@@ -79,11 +79,11 @@ def unfenced_writes(
 def has_unnamed_writers(traffic: Traffic, locks: Locks, guard: Guard) -> bool:
     """Returns whether a test's process has written under the guard. One of its clients may then have written
     while another held the lock, and that does not show."""
-    if traffic.run.scenario is None:
+    if (scenario := traffic.run.scenario) is None:
         return False
     lock_keys = {key for lock in locks.values() for key in lock.keys}
     return any(
-        (process := traffic.process(author.client)) and traffic.is_unnamed(process)
+        author.client in scenario.own and traffic.is_unnamed(traffic.process(author.client))
         for revision, _, _ in _guarded_changes(traffic, guard, lock_keys)
         for author in traffic.authors[revision]
     )
@@ -145,6 +145,12 @@ class _Write:
             return "That is harmless for setup and cleanup. Otherwise take the lock first."
         if self.holder is not None and self.traffic.run.continued and not self.holder.owners:
             return "The lock was taken in an earlier epoch, so it may be the holder."
+        if (
+            self.holder is not None
+            and self.traffic.run.scenario
+            and self.holder.created <= self.traffic.store.first
+        ):
+            return "The lock was taken before a restore or in an earlier test, so it may be the holder."
         written = self.traffic.store.get(self.key, self.revision)
         if self.holder is not None and written is not None and written.lease == self.holder.lease:
             return "It wrote with the holder's lease, so it may act for the holder."

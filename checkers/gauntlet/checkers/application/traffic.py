@@ -36,9 +36,11 @@ class Traffic:
         is_a_helper = process is not None and process.name in (WRITER, VERIFIER) and not self.run.scenario
         return None if is_a_helper else process
 
-    def is_unnamed(self, process: Process) -> bool:
-        """Returns whether this is the process of a test, whose clients cannot be told apart."""
-        return self.run.scenario is not None and process.name == self.run.scenario.unnamed
+    def is_unnamed(self, process: Process | None) -> bool:
+        """Returns whether this stands for those clients of a test that cannot be told apart."""
+        return self.run.scenario is not None and (
+            process is None or process.name == self.run.scenario.unnamed
+        )
 
     def seen_ns(self, revision: int) -> int:
         """When any client first saw the store at this revision or a later one."""

@@ -24,10 +24,12 @@ from gauntlet.harness.analysis.votes import Votes
 from gauntlet.harness.targets.base import (
     DAMAGED,
     MENDED,
+    NEW_SETTINGS,
     OPERATION_FAILED,
     POWER_LOST,
     PROCESS_ENDED,
     RESTORED,
+    START_OVER,
 )
 from gauntlet.harness.targets.failpoints import PANIC
 from gauntlet.harness.targets.joining import with_rejections
@@ -119,10 +121,14 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
 def _without_refusals(lines: Iterable[str]) -> Iterator[str]:
     """etcd refuses damaged files by a fatal line or a panic. A traceback is a defect even then.
 
-    A process in which a trap has made a file operation fail may give up in the same way."""
+    A process in which a trap has made a file operation fail may give up in the same way, and so may one that
+    a test has given other settings."""
     has_failed = False
     for line, damaged in _with_damage(lines):
-        has_failed = OPERATION_FAILED in line or (has_failed and PROCESS_ENDED not in line)
+        if OPERATION_FAILED in line or NEW_SETTINGS in line:
+            has_failed = True
+        elif PROCESS_ENDED in line or START_OVER in line:
+            has_failed = False
         if has_failed and _BAD.search(line) and not _UNINTENDED.search(line):
             continue
         if not damaged or _TRACEBACK in line or not _BAD.search(line):

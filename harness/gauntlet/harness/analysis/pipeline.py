@@ -384,9 +384,8 @@ def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
 def scenario_clients(members: Members, run: Run) -> ScenarioClients | None:
     if (scenario := members.scenario) is None:
         return None
-    return ScenarioClients(
-        frozenset((*scenario.clients, *scenario.background, *run.processes)), scenario.unnamed
-    )
+    own = frozenset((*scenario.clients, *scenario.background, *map(int, scenario.of_faults), *run.processes))
+    return ScenarioClients(own, scenario.unnamed, scenario.follows_a_restore or scenario.ends_in_a_restore)
 
 
 def _endpoints_kept_their_members(run: Run) -> bool:

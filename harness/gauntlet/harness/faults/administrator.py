@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.faults.fault import FaultContext, Params
+from gauntlet.harness.faults.fault import FaultContext, Params, Refused
 from gauntlet.harness.targets.base import Member, NotServing
 
 if TYPE_CHECKING:
@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 SECONDS: Final = 40.0  # for a change: it takes a quorum, and one of members five seconds without a break
+REFUSED_SECONDS: Final = 10.0  # twice those five
 AGAIN: Final = 0.5  # seconds between two tries
 HASTY_AGAIN: Final = 0.02  # the same at first in a hasty procedure; it doubles with every try
 HASTY: Final = "hasty"  # the parameter of a procedure that haste.py describes
@@ -45,6 +46,8 @@ class Administrator:
         self._without = without
         self._clients: dict[str, Client] = {}
         self._turn = 0
+        self.lasting_refusals: Collection[RpcError] = ()
+        """`until_done` raises Refused for one of these, once it has tried for REFUSED_SECONDS."""
         self._hasty = self._moves_on = hasty
 
     @property
@@ -77,14 +80,17 @@ class Administrator:
     ) -> T:
         """Tries while it raises RpcError or NotYet, so it must bear being done twice. NotServing in the end,
         with the words of `otherwise`."""
-        deadline = asyncio.get_running_loop().time() + seconds
+        now = asyncio.get_running_loop().time
+        began = now()
         pause = HASTY_AGAIN if self._hasty else AGAIN
         self._moves_on = self._hasty
         while True:
             try:
                 return await change()
             except (RpcError, NotYet) as error:
-                if asyncio.get_running_loop().time() > deadline:
+                if error in self.lasting_refusals and now() > began + REFUSED_SECONDS:
+                    raise Refused(str(error)) from error
+                if now() > began + seconds:
                     raise NotServing(f"{otherwise}: {error}") from error
                 self._turn += 1  # clients may be cut off from one of them
                 self._moves_on = False

@@ -84,6 +84,7 @@ class ArmedPoint:
         self.member, self.process = member, member.process
         self.point, self.terms = point, Terms.parse(terms, point)
         self._hits: dict[int, int] = {}  # by process
+        self._log_start = member.log.stat().st_size if member.log and member.log.exists() else 0
         self._has_panicked = False
         self._last_hit = 0.0  # when it was noticed
 
@@ -125,6 +126,14 @@ class ArmedPoint:
         if self._has_panicked:
             self.process.armed_at_start.pop(self.point, None)
         return self.hits
+
+    def wanted_type(self) -> str:
+        """Returns the Go type that the point takes, if the member has logged that it was given another."""
+        if "return" not in self.terms.actions or self.member.log is None:
+            return ""
+        logged = self.member.log.read_bytes()[self._log_start :].decode(errors="replace")
+        found = re.search(rf'failpoint: "{re.escape(self.point)}" got .* but expected type "(.*)"', logged)
+        return found[1] if found else ""
 
     async def disarm(self) -> None:
         """Raises TargetError if the member runs and does not respond."""
@@ -228,6 +237,9 @@ class Failpoint(Fault):
         await self.hits()
         await self._disarm()
         for armed in self._armed:
+            if wanted := armed.wanted_type():
+                self.proof.append(f"{armed.point} ignored the value, because it takes a {wanted}")
+                return False
             self.proof.append(f"{armed.member.name} hit {armed.point} {counted(armed.hits, 'time')}")
             if armed.sleep_left <= WAKE_SECONDS:  # here, because healing cannot be cancelled
                 await asyncio.sleep(armed.sleep_left)

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.administrator import SECONDS, Administrator, NotYet
 from gauntlet.harness.faults.fault import FaultContext
 from gauntlet.harness.faults.process import until_it_serves
@@ -124,6 +125,10 @@ class Newcomer(_Change):
     async def add(self) -> int:
         """Gives the number of voters, once it is one. NotServing when that takes too long."""
         return await self._admin.until_done(self._add, f"{self.member.name} did not become a voter")
+
+    def give_up_on(self, *refusals: RpcError) -> None:
+        """Makes a change raise Refused, in seconds, if the cluster keeps refusing it like this."""
+        self._admin.lasting_refusals = refusals
 
     async def add_as_learner(self) -> None:
         """Returns once it has joined. NotServing when that takes too long."""

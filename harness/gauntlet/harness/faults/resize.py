@@ -6,9 +6,10 @@ started, and there is nothing to heal.
 
 from __future__ import annotations
 
+from gauntlet.api.errors import LEARNER_NOT_READY, MEMBER_NOT_ENOUGH_STARTED, UNHEALTHY, RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.admin import AdminFault
-from gauntlet.harness.faults.fault import MEMBERS, came_into_force
+from gauntlet.harness.faults.fault import MEMBERS, came_into_force, held_peer_links
 from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.targets.roster import admit, dismiss
 
@@ -59,16 +60,19 @@ class PromoteMember(Resize):
 
     async def start(self) -> None:
         await super().start()
-        await _admit(self, voters=await _newcomer(self).promote())
+        await _admit(self, voters=await _newcomer(self, LEARNER_NOT_READY).promote())
 
     def words(self) -> str:
         return f"{self.members[0]} promoted"
 
 
-def _newcomer(fault: Resize) -> Newcomer:
+def _newcomer(fault: Resize, *refusals: RpcError) -> Newcomer:
+    """`refusals` are further ones that another fault of the test makes last."""
     came_into_force(fault)
     newcomer = Newcomer(fault.target.spares[fault.members[0]], fault.context)
     newcomer.most_learners = len(fault.target.spares)  # the scenario has checked the cluster's limit
+    if fault.context.down or held_peer_links(fault.target):
+        newcomer.give_up_on(UNHEALTHY, MEMBER_NOT_ENOUGH_STARTED, *refusals)
     return newcomer
 
 
@@ -86,11 +90,10 @@ class RemoveMember(Resize):
         await super().start()
         (name,) = self.members
         self.target.check()  # once it is a spare, nobody would notice that it has crashed
-        came_into_force(self)
         if is_voter := name in self.target.members:
             dismiss(self.target, name)
         try:
-            await Newcomer(self.target.spares[name], self.context).remove()
+            await _newcomer(self).remove()
         except BaseException:
             if is_voter:
                 await admit(self.target, name)

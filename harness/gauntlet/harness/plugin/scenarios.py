@@ -34,6 +34,8 @@ def last_steps(directory: RunDirectory, is_for_verdict: bool) -> list[Step]:
     except RunDirectoryError:
         return []
     calls = [record["call_ns"] for record in contradicting(run)] if is_for_verdict else []
+    if calls:  # a finding about a watch may come after every call that it names
+        calls.append((run.explanation() or {}).get("at_ns") or 0)
     return steps_of(run, max(calls, default=None)) or steps_of(run)
 
 

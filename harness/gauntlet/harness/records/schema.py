@@ -329,6 +329,8 @@ class ScenarioRecord(Struct):
     of_faults: dict[str, str] = {}  # with the fault's name
     unnamed: str = ""  # the process that stands for all client libraries in the test's that have no name
     left_down: list[str] = []  # members that the test had stopped when it ended
+    follows_a_restore: bool = False
+    ends_in_a_restore: bool = False
     raised: str = ""  # the class of the exception that ended the test's block
     raised_ns: int = 0
     raised_under: list[str] = []  # the IDs of the faults in force then

@@ -33,6 +33,8 @@ def steps_of(run: RunFiles, until_ns: int | None = None) -> list[Step]:
     if (scenario := run.members.scenario) is None:
         return []
     steps = [*_faults(run, scenario), *_calls(run, scenario), *_watches(run, scenario)]
+    if scenario.follows_a_restore:
+        steps.append(Step(0, "the cluster was restored; the run before has the earlier steps"))
     if scenario.raised and (until_ns is None or scenario.raised_ns < until_ns):
         until_ns = scenario.raised_ns
         steps.append(Step(until_ns, f"the test raised {scenario.raised}"))
@@ -109,6 +111,8 @@ def _faults(run: RunFiles, scenario: ScenarioRecord) -> Iterator[Step]:
         member = _only_member(fault)
         if fault.evidence.refused:
             yield Step(fault.start_ns, f"{fault.name} was refused: {fault.evidence.refused}", member)
+        elif fault.name in _LASTING and fault.evidence.error:
+            yield Step(fault.end_ns or fault.start_ns, f"{fault.name} failed: {fault.evidence.error}", member)
         elif fault.name in _LASTING:
             yield Step(fault.end_ns or fault.start_ns, fault.words, member)
         else:
@@ -152,7 +156,7 @@ def _role(run: RunFiles, member: str, at_ns: int) -> str:
         is_stopped = fault.name in _STOPS or fault.params.get("rolling") is False
         if (is_killed or is_stopped) and fault.since_ns <= at_ns <= (fault.end_ns or run.end_ns):
             return "down"
-    changes = [fault.name for fault in own if fault.name in _LASTING]
+    changes = [fault.name for fault in own if fault.name in _LASTING and fault.evidence.took_effect]
     if changes[-1:] == [AddLearner.name()]:
         return "learner"
     if changes[-1:] == [RemoveMember.name()]:
@@ -183,7 +187,7 @@ def _shortened(words: str, room: int) -> str:
         return part if len(part) <= length else f"{part[: length - 3]}..."
 
     call, arrow, result = words.partition(" -> ")
-    call = cut(call, max(room // 2, room - len(arrow) - len(result)))
+    call = cut(call, max(2 * room // 3, room - len(arrow) - len(result)))
     return cut(call + arrow + result, room)
 
 

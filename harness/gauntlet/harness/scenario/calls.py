@@ -79,13 +79,26 @@ class Callers:
             identity, life = identity._replace(member=client.member), self._life_of(client.member)
             has_restarted = life != self._served_in.get(identity, self._first_lives.get(client.member))
             try:
+                await self._log_in_for_a_learner(client, identity)
                 result = await ask(client)
             except RpcError as error:
-                if not (has_restarted and error.message.endswith(INVALID_AUTH_TOKEN.message)):
+                if not (
+                    has_restarted
+                    and error.message.endswith(INVALID_AUTH_TOKEN.message.removeprefix("etcdserver"))
+                ):
                     raise
+                client.refused(INVALID_AUTH_TOKEN.message)  # `Snapshot` has other words for it
+                await self._log_in_for_a_learner(client, identity)
                 result = await ask(client)
             self._served_in[identity] = life
             return result
+
+    async def _log_in_for_a_learner(self, client: Client, identity: Identity) -> None:
+        """A learner takes no login, but it takes a voter's token."""
+        if client.needs_token and client.member in self._live.run.target.spares:
+            async with self.borrowed(identity._replace(member="", in_background=True)) as at_a_voter:
+                await at_a_voter.log_in_again()
+                client.use_token_of(at_a_voter)
 
     def _life_of(self, member: str) -> tuple[int | None, int]:
         """Returns a value that changes when the member restarts. On an external cluster only faults tell."""

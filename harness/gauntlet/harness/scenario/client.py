@@ -126,7 +126,7 @@ class RecordedClient(Verbs[Mode]):
         session = self._session
         lease = await self._ask(lambda client: client.grant(ttl, session.live.load.new_lease()))
         if renew:
-            session.renewals[lease] = session.in_background(self._renew(lease, ttl), "renewal of a lease")
+            session.keep_renewing(lease, lambda: self._renew(lease, ttl))
         return lease
 
     async def _renew(self, lease: int, ttl: int) -> None:
@@ -147,9 +147,7 @@ class RecordedClient(Verbs[Mode]):
     @verb
     async def stop_renewing(self, lease: int) -> None:
         """Lets a lease expire that was granted with `renew`."""
-        if lease not in self._session.renewals:
-            raise ScenarioError(f"the lease {lease} was not granted with renew=True")
-        await ended(self._session.renewals[lease])
+        await self._session.stop_renewing(lease)
 
     @verb
     async def keep_alive(self, lease: int) -> int:
@@ -191,7 +189,7 @@ class RecordedClient(Verbs[Mode]):
 
 
 class Watch(Verbs[Mode]):
-    """A watch that resumes after a lost connection, as those of etcd's clients do."""
+    """A watch that stays with its member, and resumes there after a lost connection."""
 
     def __init__(self, session: Session, client: Client, keys: tuple[bytes, bytes], start: int) -> None:
         super().__init__(session)

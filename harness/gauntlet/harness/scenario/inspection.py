@@ -27,7 +27,9 @@ async def metric_of(member: Member, name: str, labels: Mapping[str, object]) -> 
     try:
         metrics = await Metrics.of(member)
     except OSError as error:
-        raise RpcError(Code.UNAVAILABLE, f"{member.name} did not send its metrics: {error}", True) from error
+        raise RpcError(
+            Code.UNAVAILABLE, f"{member.name} did not send its metrics: {str(error) or 'timed out'}", True
+        ) from error
     if not metrics.page:
         raise ScenarioError(f"{member.name} serves no /metrics at its address for clients")
-    return metrics.total(name, **labels)
+    return metrics.total(str(name), **labels)

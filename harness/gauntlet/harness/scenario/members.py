@@ -51,6 +51,12 @@ class MemberChoice:
 
     async def present(self, *members: str) -> list[str]:
         """Does what `resolve` does. Raises ScenarioError for a machine that is not in the cluster now."""
+        if (
+            (LEADER in members or FOLLOWER in members)
+            and self._blocks.stopped
+            and not self._blocks.has_a_running_quorum
+        ):
+            raise ScenarioError(f"there is no leader{self.circumstances()}: name the member")
         names, known = await self.resolve(*members), [*self._target.members, *self.learners]
         for name in names:
             if name not in known:
@@ -60,6 +66,8 @@ class MemberChoice:
     async def resolve(self, *members: str) -> list[str]:
         """Returns the names with `leader` and each `follower` replaced by a member that is one now."""
         for member in members:
+            if member in self._live.run.absent:
+                raise ScenarioError(f"{member} was down when this scenario began, and takes no part in it")
             check_name(self._target, member)
         if not {LEADER, FOLLOWER} & set(members):
             return list(members)

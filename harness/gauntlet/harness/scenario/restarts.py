@@ -18,9 +18,10 @@ from gauntlet.harness.faults.stop import KillMember, StopMember
 from gauntlet.harness.scenario.fault_block import begin, end
 from gauntlet.harness.scenario.inspection import log_of
 from gauntlet.harness.scenario.session import Session
-from gauntlet.harness.targets.base import PROCESS, Member, Target
+from gauntlet.harness.targets.base import NEW_SETTINGS, PROCESS, START_OVER, Member, Target
 from gauntlet.harness.targets.cluster import LocalCluster
 from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.targets.errors import TargetSpecError
 from gauntlet.harness.targets.parts import ConfigurableProcess
 from gauntlet.harness.targets.roster import member_or_spare
 from gauntlet.harness.text.redaction import redact, redact_arguments, remember_arguments
@@ -101,7 +102,10 @@ async def _find_program(target: Target, version: object) -> None:
     if not isinstance(version, str):
         raise ScenarioError(f'a version is a text such as "3.7.4", not {version!r}')
     if isinstance(target, LocalCluster) and not target.spec.features.any_program:
-        await asyncio.to_thread(target.offer, version)
+        try:
+            await asyncio.to_thread(target.offer, version)
+        except TargetSpecError as error:
+            raise ScenarioError(str(error.__cause__ or error)) from error
     if version not in target.programs:
         raise ScenarioError(
             f"{target.spec.short} cannot run {version}: use the target etcd:VERSION, or name the version"
@@ -129,6 +133,7 @@ async def _start(session: Session, member: Member, is_changed: bool) -> None:
 def _last_words(target: Target, member: Member, since: int) -> list[str]:
     """Returns the first and the last lines of its log from an offset on. A wrong flag is named first."""
     lines = (log_of(target, member) or "")[since:].strip().splitlines()
+    lines = [line for line in lines if line not in (NEW_SETTINGS, START_OVER)]
     lines = lines[:_LOG_LINES] + lines[_LOG_LINES:][-_LOG_LINES:]
     return [line[:_LONGEST_LINE] for line in lines]
 

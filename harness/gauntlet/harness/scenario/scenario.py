@@ -459,6 +459,6 @@ class Scenario(Verbs[Mode]):
             raise ScenarioError(f"{forgotten[0]}() did nothing, because it was never awaited")
         if not all(block._was_entered for block in self._blocks):
             raise ScenarioError("a fault did nothing, because it was not used in a `with` statement")
-        for result in self.results:
+        for result in sorted(self.results, key=lambda result: result.verdict is not Verdict.INVALID):
             if not self._host.expects(result.verdict):
                 result.check()

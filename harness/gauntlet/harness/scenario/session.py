@@ -70,8 +70,9 @@ class Session:
         self.directories: list[RunDirectory] = []  # of the runs that have ended
         self.is_over = False
         self.names = NamedClients(target)
-        self.renewals: dict[int, asyncio.Task[None]] = {}  # by lease
-        self._record, self._debug = record, debug
+        self._renewers: dict[int, Callable[[], Coroutine[Any, Any, None]]] = {}  # by lease, across restores
+        self._renewals: dict[int, asyncio.Task[None]] = {}
+        self._record_run, self._debug = record, debug
         self._raised: BaseException | None = None  # the latest error that has left a block
         self._thread = threading.current_thread()
         self._has_other_threads = False
@@ -186,7 +187,9 @@ class Session:
             self._running = _Running(
                 live, blocks, members, Callers(live, members, self.names, record), record
             )
-            self._leave = leave
+            self._leave, record.follows_a_restore = leave, bool(self.directories)
+            for lease, renew in self._renewers.items():
+                self.keep_renewing(lease, renew)
             ready.set_result(None)
             try:
                 await leave.wait()
@@ -195,7 +198,7 @@ class Session:
                 await ended(*self._background)
             record.left_down = await _end_stops(live, blocks)
 
-        run = self._run = asyncio.create_task(self._record(script), name="scenario")
+        run = self._run = asyncio.create_task(self._record_run(script), name="scenario")
         await asyncio.wait((ready, run), return_when=asyncio.FIRST_COMPLETED)
         if not ready.done():
             await self.finish()
@@ -237,6 +240,10 @@ class Session:
     def callers(self) -> Callers:
         return self._require_run().callers
 
+    @property
+    def record(self) -> ScenarioRecord:
+        return self._require_run().record
+
     def _require_run(self) -> _Running:
         if self._running is None and self.restoring.locked():
             raise RpcError(Code.UNAVAILABLE, "the cluster is being restored")
@@ -263,6 +270,18 @@ class Session:
             )
         return ScenarioError(sentence + (self.members.circumstances() if self._running else ""))
 
+    def keep_renewing(self, lease: int, renew: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        self._renewers[lease], self._renewals[lease] = (
+            renew,
+            self.in_background(renew(), "renewal of a lease"),
+        )
+
+    async def stop_renewing(self, lease: int) -> None:
+        if lease not in self._renewals:
+            raise ScenarioError(f"the lease {lease} was not granted with renew=True")
+        self._renewers.pop(lease, None)
+        await ended(self._renewals[lease])
+
     def in_background(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
         """Runs a watch or the renewal of a lease until it is cancelled, or until the run ends."""
         self._background.append(task := asyncio.create_task(work, name=name))
@@ -272,7 +291,8 @@ class Session:
 async def _end_stops(live: LiveRun, blocks: Blocks) -> list[str]:
     """Takes the members that the test has left down out of the run, and returns their names.
 
-    The final checks need a quorum, so without one the members are started again instead.
+    The final checks need a quorum, so without one the members are started again instead. So is a learner
+    always, because a later test would take its machine for a free one.
     """
     target = live.run.target
     await blocks.notice_stops()
@@ -281,14 +301,14 @@ async def _end_stops(live: LiveRun, blocks: Blocks) -> list[str]:
     if blocks.has_a_running_quorum:
         live.stack.enter_context(without_members_down(target))
         await live.follow_members()
-    else:
-        for member in (member for name, member in target.members.items() if name in stopped):
-            await wake(member)
-            if member.pid is None:
-                await member.restart()
+    machines = target.members | target.spares
+    for member in (machines[name] for name in stopped if name in machines):
+        await wake(member)
+        if member.pid is None:
+            await member.restart()
     for fault in stopped.values():
         await blocks.end(fault)
-    return [name for name in stopped if name not in target.members]
+    return [name for name in stopped if name not in machines]
 
 
 def _is_new(pending: Coroutine[Any, Any, Any]) -> bool:

@@ -22,10 +22,11 @@ from gauntlet.workloads.client import ALL
 async def save(session: Session, member: str, path: Path) -> None:
     if session.live.run.plan.confined:
         raise ScenarioError(f"a snapshot has everybody's keys, so on this cluster it needs {DISPOSABLE}")
-    async with session.callers.borrowed(Identity(member)) as client:
-        pieces = await client.collect(
-            "Maintenance/Snapshot", pb.SnapshotRequest(), timeout=deadlines_of(session.target).recovery
-        )
+    pieces = await session.callers.call(
+        Identity(member),
+        deadlines_of(session.target).recovery,
+        lambda client: client.collect("Maintenance/Snapshot", pb.SnapshotRequest()),
+    )
     _write(path, b"".join(piece.blob for piece in pieces))
 
 
@@ -54,6 +55,7 @@ async def _restore(session: Session, snapshot: Path, token: str) -> None:
     with TemporaryDirectory(dir=target.options.directory) as scratch:
         restoration = Restoration(target, token, Path(scratch))
         await restoration.unpack(snapshot)
+        session.record.ends_in_a_restore = True
         await session.finish()
         target.check()
         for member in (*target.members.values(), *target.spares.values()):

@@ -69,6 +69,8 @@ WATCHED_SECONDS = 3.0  # to see whether a member gets on
 DAMAGED, MENDED = "gauntlet: a file of this member is damaged", "gauntlet: that fault is over"
 # Between these it may give up, but not stumble into an error of Go's runtime.
 OPERATION_FAILED, PROCESS_ENDED = "gauntlet: a file operation fails", "gauntlet: that process has ended"
+# The same holds between these.
+NEW_SETTINGS, START_OVER = "gauntlet: this member gets other settings", "gauntlet: that start is over"
 POWER_LOST = "gauntlet: the power failed"
 RESTORED = "gauntlet: the cluster was restored, and its terms begin again"
 

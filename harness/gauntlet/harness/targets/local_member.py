@@ -20,7 +20,9 @@ from gauntlet.harness.targets.base import (
     DAMAGED,
     FEW_FILES,
     MENDED,
+    NEW_SETTINGS,
     RESTORED,
+    START_OVER,
     Member,
     TargetError,
     TargetOptions,
@@ -177,11 +179,13 @@ class LocalProcess(
     @contextmanager
     def may_refuse_to_start(self) -> Iterator[None]:
         self.excused = True
+        self._member.note(NEW_SETTINGS)
         try:
             yield
         finally:
             self.note_end()
             self.excused = False
+            self._member.note(START_OVER)
 
     def state(self, pid: int) -> str | None:
         state = process_state(pid)
