@@ -111,3 +111,12 @@ def test_calls_that_were_given_no_time_do_not_count(hurried: bool, verdict: Verd
     given_up = [{**call("KV/Range", at, {"key": "a"}, None), "hurried": hurried} for at in range(1, 6)]
     run = run_of(call("KV/Put", 0, {"key": "a"}, answer(2)), *given_up)
     assert by_name("stats")(run).verdict is verdict
+
+
+def test_an_outage_goes_on_through_local_reads_and_pauses_of_its_clients() -> None:
+    first, last = (call("KV/Range", at, {"key": "a"}, answer(2)) for at in (0, 10))
+    refused = [call("KV/Range", at, {"key": "a"}, error="no") for at in (0.5, 5, 9.5)]
+    local = [call("KV/Range", at, {"key": "a", "serializable": True}, answer(2)) for at in (2, 3, 7)]
+    service = by_name("stats")(run_of(first, *refused, *local, last)).details["service"]
+    assert service["longest_outage_seconds"] == pytest.approx(9, abs=0.2)
+    assert service["longest_outage_resolution_seconds"] == pytest.approx(4.5, abs=0.2)

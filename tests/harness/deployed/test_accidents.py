@@ -103,8 +103,8 @@ def test_one_member_from_an_older_snapshot(hosts, validate):
     restore_all(hosts, ["new.db", "new.db", "old.db"])
     run = validate(hosts)
     assert run.code == 1
-    assert "cp3 stayed at revision 2 when another member had 7" in run.last
-    assert "older snapshot" in run.last
+    assert "cp3 is at revision 2, but cp1 is at revision 7" in run.last
+    assert "nothing was written" in run.last
 
 
 def test_three_clusters_get_no_key(hosts, validate):
@@ -153,8 +153,8 @@ def test_a_diverged_value_in_every_way_to_connect(hosts, validate):
 
     direct, balanced = validate(hosts), validate(hosts, target=f"endpoints:{hosts.balancer()}")
     assert (direct.code, balanced.code) == (1, 1)
-    assert "the data of m3 (cp3) differs" in direct.last
-    assert "the data of cp3 behind m1 differs" in balanced.last
+    assert "the keys of cp3 differ" in direct.last
+    assert "the keys of cp3 differ" in balanced.last
 
     alone = validate(hosts, target=f"endpoints:{hosts.url(1)}")
     assert "no members were compared" in alone.last

@@ -15,7 +15,7 @@ from gauntlet.harness.provision.cluster import attach
 from gauntlet.harness.records.examination import Endpoint, Examination, ListedMember, Responder
 from gauntlet.harness.records.schema import Hashes, Members
 from gauntlet.harness.settings.terms import Terms
-from gauntlet.harness.targets import TargetOptions, create_target
+from gauntlet.harness.targets import Member, TargetOptions, create_target
 from gauntlet.harness.targets.examination import table
 from gauntlet.harness.targets.examination.start import examine_until_serving
 from gauntlet.harness.targets.examination.survey import examine
@@ -40,7 +40,7 @@ def test_a_healthy_cluster_has_a_row_for_each_member_and_no_problem(tmp_path):
     found = on_simulated_members(tmp_path, examine)
     assert (found.problems, found.has_distinct_members) == ([], True)
     assert sorted(row[2] for row in table.rows(found)) == ["leader", "voter", "voter"]
-    assert len(table.lines(found)) == 4
+    assert table.lines(found)[4:] == ["3 of 3 voters serving: the cluster can lose 1"]
 
 
 def test_the_same_member_twice_and_an_alarm_are_warnings(tmp_path):
@@ -48,8 +48,7 @@ def test_the_same_member_twice_and_an_alarm_are_warnings(tmp_path):
         async with target.connect(target.members["m1"].direct, 5.0) as client:
             member_id = (await client.status()).header.member_id
             await client.alarm(pb.AlarmRequest.ACTIVATE, pb.NOSPACE, member_id)
-        target.members["again"] = Mock(direct=target.members["m1"].direct, tls=None)
-        target.members["again"].name = "again"
+        target.members["again"] = Member("again", target.members["m1"].direct)
         try:
             return await examine(target)
         finally:

@@ -28,6 +28,8 @@ async def examine_alone(target: Target) -> tuple[Examination, list[str]]:
     """Returns the examination of an attached cluster, and the versions that are identified as etcd's."""
     async with surveyed(target) as survey:
         found = target._gauntlet_examination = survey.found
+        if survey.has_wrong_password:
+            raise TargetError("the members refuse the login: check ETCDCTL_USER and its password")
         if not found.is_split:
             await survey.compare()
     await describe_members(target)
@@ -61,7 +63,7 @@ def verdict_of(found: Examination) -> tuple[Verdict, str]:
     if not any(found.reached) and (problems or comparison.has_auth):
         raise TargetError(
             in_a_line(problems)
-            or "the members refuse this user: check ETCDCTL_USER, its password and its rights below --prefix"
+            or "the members refuse this user: set ETCDCTL_USER to one who may read below --prefix"
         )
     if problems or not comparison.members:
         agree = (

@@ -71,6 +71,7 @@ class _Absence:
     without_leader: int = 0
     broke_its_stream: bool = False
     was_removed: bool = False
+    is_over: bool = False
     unseen_until: int = 0  # in ns, for a leader that no status comes from
     restarted: bool | None = None  # None while its start time does not tell
 
@@ -78,8 +79,11 @@ class _Absence:
         """Returns the row of the module's table that fits, now that the cluster is in this term."""
         was_deposed = 0 < self.led_in < term
         if self.was_removed:
-            proof = "the cluster no longer listed it"
-            return _Symptom("removal", "was removed", [Effect.RESTART, Effect.MEMBERSHIP], proof)
+            words, proof = (
+                "was replaced" if self.is_over else "was removed",
+                "the cluster no longer listed it",
+            )
+            return _Symptom("removal", words, [Effect.RESTART, Effect.MEMBERSHIP], proof)
         if self.restarted or (self.disconnections and self.restarted is None):
             proof = "its process has another start time" if self.restarted else "its connection broke"
             return _Symptom("restart", "restarted", [Effect.RESTART], proof)
@@ -204,6 +208,7 @@ class OutsideFaults:
 
     async def _end_absence(self, name: str) -> None:
         absence, end_ns = self._absences.pop(name), self._clock.ns()
+        absence.is_over = True
         if absence.disconnections or absence.silences or absence.broke_its_stream:
             absence.restarted = await self._start_times.has_changed(name)
         self._write(self._record(name, absence), end_ns)

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 UNSEEN_VOTERS = "unseen_voters"  # a fault measures how many there were, if the quorum depended on them
 SLOW_DISK_REMEDY = "etcd needs a disk that syncs within about 10 ms"
-STATUS_DENIED = "this release denies Status to users without the role root, so the leader is unknown"
+STATUS_DENIED = "this release denies Status to users without the role root, so the leader cannot be followed"
 
 
 class Severity(StrEnum):

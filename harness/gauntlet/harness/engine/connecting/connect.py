@@ -43,7 +43,7 @@ from gauntlet.harness.known_bugs.matching import avoided_by_disks
 from gauntlet.harness.records.schema import Examined
 from gauntlet.harness.records.versions import versions
 from gauntlet.harness.settings.terms import probe_key
-from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.targets.deadlines import RECOVERY_SECONDS, deadlines_of
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.targets.examination.start import examine_again
 from gauntlet.harness.targets.member import avoid_bugs
@@ -120,8 +120,8 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
         await _start_application(application, run, journal, stop)
         context = application.added_to(context)
     recovery = deadlines_of(target).recovery
-    if plan.shell and not plan.serve_timeout:  # a supervisor may back off: the kubelet soon waits 40 s
-        recovery *= 2
+    if plan.shell:  # a supervisor may back off: the kubelet soon waits 40 s
+        recovery = max(recovery, 2 * RECOVERY_SECONDS)
     schedule = Schedule(run.faults, context, journal.faults, recovery)
     recorder.now_and_then = lambda: _checkpoint(journal, recorder, load, schedule.unwritten(clock.ns()))
     observing = await _observe(run, members, schedule, journal, clock, stack)

@@ -27,7 +27,7 @@ async def examine_until_serving(target: Target) -> Examination:
         async with surveyed(target) as survey:
             found = survey.found
             fatal, temporary = found.problems_of(Severity.FATAL), found.problems_of(Severity.TEMPORARY)
-            if not (fatal or temporary):
+            if not (fatal or temporary or survey.has_wrong_password):
                 await survey.compare()
         is_late = now() - began >= timeout
         if fatal or not temporary or (not shown and (is_late or now() - began >= QUIET_SECONDS)):

@@ -149,7 +149,7 @@ class StateReader:
             if reason.is_failure and attempts > 1:
                 return await self._ask(rpc, request, attempts - 1)
             raise reason from error
-        if response.header.member_id not in (0, self.member_id):
+        if self.member_id and response.header.member_id not in (0, self.member_id):
             raise Unreadable("a load balancer sends each call to another member")
         return response
 

@@ -8,13 +8,15 @@ serve to compare the members (comparison.py).
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import AUTH_FAILED, RpcError
+from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.records.examination import (
     STATUS_DENIED,
@@ -32,7 +34,7 @@ from gauntlet.harness.targets.examination.connection import why_unreachable
 from gauntlet.harness.targets.examination.sighting import Lookout, Sighting, is_denial, unconnected
 from gauntlet.harness.targets.examination.state import ALARM, StateReader
 from gauntlet.harness.targets.examination.storage import add_metrics, storage_problems
-from gauntlet.harness.targets.metrics import metrics_if_any
+from gauntlet.harness.targets.metrics import Metrics, metrics_if_any
 
 CONNECTIONS: Final = 8  # to each endpoint; a balancer that draws among three then hides once in 2,000 times
 ROUNDS: Final = 2  # of reads after the first
@@ -49,6 +51,7 @@ class _Contact:
     client: EtcdClient
     sightings: list[Sighting]
     members: list[ListedMember] = field(default_factory=list)
+    can_log_in: bool = True
 
     @property
     def first(self) -> Sighting:
@@ -74,11 +77,11 @@ async def surveyed(target: Target, tokens: Mapping[str, str | None] | None = Non
     async with aclosing(Lookout(target)) as lookout:
         for name, client in lookout.by_endpoint.items():
             client.token = (tokens or {}).get(name)
-        by_endpoint = await asyncio.gather(*(_connect(lookout, name) for name in target.members))
+        by_endpoint = await asyncio.gather(*(_connect(lookout, member) for member in target.members.values()))
         contacts = [contact for contacts in by_endpoint for contact in _one_for_each_member(contacts)]
         failures, _ = await asyncio.gather(
             asyncio.gather(*map(_why_not_serving, target.members.values(), by_endpoint)),
-            _read_again(lookout, contacts),
+            _read_again(lookout, [contact for contact in contacts if contact.can_log_in]),
         )
         serving = [contact for contact in contacts if contact.first.serves]
         found = Examination(
@@ -109,12 +112,23 @@ class Survey:
 
     def __init__(self, found: Examination, lookout: Lookout, serving: Sequence[_Contact]) -> None:
         self.found, self._lookout = found, lookout
-        self._contacts = list({contact.member_id: contact for contact in reversed(serving)}.values())[::-1]
+        by_member: dict[int, _Contact] = {}
+        for contact in serving:
+            by_member.setdefault(contact.member_id, contact)
+        self._contacts = list(by_member.values())
+
+    @property
+    def has_wrong_password(self) -> bool:
+        """Whether every member that serves has refused the login. If only some have, they differ."""
+        return bool(self._contacts) and not any(contact.can_log_in for contact in self._contacts)
 
     async def compare(self, with_keys: bool = True) -> None:
         """Compares the members that serve, and adds the result to the examination."""
         found, lookout, readers = self.found, self._lookout, {}
-        names = [found.name_of(contact.member_id) for contact in self._contacts]
+        names = [
+            found.name_of(contact.member_id) if contact.member_id else contact.endpoint
+            for contact in self._contacts
+        ]
         for name, contact in zip(names, self._contacts, strict=True):
             label = name if names.count(name) == 1 else f"{name} ({contact.member_id:x})"
             call = partial(lookout.call_within, contact.client)
@@ -160,12 +174,18 @@ async def _of_storage(found: Examination, target: Target) -> list[Problem]:
     return list(storage_problems(found, slow))
 
 
-async def _connect(lookout: Lookout, endpoint: str) -> list[_Contact]:
+async def _connect(lookout: Lookout, member: Member) -> list[_Contact]:
+    endpoint = member.name
+
     async def contact(client: EtcdClient) -> _Contact:
         return _Contact(endpoint, client, [await lookout.look(client)])
 
     first = await contact(lookout.by_endpoint[endpoint])
-    if not first.first.serves:
+    if first.first.responds and not (first.first.serves or first.member_id):
+        _take_status_from(await metrics_if_any(member), first)
+    if first.first.read == AUTH_FAILED:
+        first.can_log_in = False
+    if not (first.first.serves and first.can_log_in):
         return [first]
 
     async def more(count: int) -> list[_Contact]:
@@ -175,6 +195,14 @@ async def _connect(lookout: Lookout, endpoint: str) -> list[_Contact]:
     if len(_one_for_each_member(contacts)) > 1:  # so that no member behind the balancer is missed
         contacts += await more(2 * CONNECTIONS)
     return contacts
+
+
+def _take_status_from(metrics: Metrics, contact: _Contact) -> None:
+    """A status needs a login, and that needs a quorum. The metrics still tell who lacks it."""
+    ids = [labels.get("server_id", "") for labels, _ in metrics.samples("etcd_server_id")]
+    if metrics.total("etcd_server_has_leader") == 0 and ids and re.fullmatch("[0-9a-f]{1,16}", ids[0]):
+        status = pb.StatusResponse(header=pb.ResponseHeader(member_id=int(ids[0], 16)))
+        contact.sightings, contact.can_log_in = [replace(contact.first, status=status)], False
 
 
 def _one_for_each_member(contacts: Sequence[_Contact]) -> list[_Contact]:
