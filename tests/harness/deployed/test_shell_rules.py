@@ -241,7 +241,7 @@ def test_a_voter_without_an_endpoint_never_counts_as_up(size, listed, metric, by
     monkeypatch.setattr(quorum, "listed_members", AsyncMock(return_value=voters))
     monkeypatch.setattr(quorum, "examination_of", lambda _target: Examination())
     monkeypatch.setattr(sighting, "get_page", AsyncMock(return_value=Mock(body=page)))
-    target = Mock(members=seen, _gauntlet_election_timeout=None)
+    target = Mock(members=seen, _gauntlet_election_timeout=None, _gauntlet_departed=frozenset())
     fault = Pause("f1", {}, RunContext(target, observer=observer, await_quorum=None))
     protecting = quorum.protect_quorum(fault, ["m1"], trust_unseen=by_command)
 

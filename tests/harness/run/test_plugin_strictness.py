@@ -166,7 +166,7 @@ def test_every_option_of_a_run_is_named_without_one_and_where_a_scenario_ignores
     without_a_run = {name for name in OPTIONS if why_unapplied(name, Marked(), [], is_strict=False)}
     assert without_a_run >= RunOptions.__optional_keys__ - {"seed", "keep_data"} | {"auth"}
     in_a_scenario = {
-        name for name in OPTIONS if why_unapplied(name, Marked(), cluster.results, is_strict=False)
+        name for name in OPTIONS if why_unapplied(name, Marked(), [cluster.result.directory], is_strict=False)
     }
     assert in_a_scenario >= RunOptions.__optional_keys__ - ScenarioOptions.__optional_keys__
     assert not in_a_scenario & {"workload", "rate", "checks", "timeout"}

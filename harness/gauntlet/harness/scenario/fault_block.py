@@ -12,7 +12,6 @@ from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import Fault, Refused
 from gauntlet.harness.faults.process import until_it_serves
 from gauntlet.harness.faults.request import FaultRequest
-from gauntlet.harness.faults.stop import StopMember
 from gauntlet.harness.scenario.session import Session
 from gauntlet.harness.scenario.verbs import Mode, Verbs, verb
 from gauntlet.harness.targets.deadlines import deadlines_of
@@ -138,7 +137,7 @@ async def begin(session: Session, asked: FaultRequest) -> Fault:
 async def end(session: Session, fault: Fault) -> None:
     """Heals a fault. If it was the last, the members that run have to serve again."""
     blocks, target = session.blocks, session.target
-    if all(other is fault or isinstance(other, StopMember) for other in blocks.in_force):
+    if all(other is fault or other in blocks.stopped.values() for other in blocks.in_force):
         await blocks.notice_stops()
     await blocks.end(fault)
     if blocks.has_only_stops and blocks.has_a_running_quorum:

@@ -77,7 +77,7 @@ def _cut_of_a_client(session: Session, names: Sequence[str], given: Mapping[str,
 
 async def choose_failpoint(session: Session, members: Sequence[str], point: str, terms: str) -> FaultRequest:
     """Returns the fault that arms this point at these members."""
-    if not session.target.spec.local:
+    if not session.target.spec.features.local_processes:
         raise ScenarioError(
             f"{session.target.spec.short} has no failpoints: use the target etcd:VERSION or reference,"
             " with failpoints=True in the test's mark"

@@ -121,7 +121,7 @@ async def _start(session: Session, member: Member, is_changed: bool) -> None:
         if is_changed and isinstance(process, ConfigurableProcess):
             stack.enter_context(process.may_refuse_to_start())
         await member.restart()
-        others = (fault for fault in blocks.in_force if not isinstance(fault, StopMember))
+        others = (fault for fault in blocks.in_force if fault not in blocks.stopped.values())
         is_hit = any(member.name in fault.members or not fault.members for fault in others)
         may_serve = blocks.has_a_running_quorum and not is_hit
         await until_it_serves(member, deadlines_of(session.target).restart if may_serve else _REFUSAL_SECONDS)

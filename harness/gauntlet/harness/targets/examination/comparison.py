@@ -88,7 +88,7 @@ async def _lasting_differences(
 
     reading = await read_all(None)
     if state is State.AUTHENTICATION:
-        found.has_auth = any(items[ENABLED] for items in reading.values())
+        found.has_auth = any(items[ENABLED] or not items[ADMITS] for items in reading.values())
     if state in (State.USERS, State.ROLES) and any(
         len(items) > 2 * MOST_DETAILED for items in reading.values()
     ):
