@@ -51,7 +51,7 @@ PIECE = re.compile(
     re.MULTILINE | re.DOTALL,
 )
 # In the running text these are names of commands, which must exist.
-NAMED = re.compile(r"gauntlet (run|simulate|hunt|bench|conformance|check|recheck|ctl|utl|init)")
+NAMED = re.compile(r"gauntlet (run|simulate|hunt|bench|conformance|examine|check|recheck|ctl|utl|init)")
 # What a member that names no ports would take, so that they are replaced like any other.
 DEFAULT_PORTS = (
     " --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379"

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.records.examination import State
+from gauntlet.harness.records.examination import Comparison, Difference, State
 from gauntlet.harness.targets.examination.comparison import compare_state
 from gauntlet.harness.targets.examination.state import ENABLED
 from gauntlet.harness.targets.parts import NewCluster
@@ -127,7 +127,7 @@ def test_a_member_that_differs_is_named_and_a_run_writes_nothing(deployed, state
     assert {name for difference in differences for name in difference["members"]} == {"m3"}
     run = deployed.gauntlet("run", "--faults=none", "--duration=1", "--out=run")
     assert (examined.returncode, run.returncode) == (1, 1), run.stderr
-    assert "nothing was written); remove m3" in run.stdout
+    assert "nothing was written; remove m3" in run.stdout
     assert deployed.revisions() == revisions
     saved = (path.read_text() for path in (deployed.folder / "run").rglob("*.*"))
     assert "canary" not in "".join([examined.stdout, run.stdout, run.stderr, *saved])
@@ -165,6 +165,21 @@ def test_examine_changes_no_state_and_says_what_it_cannot_see(deployed):
     deployed.running.call(deployed.members["m2"].kill())
     examined = deployed.gauntlet("examine")
     assert (examined.returncode, "has no leader" in examined.stdout) == (2, True), examined.stderr
+
+
+@pytest.mark.parametrize(
+    ("voters", "compared", "differ", "remedy"),
+    [
+        (3, 3, "c", "remove c"),
+        (5, 4, "c", "remove c"),
+        (3, 2, "ac", "examine all"),
+        (5, 3, "c", "examine all"),
+        (3, 3, "abc", "no majority"),
+    ],
+)
+def test_a_remedy_trusts_only_a_majority_of_all_voters(voters, compared, differ, remedy):
+    found = Comparison(list(range(compared)), [Difference(State.KEYS, tuple(differ), "")], voters=voters)
+    assert found.remedy.startswith(remedy)
 
 
 class Flapping:

@@ -6,9 +6,10 @@ from contextlib import suppress
 import pytest
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.plan import Plan, PlanError
+from gauntlet.harness.report.words import downtime_words
 from gauntlet.harness.testing import ClusterUnderTest, Settings
 from support import wait_until
-from support.hosts import NEEDS, Hosts, reference
+from support.hosts import NEEDS, SPARE, Hosts, reference
 
 on_hosts = [pytest.mark.nightly, pytest.mark.needs(*NEEDS, "etcd")]
 
@@ -38,6 +39,7 @@ def test_the_longest_outage_is_measured_and_limited(tmp_path, fault, seconds, ou
     assert service["outage_seconds"] == pytest.approx(2 * outage, abs=0.4)
     assert service["longest_outage_resolution_seconds"] <= 0.25
     assert cluster.result.verdict == verdict
+    assert downtime_words(cluster.result.record).startswith("longest" if outage else "none")
 
 
 def test_a_limit_of_zero_does_not_pass_for_none():
@@ -76,3 +78,14 @@ def test_only_etcd_is_identified_without_its_metrics(tmp_path, is_etcd):
     with Hosts(tmp_path, () if is_etcd else reference(), flags) as hosts:
         examined = hosts.gauntlet("examine", "--target", hosts.target)
     assert (examined.returncode, "grave known bugs" in examined.stdout) == (0, is_etcd), examined.stdout
+
+
+@pytest.mark.nightly
+@pytest.mark.needs(*NEEDS, "etcd")
+def test_a_learner_among_the_endpoints_hides_no_known_bug(tmp_path):
+    with Hosts(tmp_path, spare=True) as hosts:
+        insist(hosts, "member", "add", "cp4", "--learner", f"--peer-urls={hosts.peer_url(SPARE)}")
+        hosts.start(SPARE)
+        wait_until(lambda: hosts.ctl(SPARE, "endpoint", "status").returncode == 0, "the learner")
+        examined = hosts.gauntlet("examine", "--target", f"{hosts.target},{hosts.url(SPARE)}")
+    assert (examined.returncode, "grave known bugs" in examined.stdout) == (0, True), examined.stdout

@@ -63,7 +63,7 @@ def verdict_of(found: Examination) -> tuple[Verdict, str]:
     if not any(found.reached) and (problems or comparison.has_auth):
         raise TargetError(
             in_a_line(problems)
-            or "the members refuse this user: set ETCDCTL_USER to one who may read below --prefix"
+            or "the members refuse every call: set ETCDCTL_USER to a user who may read below --prefix"
         )
     if problems or not comparison.members:
         agree = (

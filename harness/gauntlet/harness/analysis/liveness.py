@@ -39,7 +39,7 @@ def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     members = cluster.members
     trials = [each for each in members.trials if not each.not_owed]
     if cluster.max_outage > 0:
-        _check_outages(run, cluster.max_outage, tally)
+        _check_outages(run, cluster, tally)
     for quorum in members.quorums:
         _check_quorum(quorum, tally)
     for trial in trials:
@@ -55,7 +55,13 @@ def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     for fault in faults:
         _check_leaderless(fault, run.election_ms, tally)
     recovery = recovery_seconds(faults)
-    details = {"trials": members.trials, "recovery_seconds": recovery, "leftovers": members.leftovers}
+    details: dict[str, object] = {
+        "trials": members.trials,
+        "recovery_seconds": recovery,
+        "leftovers": members.leftovers,
+    }
+    if cluster.max_outage > 0:
+        details["max_outage"] = cluster.max_outage
     subject = f"{len({each.service for each in trials})} services"
     subject += f"; slowest recovery {max(recovery.values()):.1f} s" if recovery else ""
     result = tally.result("liveness", subject, to_builtins(details))
@@ -104,15 +110,17 @@ def _check_trial(trial: Trial, tally: Tally) -> None:
     tally.fail(Finding(guarantee, code, text, records, at_ns=trial.at_ns, part=trial.member, brief=brief))
 
 
-def _check_outages(run: Run, limit: float, tally: Tally) -> None:
+def _check_outages(run: Run, cluster: Cluster, tally: Tally) -> None:
+    limit, found = cluster.max_outage, cluster.members.examination
+    what = "the cluster was"
+    if found and any(voter.id not in found.reached for voter in found.voters):
+        what = "the given endpoints were"
     tally.saw("outage")
     longest = max(outages(run), key=lambda outage: outage.seconds, default=None)
     if longest is not None and longest.seconds > limit:
-        brief = (
-            f"the cluster was unavailable for {longest.seconds:.2f} s, and --max-outage allows {limit:g} s"
-        )
+        brief = f"{what} unavailable for {longest.seconds:.2f} s, and --max-outage allows {limit:g} s"
         text = (
-            f"From {longest.start_ns / 1e9:.2f} s to {longest.end_ns / 1e9:.2f} s of the run, no member"
+            f"From {longest.start_ns / 1e9:.2f} s to {longest.end_ns / 1e9:.2f} s of the run, no endpoint"
             f" served a write or a linearizable read: {brief}."
         )
         middle = (longest.start_ns + longest.end_ns) // 2

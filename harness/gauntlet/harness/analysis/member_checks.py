@@ -157,8 +157,10 @@ def check_hashes(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
 
 
 def _of_differences(comparison: Comparison, is_from_the_start: bool, tally: Tally) -> CheckResult:
-    when = "before the load, so nothing was written" if is_from_the_start else "at the end of the run"
-    brief = f"{comparison.causes} ({when}); {comparison.remedy}"
+    if is_from_the_start:
+        brief = f"before the load, {comparison.causes}, so nothing was written; {comparison.remedy}"
+    else:
+        brief = f"at the end of the run, {comparison.causes}; {comparison.remedy}"
     finding, details = Finding("", Code.MEMBERS_DIFFER, brief, brief=brief), to_builtins(comparison)
     if not is_from_the_start and tally.excuses(finding):
         return CheckResult("hashes", Verdict.VALID, comparison.causes, details)

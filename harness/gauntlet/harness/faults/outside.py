@@ -86,7 +86,7 @@ class _Absence:
             return _Symptom("removal", words, [Effect.RESTART, Effect.MEMBERSHIP], proof)
         if self.restarted or (self.disconnections and self.restarted is None):
             proof = "its process has another start time" if self.restarted else "its connection broke"
-            return _Symptom("restart", "restarted", [Effect.RESTART], proof)
+            return _Symptom("restart", "restarted" if self.is_over else "went down", [Effect.RESTART], proof)
         if self.disconnections or self.silences >= 2 or (self.silences and was_deposed):
             proof = f"{self.silences + self.disconnections} requests for its status got no response"
             return _Symptom("silence", "went silent", [Effect.CLIENTS, Effect.PARTITION], proof)

@@ -675,7 +675,7 @@ _ALSO_GRAVE: Final = ("CVE-", "GHSA-", "etcd#21681", "etcd#15247", "etcd#18089",
 GRAVE: Final = tuple(
     bug for bug in KNOWN_BUGS if bug.counts or bug.spoils or bug.reference.startswith(_ALSO_GRAVE)
 )
-"""Those that an operator should know: they lose or corrupt data, bypass permissions, or crash a member."""
+"""The bugs that `examine` lists. They lose or corrupt data, bypass permissions, or crash a member."""
 BY_REFERENCE: Final = {bug.reference: bug for bug in KNOWN_BUGS}
 SPOILING: Final = tuple(bug.reference for bug in KNOWN_BUGS if bug.asks is not None)
 """Those that end or spoil a cluster, by requests that can be left out."""

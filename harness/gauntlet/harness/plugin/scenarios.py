@@ -19,7 +19,7 @@ from gauntlet.harness.report.write import write_report
 
 STEPS: Final = 8
 STEPS_OF_A_VERDICT: Final = 3  # whose explanation needs the rest of the screen
-_NO_FAILURES: Final = (
+_NO_FAILURES: Final = (  # they end a test that has not failed, so the debugger is not opened
     *(pytest.skip.Exception, pytest.xfail.Exception, pytest.exit.Exception),
     *(bdb.BdbQuit, asyncio.CancelledError, GeneratorExit),
 )

@@ -69,6 +69,7 @@ class Comparison(Struct):
     unread: dict[State, str] = {}
     has_failed: bool = False  # to read something that the store offers and the user may read
     has_auth: bool = False
+    voters: int = 0  # of the cluster, whether they took part or not
 
     @property
     def causes(self) -> str:
@@ -77,8 +78,10 @@ class Comparison(Struct):
     @property
     def remedy(self) -> str:
         names = sorted({name for difference in self.differences for name in difference.members})
-        if 2 * len(names) < len(self.members):
+        if 2 * (len(self.members) - len(names)) > max(len(self.members), self.voters):
             return f"remove {' and '.join(names)} from the cluster, and add it again without its data"
+        if len(self.members) < self.voters:
+            return "examine all voters together, to learn which members differ from the majority"
         return "no majority agrees, so restore every member from a snapshot of the one that you trust"
 
     @property

@@ -632,7 +632,9 @@ function story(box, t) {
 const storyBox = document.getElementById("timeline");
 if (storyBox && data.timeline) story(storyBox, data.timeline);
 
-for (const heading of document.querySelectorAll("section[id] > h2")) {
+if (data.end <= 1) document.getElementById("run").hidden = true;  // it ended before its first call
+
+for (const heading of document.querySelectorAll("section[id]:not([hidden]) > h2")) {
   const link = document.createElement("a");
   link.href = "#" + heading.parentElement.id;
   link.textContent = heading.textContent;

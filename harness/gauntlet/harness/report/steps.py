@@ -71,7 +71,10 @@ def _name_of(run: RunFiles, scenario: ScenarioRecord, client: Hashable) -> str:
 
 
 def _calls(run: RunFiles, scenario: ScenarioRecord) -> Iterator[Step]:
-    """Of the writes that a fault sends between two calls of the test, it lists the last of each kind."""
+    """Yields the calls of the test, and the writes that its faults have sent.
+
+    A fault may send many writes between two calls of the test, so only the last of each kind is a step.
+    """
     log, own = run.history, calls_of_the_test(run)
     clients, kinds, errors = log.clients.listed(), log.ops.listed(), log.errors.listed()
 

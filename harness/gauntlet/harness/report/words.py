@@ -40,7 +40,10 @@ def all_valid(checks: Sequence[CheckResult]) -> str:
 
 
 def downtime_words(results: Results) -> str:
-    """Returns the longest outage and the total with their resolutions, or nothing if there was none."""
+    """Returns the longest outage and the total with their resolutions.
+
+    A run without an outage gets a word only if the user has set a limit.
+    """
     service = results.stats.get("service") or {}
 
     def figure(name: str) -> str:
@@ -48,7 +51,7 @@ def downtime_words(results: Results) -> str:
         return f"{service[f'{name}_seconds']:.1f} s (within {resolution:.1f} s)"
 
     if not service.get("longest_outage_seconds"):
-        return ""
+        return "none" if any("max_outage" in check.details for check in results.checks) else ""
     return f"longest {figure('longest_outage')}, in all {figure('outage')}"
 
 

@@ -168,6 +168,7 @@ async def describe_members(target: Target) -> None:
     for endpoint in reached:
         member, told = target.members[endpoint.name], (responder.version for responder in endpoint.responders)
         member.version = target.versions[member.name] = next(told, "") or await member.ask_version()
+    asked = [endpoint for endpoint in reached if endpoint.serves] or reached  # a learner refuses most calls
     target.whole = all(
-        await asyncio.gather(*(offers_all(target.members[endpoint.name]) for endpoint in reached))
+        await asyncio.gather(*(offers_all(target.members[endpoint.name]) for endpoint in asked))
     )

@@ -326,7 +326,7 @@ def _results(history: Saved, judged: Judged, diagnosis: Diagnosis | None) -> dic
 
 def _words(history: Saved, judged: Judged, results: dict[str, Any], diagnosis: Diagnosis | None) -> _Words:
     from gauntlet.checkers.cost import in_words as cost
-    from gauntlet.harness.analysis.saved import FORMATS
+    from gauntlet.harness.analysis.saved import FORMATS, RUN_DIRECTORY
 
     count = len(history.operations)
     what = f"{count:,} operations" if count else f"{len(history.run.watches):,} watchers"
@@ -337,6 +337,8 @@ def _words(history: Saved, judged: Judged, results: dict[str, Any], diagnosis: D
         f"history      {what} in {history.path}, read as {FORMATS[history.format]} ({history.format})",
         *(f"assumed      {each}" for each in results["assumptions"]),
     ]
+    if history.format == RUN_DIRECTORY:
+        said.append("left out     the checks of members, faults and outages; `gauntlet recheck` has them")
     if diagnosis is not None:
         story += [f"{label}: {text}" for label, text in diagnosis.rows()]
     for each in judged.checks:

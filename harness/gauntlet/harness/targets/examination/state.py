@@ -103,7 +103,7 @@ class StateReader:
 
     async def _auth_status(self) -> Any:
         if not self._has_auth_status:
-            raise Unreadable("every member has to run 3.5 or later")
+            raise Unreadable("not every member is known to run 3.5 or later")
         return await self._ask("Auth/AuthStatus", pb.AuthStatusRequest())
 
     async def _authentication(self) -> Items:

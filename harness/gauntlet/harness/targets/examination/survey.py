@@ -135,6 +135,7 @@ class Survey:
             reader = StateReader(label, contact.member_id, call, lookout.key, _has_auth_status(found))
             readers[reader] = contact.client
         found.comparison = await compare_state(list(readers))
+        found.comparison.voters = len(found.voters)
         if with_keys and len(readers) > 1:
             size = max(contact.first.known_status.dbSizeInUse for contact in self._contacts)
             await compare_keys(found.comparison, readers, size)
@@ -289,7 +290,7 @@ def _with_their_endpoints(found: Examination, failures: Sequence[Problem | None]
             continue
         if failure.severity is Severity.TEMPORARY and _is_no_member(found, endpoint):
             names = ", ".join(sorted(found.name_of(member.id) for member in found.members))
-            cause = f"is no member: the cluster has a quorum, and lists only {names}"
+            cause = f"is no member: the cluster has a quorum, and lists only {names} (it {failure.cause})"
             alike.setdefault(Problem(failure.severity, cause, "leave its address out"), []).append(endpoint)
         else:
             alike.setdefault(failure, []).append(endpoint)
