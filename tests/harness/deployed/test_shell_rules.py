@@ -210,7 +210,9 @@ def test_a_fault_is_refused_exactly_if_only_a_missing_member_costs_the_quorum(si
             return Roll(members, ids, set(), {ids[name] for name in ids.keys() - down}, set())
 
         monkeypatch.setattr(quorum, "call_roll", call_roll)
-        fault = Pause("f1", {}, FaultContext(Mock(_gauntlet_election_timeout=None)))
+        fault = Pause(
+            "f1", {}, FaultContext(Mock(_gauntlet_election_timeout=None, _gauntlet_departed=frozenset()))
+        )
         try:
             await quorum.protect_quorum(fault, list(taken), trust_unseen=False)
         except Refused:

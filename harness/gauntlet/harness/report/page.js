@@ -632,7 +632,8 @@ function story(box, t) {
 const storyBox = document.getElementById("timeline");
 if (storyBox && data.timeline) story(storyBox, data.timeline);
 
-if (data.end <= 1) document.getElementById("run").hidden = true;  // it ended before its first call
+// A run that ended before its first call has nothing to draw.
+if (data.end <= 1 && !points.length) document.getElementById("run").hidden = true;
 
 for (const heading of document.querySelectorAll("section[id]:not([hidden]) > h2")) {
   const link = document.createElement("a");
