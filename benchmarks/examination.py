@@ -33,6 +33,7 @@ from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.links import peer_links_of
 
 ROUND_TRIP_MS = 200
+AT_ONCE = 3  # examinations of the busy cluster, which mostly wait
 KEYS, LEASES = 300_000, 10_000
 OUTAGES = (1, 5, 20)  # seconds
 ROUNDS = {"busy": 100, "large": 6, "outages": 1}
@@ -85,9 +86,15 @@ async def churn(client: EtcdClient) -> None:
 async def busy(cluster: Target, client: EtcdClient, follower: str, rounds: int) -> None:
     links = [*peer_links_of(cluster.links, [follower]), cluster.links.client(follower)]
     await cluster.links.poison("distance", links, both_ways("latency", latency=ROUND_TRIP_MS // 2))
+    turns, began = asyncio.Semaphore(AT_ONCE), time.monotonic()
+
+    async def in_its_turn() -> tuple[bool, float]:
+        async with turns:
+            return await examine(cluster)
+
     async with meanwhile(churn(client)):
-        passed, seconds = zip(*[await examine(cluster) for _ in range(rounds)], strict=True)
-    revisions = (await client.status()).header.revision / sum(seconds)
+        passed, seconds = zip(*await asyncio.gather(*(in_its_turn() for _ in range(rounds))), strict=True)
+    revisions = (await client.status()).header.revision / (time.monotonic() - began)
     print(f"{sum(passed)} of {rounds} passed, beside {revisions:.0f} revisions a second")
     print(f"seconds: median {median(seconds):.1f}, longest {max(seconds):.1f}")
 

@@ -210,3 +210,29 @@ def test_only_a_difference_that_lasts_counts(tmp_path):
             (State.REVISION, "m2"),
             (State.AUTH_REVISION, "m2"),
         }
+
+
+class Rotating(Flapping):
+    """A member at a distance, in a healthy cluster where 20 names come and go in turn."""
+
+    def __init__(self, member_id, period, round_trip):
+        super().__init__(member_id, period)
+        self._round_trip = round_trip
+
+    async def read(self, state, _suspects):
+        if state is not State.USERS:
+            return {ENABLED: True}
+        await asyncio.sleep(self._round_trip / 2)
+        turn = int(20 * asyncio.get_running_loop().time() / self._period)
+        await asyncio.sleep(self._round_trip / 2)
+        return {(turn + offset) % 20: True for offset in range(10)}
+
+
+@pytest.mark.parametrize("round_trips", [(0.002, 0.4, 0.002), (0.4, 0.8, 0.4)])
+def test_readings_do_not_fall_into_step_with_periodic_changes(tmp_path, round_trips):
+    with ClusterUnderTest(
+        Settings.of({"target": "simulated", "nodes": 1, "seed": 1}), tmp_path
+    ) as in_simulated_time:
+        for milliseconds in range(200, 1400, 10):
+            members = [Rotating(id, milliseconds / 1000, far) for id, far in enumerate(round_trips, 1)]
+            assert not in_simulated_time.call(compare_state(members)).differences, milliseconds

@@ -3,8 +3,8 @@
 Rules:
 1. Each member catches up before it is read, so lag alone makes no difference.
 2. Members are not read at the same instant, so an item that differs is only a suspect. It counts if every
-   member keeps its own value in `ROUNDS` further readings, which come at random moments. One that comes and
-   goes would have to fall the same way in each.
+   member keeps its own value in at least `ROUNDS` further readings. Each member is read at its own pace,
+   with random pauses, because readings in common rounds can fall into step with an item that comes and goes.
 3. A revision may rise all the time. It counts if in each round a member is below what another had in the
    round before.
 4. Keys are hashed at one revision. That scans each database, so one above `MOST_HASHED` is spared.
@@ -39,7 +39,7 @@ from gauntlet.workloads.workload import together
 
 ROUNDS: Final = 10
 MOST_HASHED: Final = 1 << 30  # bytes in use
-_SPREAD_SECONDS: Final = 0.1  # within which the readings of a round begin
+_PAUSE_SECONDS: Final = 0.1  # at the most between two readings, or as long as a reading takes
 _HASH_SECONDS: Final = 2.0  # for members to reach one revision and one compaction
 _COUNTERS: Final = (State.REVISION, State.AUTH_REVISION)
 _OF_HASHES: Final = (State.KEYS, State.COMPACTION)
@@ -73,20 +73,7 @@ async def compare_state(readers: Sequence[StateReader]) -> Comparison:
 async def _lasting_differences(
     readers: Sequence[StateReader], state: State, found: Comparison
 ) -> list[Difference]:
-    random = Random(state.value)
-
-    async def read_all(suspects: set[Any] | None) -> Reading:
-        reading: Reading = {}
-
-        async def read(reader: StateReader) -> None:
-            if suspects is not None:
-                await asyncio.sleep(random.uniform(0, _SPREAD_SECONDS))
-            reading[reader.name] = await reader.read(state, suspects)
-
-        await together(map(read, readers))
-        return dict(sorted(reading.items()))
-
-    reading = await read_all(None)
+    reading = await _read_all(readers, state)
     if state is State.AUTHENTICATION:
         found.has_auth = any(items[ENABLED] or not items[ADMITS] for items in reading.values())
     if state in (State.USERS, State.ROLES) and any(
@@ -94,14 +81,47 @@ async def _lasting_differences(
     ):
         found.unread[state] = ONLY_NAMES
     suspects = {item for item in set().union(*reading.values()) if _differs(reading, item)}
+    if not suspects:
+        return []
+    if state not in _COUNTERS:
+        return list(_in_words(state, reading, await _unchanging(readers, state, reading, suspects)))
     for _ in range(ROUNDS):
-        if not suspects:
+        earlier, reading = reading, await _read_all(readers, state)
+        if min(_values(reading, state).values()) >= max(_values(earlier, state).values()):
             return []
-        earlier, reading = reading, await read_all(suspects)
-        suspects = {
-            item for item in suspects if _lasts(state, _values(earlier, item), _values(reading, item))
-        }
     return list(_in_words(state, reading, suspects))
+
+
+async def _read_all(readers: Sequence[StateReader], state: State) -> Reading:
+    reading: Reading = {}
+
+    async def read(reader: StateReader) -> None:
+        reading[reader.name] = await reader.read(state, None)
+
+    await together(map(read, readers))
+    return dict(sorted(reading.items()))
+
+
+async def _unchanging(
+    readers: Sequence[StateReader], state: State, first: Reading, suspects: set[Any]
+) -> set[Any]:
+    """Returns the suspects that keep their first value at every member. Near members are read for as long as
+    the most distant one is."""
+    now, random = asyncio.get_running_loop().time, Random(state.value)
+    left, readings = set(suspects), dict.fromkeys(first, 0)
+
+    async def follow(reader: StateReader) -> None:
+        took, before = 0.0, first[reader.name]
+        while left and min(readings.values()) < ROUNDS:
+            await asyncio.sleep(random.uniform(0, max(_PAUSE_SECONDS, took)))
+            began = now()
+            items = await reader.read(state, left)
+            took = now() - began
+            left.difference_update([item for item in left if items.get(item) != before.get(item)])
+            readings[reader.name] += 1
+
+    await together(map(follow, readers))
+    return left
 
 
 def _values(reading: Reading, item: Hashable) -> dict[str, Any]:
@@ -114,12 +134,6 @@ def _differs(reading: Reading, item: Hashable) -> bool:
     if any(isinstance(value, frozenset) for value in values):  # rights, which were not read of every name
         values.discard(None)
     return len(values) > 1
-
-
-def _lasts(state: State, earlier: Mapping[str, Any], now: Mapping[str, Any]) -> bool:
-    if state in _COUNTERS:
-        return bool(min(now.values()) < max(earlier.values()))
-    return now == earlier
 
 
 def _outliers(values: Mapping[str, Hashable]) -> tuple[str, ...]:
