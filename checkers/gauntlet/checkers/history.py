@@ -151,6 +151,7 @@ def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
             stream.end()
         found.operations.sort(key=_called)
         found.objects.sort(key=_called)
+        headers.sort(key=attrgetter("back"))  # a line can be written a moment after its response came
     if ordered := next((each for each in found.operations if values.needs_order(each.call)), None):
         who = found.processes.get(ordered.client, Process(f"client {ordered.client}", 0)).name
         why = f"#{ordered.id} depends on the order of values, which --digests does not record"

@@ -16,7 +16,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import PurePath
 from typing import Any, cast
+from weakref import WeakKeyDictionary
 
+from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.reference.apply import Applied, StateMachine
 from gauntlet.reference.formats.bolt.database import Write as PageWrite
@@ -24,7 +26,7 @@ from gauntlet.reference.node import Node
 from gauntlet.reference.ports import Write
 from gauntlet.reference.raft.log import Log
 from gauntlet.reference.raft.types import Entry, HardState
-from gauntlet.reference.reads import Done
+from gauntlet.reference.reads import Done, ReadIndexes
 from gauntlet.reference.server.bootstrap import Bootstrap
 from gauntlet.reference.server.database import File, MemberDatabase
 from gauntlet.reference.server.disk import FileDisk
@@ -141,6 +143,40 @@ def reused_revisions() -> Patches:
         await start(self)
 
     yield Member, "start", start_behind
+
+
+# ---- races of a millisecond, which only a sharp phase shows ----
+
+
+@mutant
+def joined_read_index() -> Patches:
+    """A read joins the ReadIndex request that is under way, whose index may precede a finished write."""
+
+    def join(self: ReadIndexes, done: Done) -> None:
+        (self._asked or self._waiting).append(done)
+
+    yield ReadIndexes, "add", join
+
+
+@mutant
+def reused_read_index() -> Patches:
+    """A confirmed read index serves further reads for one millisecond."""
+    add, finish = ReadIndexes.add, ReadIndexes._finish
+    reusable_until: WeakKeyDictionary[ReadIndexes, float] = WeakKeyDictionary()
+
+    def finish_and_keep(self: ReadIndexes, error: RpcError | None) -> None:
+        if error is None:
+            reusable_until[self] = asyncio.get_running_loop().time() + 0.001
+        finish(self, error)
+
+    def reuse(self: ReadIndexes, done: Done) -> None:
+        if asyncio.get_running_loop().time() < reusable_until.get(self, 0.0):
+            done(None)
+        else:
+            add(self, done)
+
+    yield ReadIndexes, "_finish", finish_and_keep
+    yield ReadIndexes, "add", reuse
 
 
 # ---- what only a loss of power shows ----

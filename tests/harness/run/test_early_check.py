@@ -8,7 +8,7 @@ from gauntlet.harness.engine.load.under_faults import LoadUnderFaults
 from gauntlet.harness.engine.observer import Observer
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.run import run
-from gauntlet.harness.runner import soak
+from gauntlet.harness.runner import early_check, soak
 from porcupine.search import Verdict
 from support import until
 
@@ -41,6 +41,7 @@ def test_it_tells_what_the_verdict_will_be(mutant, verdict, tmp_path, monkeypatc
     if mutant:  # its members never agree
         monkeypatch.setattr(steps, "HASH_SECONDS", 0.0)
     monkeypatch.setattr(soak, "CHECKED_EARLY", 0)
+    monkeypatch.setattr(early_check, "USUAL_SECONDS", 0)
     monkeypatch.setattr(steps.FinalChecks, "_try_services", slow_trials)
     plan = Plan(target="reference", mutant=mutant, workload="register", faults="none", duration=1, seed=1)
     result = asyncio.run(run(plan, tmp_path / "run", observer))

@@ -9,7 +9,7 @@ Rules:
    answered (``ok``), refused for certain (``failed``), or open (``unknown``). A call that only reads changed
    nothing, so that one without an answer is ``failed``.
 2. The call time is taken before the request leaves, the return time after the answer arrived: the moment at
-   which it took effect lies between them.
+   which it took effect lies between them. A channel can bring both nearer to the wire (`Stamps`).
 3. Of a stream, every message is a line, in the order and at the time it was sent or arrived.
 4. Errors are `gauntlet.api.errors.RpcError`. A call that is cut off because the run stops is written down
    like one whose answer was lost.
@@ -40,6 +40,7 @@ from gauntlet.api.errors import PERMISSION_DENIED, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
 from gauntlet.api.messages.plain import plain
+from gauntlet.api.wire.stamps import STAMPS, Stamps
 from gauntlet.workloads.logins import LOGIN_SECONDS, NO_TOKEN, Login, Logins, Token
 from google.protobuf.message import Message
 
@@ -214,11 +215,12 @@ class Client:
         if _is_setup():
             line["setup"] = True
         self._pending[line["id"]] = line
+        stamping = STAMPS.set(stamps := Stamps(history.now))
         try:
             answer = await self._connection.call(
                 PATHS[rpc], request, timeout=self.timeout if timeout is None else timeout
             )
-            line["return_ns"] = history.now()
+            line["return_ns"] = stamps.received or history.now()
             line["outcome"] = "ok"
             line["response"] = plain(answer)
             self.answered += rpc != "Auth/Authenticate"
@@ -233,6 +235,8 @@ class Client:
             line["error"] = {"code": "CANCELLED", "message": "the run was stopped"}
             raise
         finally:
+            STAMPS.reset(stamping)
+            line["call_ns"] = stamps.sent or line["call_ns"]
             self._pending.pop(line["id"], None)
             history.write(line)
             self._changed += line["outcome"] != "failed" and not reads_only(rpc, request)

@@ -96,7 +96,8 @@ class Environment:
             for member, start, end in run.stalls
         ]
         """Nobody caused these, so they excuse nothing. They can be the circumstances of a known bug."""
-        self.own_faults = sum(CARRIED not in record for record in run.faults)  # and no other epoch's
+        self.own_faults = sum(CARRIED not in record and "sharp" not in record for record in run.faults)
+        """Their number, without those of other epochs and the slight delays of sharp phases."""
         self._knows_members, self._members = run.knows_members, {each.member for each in run.headers}
         self._windows: dict[tuple[frozenset[Effect], str], Windows] = {}
         self._interruptions: dict[str, Windows] = {}

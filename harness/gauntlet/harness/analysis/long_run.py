@@ -11,6 +11,7 @@ from gauntlet.checkers.environment.outages import outage_words
 from gauntlet.checkers.registry import UnknownCheck
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult
 from gauntlet.harness.analysis.account import account
+from gauntlet.harness.analysis.resolution import of_epochs
 from gauntlet.harness.analysis.totals import added_up
 from gauntlet.harness.analysis.unexamined import reservations
 from gauntlet.harness.analysis.went_through import in_total
@@ -121,6 +122,7 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
         reservations=reservations(members, faults, requested),
         requested_faults=requested,
         went_through=in_total([epoch.went_through for epoch in every if epoch.went_through]),
+        resolution=of_epochs([epoch.resolution for epoch in every if epoch.resolution]),
     )
 
 

@@ -26,12 +26,14 @@ from porcupine.search import Verdict
 def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
     """Unknown when the schedule broke off, or no fault took effect: this is not the run that was asked
     for."""
-    done = [each for each in cluster.faults if not (each.carried or each.unplanned or each.evidence.refused)]
-    refused = [each for each in cluster.faults if each.evidence.refused and not each.carried]
+    faults = [fault for fault in cluster.faults if not (fault.carried or fault.sharp)]
+    done = [each for each in faults if not (each.unplanned or each.evidence.refused)]
+    refused = [each for each in faults if each.evidence.refused]
     in_vain = [
         {"id": each.id, "name": each.name, "evidence": whole.get("evidence", {})}
         for each, whole in zip(cluster.faults, run.faults, strict=True)
-        if not (each.carried or each.unplanned or each.evidence.refused or each.evidence.took_effect)
+        if not (each.carried or each.sharp or each.unplanned)
+        if not (each.evidence.refused or each.evidence.took_effect)
     ]
     details = {
         "total": len(done),

@@ -36,6 +36,7 @@ from gauntlet.harness.analysis.member_logs import (
     took_damage_for_an_end,
 )
 from gauntlet.harness.analysis.parts import APPLICATION, exit_hints, parts
+from gauntlet.harness.analysis.resolution import resolution_of
 from gauntlet.harness.analysis.undecided import why_undecided
 from gauntlet.harness.analysis.unexamined import reservations
 from gauntlet.harness.analysis.verdict import decide
@@ -239,6 +240,7 @@ def judge(
         has_parts = APPLICATION in checked and (bool(run.processes) if plan.scripted else plan.relayed)
         weakened, hints = weakened_rules(facts, run), _hints(facts, run, checked.values())
         happened = went_through(directory, run, cluster, facts)
+        resolution = resolution_of(run, cluster)
         if lend:
             lend(run)
         # Only a diagnosis needs the history again. Otherwise the collector's first act would be to walk it.
@@ -280,6 +282,7 @@ def judge(
         reservations=reservations(cluster.members, cluster.faults, requested),
         requested_faults=requested,
         went_through=happened,
+        resolution=resolution,
     )
     if APPLICATION in checked:
         results.reservations += checked[APPLICATION].details.get(NOT_JUDGED, [])

@@ -22,6 +22,7 @@ from gauntlet.harness.faults.plan import LONG, SERVES_AGAIN
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.registry import ChosenFaults
 from gauntlet.harness.faults.rounds import with_triggered_faults
+from gauntlet.harness.faults.sharp import with_sharp_phases
 from gauntlet.harness.faults.shell.faults import by_shell
 from gauntlet.harness.plan import FaultUnavailable, NotPossible, Plan
 from gauntlet.harness.records.schema import RequestedFault
@@ -66,15 +67,22 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
     faults = replace(faults, refused=refused, phases=_with_a_quiet_stretch(plan, faults))
     # The last faults of a longer run may heal without load, and an application's must not be covered up.
     keeps_its_end = plan.duration >= LONG_SECONDS or bool(plan.application)
-    return plan, with_a_failover(faults, _kinds(plan), member_names(target), keeps_its_end)
+    faults = with_a_failover(faults, _kinds(plan), member_names(target), keeps_its_end)
+    if _has_all_faults(plan) and not (plan.foreign or plan.relayed):
+        usable = [kind for kind in _kinds(plan) if kind.name() not in refused]
+        faults = with_sharp_phases(faults, usable, plan.fault_scale)
+    return plan, faults
+
+
+def _has_all_faults(plan: Plan) -> bool:
+    return "all" in (word.strip() for word in plan.faults.split(","))
 
 
 def _begins_decisively(plan: Plan) -> bool:
     """Returns whether this is a default run on a cluster of ours, and long enough for the decisive faults.
     Failpoints and an application's traffic have faults of their own that come first."""
-    has_all = "all" in (word.strip() for word in plan.faults.split(","))
     is_long_enough = plan.duration / plan.fault_scale >= DECISIVE_SECONDS
-    return has_all and is_long_enough and not (plan.foreign or plan.relayed or plan.failpoints)
+    return _has_all_faults(plan) and is_long_enough and not (plan.foreign or plan.relayed or plan.failpoints)
 
 
 def _depending_on_the_machine(plan: Plan) -> tuple[str, ...]:

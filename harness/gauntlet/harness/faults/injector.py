@@ -27,6 +27,7 @@ from typing import Any
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.command import Command, not_undone
+from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import (
     AwaitQuorum,
     Fault,
@@ -226,7 +227,7 @@ class Injector:
                 await cut_short()
 
         watches = []
-        has_no_end = isinstance(planned, HeldFault | FailoverFault)
+        has_no_end = isinstance(planned, HeldFault | FailoverFault) and not declaration_of(type(fault)).sharp
         if isinstance(context, RunContext) and (has_no_end or seconds >= deadlines_of(self._target).election):
             watches.append(asyncio.create_task(watch(context.await_quorum), name="failover"))
         try:

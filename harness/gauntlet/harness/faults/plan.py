@@ -28,6 +28,7 @@ from typing import Any
 
 from gauntlet.harness.faults.catalogue import FaultKind
 from gauntlet.harness.faults.decisive import LAG_SECONDS, DecisiveFault, decisive_faults, is_mild
+from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import Fault, as_meant
 from gauntlet.harness.faults.haste import sometimes_hasty
 from gauntlet.harness.faults.legacy import ALIASES, for_cluster_of
@@ -94,6 +95,11 @@ class Phase:
     @property
     def seconds(self) -> float:
         return self.quiet + max((each.end for each in self.faults), default=0.0)
+
+    @property
+    def is_sharp(self) -> bool:
+        """Whether the workloads pause during it, and the probes go faster (sharp.py)."""
+        return any(declaration_of(planned.fault).sharp for planned in self.faults)
 
 
 @dataclass(frozen=True, slots=True)

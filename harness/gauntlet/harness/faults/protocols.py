@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 
@@ -14,3 +15,11 @@ class Writer(Protocol):
     def write(self, value: dict[str, Any]) -> None: ...
 
     def flush(self) -> None: ...
+
+
+class SharpLoad(Protocol):
+    """What a sharp phase does to the load of a run."""
+
+    def paused(self) -> AbstractContextManager[None]: ...
+
+    def probing_fast(self, slow_member: str) -> AbstractContextManager[None]: ...

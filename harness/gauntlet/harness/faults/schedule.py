@@ -7,6 +7,8 @@ Rules:
 3. A named fault that has not taken effect yet, and that was refused or overlapped others, gets one more turn
    right after its phase, alone.
 4. The fault that waits for a failover is always owed, and gets a second turn if it was refused.
+5. A sharp phase takes place only if the run has probes. It does not count as a fault that took effect, and
+   leaves the other faults their time.
 """
 
 from __future__ import annotations
@@ -18,11 +20,11 @@ from dataclasses import replace
 from itertools import chain
 from typing import Any
 
-from gauntlet.harness.faults.fault import FaultContext, as_meant
+from gauntlet.harness.faults.fault import Fault, FaultContext, as_meant
 from gauntlet.harness.faults.injector import Injector
 from gauntlet.harness.faults.legacy import also_with_target
-from gauntlet.harness.faults.plan import SECOND_TURN, FailoverFault, FaultPlan, Phase, PlannedFault
-from gauntlet.harness.faults.protocols import Clock, Writer
+from gauntlet.harness.faults.plan import SECOND_TURN, FailoverFault, FaultPlan, HeldFault, Phase, PlannedFault
+from gauntlet.harness.faults.protocols import Clock, SharpLoad, Writer
 
 _BEFORE_A_SECOND_TURN = 0.5  # seconds of quiet
 _LAST_QUIET = 1.5  # seconds, of a drawn plan that has taken longer than its duration
@@ -43,6 +45,7 @@ class Schedule(Injector):
         self.before_last_heal: Callable[[], None] = lambda: None  # if that fault took effect
         self.around_phase: Callable[[Sequence[dict[str, Any]]], AbstractAsyncContextManager[object]]
         self.around_phase = nullcontext  # gets `records`
+        self.sharp_load: SharpLoad | None = None  # of a run that has probes
         self.punctual = False
         self.owed: Collection[str] = ()  # names of faults
         self.ends_with_a_fault = False  # then the last quiet between faults gives way to them
@@ -57,6 +60,11 @@ class Schedule(Injector):
             end = clock.ns() / 1e9 + plan.duration
             for phase in plan.phases:
                 left = end - clock.ns() / 1e9
+                if phase.is_sharp:
+                    if not await self._sharp_phase(phase, clock):
+                        return
+                    end = clock.ns() / 1e9 + left
+                    continue
                 if self.punctual and plan.duration:
                     phase = self._in_time(phase, left)
                 elif plan.duration and not phase.faults and left < 0:
@@ -78,6 +86,21 @@ class Schedule(Injector):
             async with self.around_phase(self.records):
                 await self._phase(phase, clock)
         return True
+
+    async def _sharp_phase(self, phase: Phase, clock: Clock) -> bool:
+        """Returns False if the schedule was over before it."""
+        if (load := self.sharp_load) is None:
+            return True
+        (planned,) = phase.faults
+
+        async def hurry_probes(fault: Fault) -> None:
+            with load.probing_fast(fault.members[0]):
+                await self._wait(planned.end - planned.start)
+
+        held = HeldFault(planned.id, planned.fault, planned.start, planned.end, planned.params, hurry_probes)
+        await self.may_begin.wait()
+        with load.paused():
+            return await self._quiet_and_faults(replace(phase, faults=(held,)), clock)
 
     def _second_turns(self, phase: Phase) -> list[PlannedFault]:
         """Returns the turns that rules 3 and 4 add for those faults of the phase that have ended."""
@@ -103,7 +126,7 @@ class Schedule(Injector):
         return not any(turn["evidence"]["took_effect"] or turn["id"].endswith(SECOND_TURN) for turn in turns)
 
     def _took_effect(self) -> bool:
-        return any(record["evidence"]["took_effect"] for record in self.records)
+        return any(record["evidence"]["took_effect"] and "sharp" not in record for record in self.records)
 
     def _in_time(self, phase: Phase, left: float) -> Phase:
         """What of it can end in so many seconds, and leave some quiet behind it."""

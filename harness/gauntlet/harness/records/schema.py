@@ -73,6 +73,7 @@ class FaultRecord(Struct):
     ignored: str = ""  # a clause, if its `causes` declared nothing, or its `members` were not used
     in_force_ns: int | None = None  # when it began to act, if that is known
     graceful: bool = False  # its members were asked to end, so a leader could hand over
+    sharp: bool = False  # it is the slight delay of a sharp phase, and does not count among the run's faults
 
     def __post_init__(self) -> None:
         self.words = self.words or self.name
@@ -241,6 +242,31 @@ class WentThrough(Struct):
         return printable(", ".join(said) + stalls)
 
 
+class Resolution(Struct):
+    """How short a race the run could show.
+
+    `read_after_ms` is the median time from the response to one of the `writes` until the next linearizable
+    read began at another member. If the run had `sharp_phases`, only the writes in those count.
+    """
+
+    sharp_phases: int
+    writes: int
+    read_after_ms: float | None
+    median_call_ms: float  # of the workload's reads and writes
+    own_delay_ms: float | None  # the part of that in which a response waited for Gauntlet; None if simulated
+
+    def __str__(self) -> str:
+        said = []
+        if self.read_after_ms is not None:
+            where = f" in {counted(self.sharp_phases, 'sharp phase')}" if self.sharp_phases else ""
+            among = f"median of {counted(self.writes, 'write')}{where}"
+            said.append(f"other members were read {self.read_after_ms:g} ms after a write ({among})")
+        said.append(f"the median call took {self.median_call_ms:g} ms")
+        if self.own_delay_ms is not None:
+            said[-1] += f", of which about {min(self.own_delay_ms, self.median_call_ms):g} ms in Gauntlet"
+        return "; ".join(said)
+
+
 class Leftover(Struct):
     member: str
     resource: str
@@ -365,6 +391,7 @@ class Members(Struct):
     quorums: list[QuorumTrial] = []
     scenario: ScenarioRecord | None = None
     last_examination: Examination | None = None  # after the load
+    own_delay_ms: float | None = None  # for which the load's median response waited for the harness
 
     @property
     def differed_from_the_start(self) -> bool:
@@ -375,6 +402,7 @@ class Members(Struct):
         """Earlier releases expect an optional part to be absent, not null."""
         optional: tuple[str, ...] = (
             "workload",
+            "own_delay_ms",
             "examined",
             "guard",
             "exits",
@@ -479,6 +507,7 @@ class Results(Struct):
     grave_bugs: dict[str, str] = {}  # by a finding's code or a crash's message: the listed bug that it fits
     requested_faults: list[RequestedFault] = []
     went_through: WentThrough | None = None
+    resolution: Resolution | None = None
 
     @property
     def setup_notes(self) -> list[str]:

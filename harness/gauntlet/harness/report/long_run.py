@@ -45,6 +45,8 @@ def _banner(run: RunFiles, links: dict[int, str]) -> str:
     more = f"<p>{text(' '.join(said.reasons))}</p>" if said.reasons else ""
     if results.went_through:
         more += f"<p>Went through: {text(results.went_through)}.</p>"
+    if results.resolution:
+        more += f"<p>Resolution: {text(results.resolution)}.</p>"
     more += f"<p>Epochs: {text(epoch_words(results))}."
     if deciding := results.deciding_epoch:
         more += f' <a href="{links[deciding.number]}">Open the report of epoch {deciding.number}</a>.'

@@ -38,6 +38,8 @@ def banner(run: RunFiles) -> str:
         more += facts(rows)
     if run.results.went_through:
         more += f"<p>Went through: {text(run.results.went_through)}.</p>"
+    if run.results.resolution:
+        more += f"<p>Resolution: {text(run.results.resolution)}.</p>"
     if downtime := downtime_words(run.results):
         more += f"<p>Outages: {text(downtime)}.</p>"
     if "interrupted" in (run.plan.get("state"), run.results.state):
@@ -74,10 +76,11 @@ def _numbers(run: RunFiles) -> str:
         (f"{len(log.clients.known):,}", "clients" if run.source else "clients and streams"),
         (f"{len(log.keys.known):,}", "keys"),
     ]
-    if done := sum(not (fault.evidence.refused or fault.unplanned) for fault in run.faults):
+    faults = [fault for fault in run.faults if not fault.sharp]
+    if done := sum(not (fault.evidence.refused or fault.unplanned) for fault in faults):
         shown += [
             (f"{done}", "fault" if done == 1 else "faults"),
-            (f"{sum(fault.evidence.took_effect for fault in run.faults)}", "took effect"),
+            (f"{sum(fault.evidence.took_effect for fault in faults)}", "took effect"),
         ]
     if run.unit:
         shown.append((f"{run.end_ns // COUNTED_NS:,}", f"{run.unit}s"))

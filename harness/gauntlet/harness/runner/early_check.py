@@ -1,6 +1,7 @@
 """Checks the load's history while the run still tries the healed cluster, which is slow if that is broken.
 
-It only tells a violation sooner. The verdict comes from the check of the whole run.
+It only tells a violation sooner. The verdict comes from the check of the whole run. A healthy cluster is
+through its final checks before this one begins, so its history is checked only once.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.tools.watchdog import scratch
 from porcupine.search import Verdict
 
+USUAL_SECONDS = 10.0  # in which the final checks of a healthy cluster end
 LOWEST_PRIORITY = 19  # so that it slows no trial
 
 
@@ -33,6 +35,7 @@ def _copy(run: RunDirectory, folder: Path) -> RunDirectory:
 
 async def check_early(run: RunDirectory, say: Callable[[str], None]) -> None:
     """Of the run as far as its checkpoint. Cancel it when the run is over."""
+    await asyncio.sleep(USUAL_SECONDS)
     if names_a_class(run):
         return
     with scratch("gauntlet-check-") as folder:

@@ -21,6 +21,7 @@ MOST_COPIES: Final = 64
 # The names in gauntlet.reference.mutants, which the harness does not import.
 MUTANTS = (
     *("stale-reads", "early-acknowledgement", "short-log-vote", "lost-apply", "reused-revisions"),
+    *("joined-read-index", "reused-read-index"),
     *(
         "missing-sync",
         "unsynced-database",

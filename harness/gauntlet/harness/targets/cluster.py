@@ -288,6 +288,7 @@ class LocalCluster(Target):
                 continue
             self.members[name] = member
             member.start()
+        await self._start_switchboard(shared)
         self._listeners = ListenerWatch()
         while True:
             await self.members_changed()
@@ -329,7 +330,7 @@ class LocalCluster(Target):
     async def _interpose(
         self, clients: Mapping[str, str], peers: Mapping[str, str], ports: PortPool, tls: Tls | None
     ) -> tuple[dict[str, str], dict[str, str]]:
-        """Proxies before every member, and the switchboard. Where clients then reach each member, and where
+        """Proxies before every member. Where clients then reach each member, and where
         the others do."""
         directory, names = self.options.directory, list(clients)
         server = await start_toxiproxy(self.options.toxiproxy, directory / "toxiproxy.log")
@@ -349,11 +350,16 @@ class LocalCluster(Target):
         if self._switchboard is not None:
             for name, dialer in permutations(names, 2):
                 await links.create(PEER, dialer, name, peers[name], f"{HOST}:{ports.take()}")
-            listen = {name: (HOST, ports.take()) for name in names}
-            routes = {(link.dialer, link.target): link.listen for link in with_spares(links, PEER)}
-            links.processes.append(await self._switchboard.start(listen, routes))
-            shared = {name: f"{host}:{port}" for name, (host, port) in listen.items()}
+            shared = {name: f"{HOST}:{ports.take()}" for name in names}
         return reached, shared
+
+    async def _start_switchboard(self, advertised: Mapping[str, str]) -> None:
+        """This follows the start of the members. A new etcd member first asks each peer whether the cluster
+        exists. It goes on at once if that is refused, but waits a second for a peer that is starting too."""
+        if self._switchboard is not None:
+            listen = {name: (HOST, int(address.rpartition(":")[2])) for name, address in advertised.items()}
+            routes = {(link.dialer, link.target): link.listen for link in with_spares(self.links, PEER)}
+            self.links.processes.append(await self._switchboard.start(listen, routes))
 
     async def _wait_started(self) -> None:
         await self.wait_healthy(self.options.start_timeout)

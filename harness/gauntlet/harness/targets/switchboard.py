@@ -2,7 +2,7 @@
 
 All members of a cluster must agree on each member's advertised peer URL, so a proxy in front of a member
 cannot tell who dials. The switchboard listens on the advertised addresses instead. Per connection:
-1. accept, and read nothing yet;
+1. accept, and pass nothing on yet;
 2. find the dialing member (dialer.py); a stranger is disconnected;
 3. connect to the Toxiproxy proxy of the link (dialer, target); where that refuses, reset the dialer;
 4. pass bytes both ways, counting them, until either end goes; an abrupt end stays abrupt.
@@ -28,8 +28,9 @@ import sys
 import time
 from contextlib import suppress
 from dataclasses import asdict, dataclass
-from typing import Any
+from typing import Any, cast
 
+import uvloop
 from gauntlet.harness.targets.dialer import Address, DialerLookup
 
 _NO_LINGER = struct.pack("ii", 1, 0)
@@ -109,8 +110,9 @@ class Switchboard:
             stats.refused += 1
             end.reset()
             return
-        if end.gone:
+        if end.gone or far.gone:
             far.close()
+            end.close()
             return
         stats.opened += 1
         stats.active += 1
@@ -157,19 +159,20 @@ class _End(asyncio.Protocol):
         self._other: asyncio.Transport | None = None
         self._stats: LinkStats | None = None
         self._counts_up = board is not None
+        self._early = b""  # what it has read before it had another side
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
-        self._transport = transport
+        transport = self._transport = cast(asyncio.Transport, transport)  # uvloop's is no subclass of it
         transport.set_write_buffer_limits(high=_HIGH_WATER)
         raw: socket.socket = transport.get_extra_info("socket")
         with suppress(OSError):  # macOS refuses options once the other end has reset the connection
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        # Not from here: Python 3.11.2, Debian 12's, begins to read after this method, paused or not.
-        asyncio.get_running_loop().call_soon(transport.pause_reading)
         if self._board is not None:
-            self.peer = transport.get_extra_info("peername")[:2]
-            self.ours = transport.get_extra_info("sockname")[:2]
+            peer, ours = transport.get_extra_info("peername"), transport.get_extra_info("sockname")
+            if peer is None or ours is None:  # the dialer has reset the connection already
+                transport.abort()
+                return
+            self.peer, self.ours = peer[:2], ours[:2]
             self._board.accepted(self)
 
     def splice(self, far: _End, stats: LinkStats) -> None:
@@ -177,11 +180,24 @@ class _End(asyncio.Protocol):
         assert far._transport is not None
         self._other, far._other = far._transport, self._transport
         self._stats = far._stats = stats
-        self._transport.resume_reading()
-        far._transport.resume_reading()
+        for side in (self, far):
+            side._pass_early_data()
+
+    def _pass_early_data(self) -> None:
+        assert self._transport is not None
+        if early := self._early:
+            self._early = b""
+            self._transport.resume_reading()
+            self.data_received(early)
 
     def data_received(self, data: bytes) -> None:
-        assert self._other is not None
+        if self._other is None:
+            assert self._transport is not None
+            self._early += data
+            self._transport.pause_reading()
+            return
+        if self._other.is_closing():  # uvloop would raise
+            return
         assert self._stats is not None
         if self._counts_up:
             self._stats.up += len(data)
@@ -246,7 +262,8 @@ async def serve(control: socket.socket) -> None:
 
 
 def main() -> None:
-    asyncio.run(serve(socket.socket(fileno=int(sys.argv[1]))))
+    """Every message between members passes here, and uvloop needs half the CPU for one."""
+    uvloop.run(serve(socket.socket(fileno=int(sys.argv[1]))))
 
 
 if __name__ == "__main__":

@@ -25,6 +25,7 @@ import grpc
 import grpc.aio
 from gauntlet.api.errors import Code, RpcError, classify
 from gauntlet.api.wire.http2_client import Http2Channel
+from gauntlet.api.wire.stamps import STAMPS
 from gauntlet.harness.transport.tls import Tls
 
 RECONNECT_MS = 200
@@ -146,7 +147,7 @@ class GrpcChannel:
     async def unary(self, path: str, request: bytes, timeout: float | None, metadata: Metadata) -> bytes:
         stub = self._unary.get(path)
         if stub is None:
-            stub = self._unary[path] = self._channel.unary_unary(path)
+            stub = self._unary[path] = self._channel.unary_unary(path, _stamp_request, _stamp_response)
         try:
             answer = await stub(request, timeout=timeout, metadata=tuple(metadata), wait_for_ready=False)
         except grpc.aio.AioRpcError as error:
@@ -166,6 +167,20 @@ class GrpcChannel:
     async def close(self) -> None:
         self._closed = True
         await self._channel.close()
+
+
+def _stamp_request(request: bytes) -> bytes:
+    """grpcio calls this as the serializer, in the task in which it then sends the request."""
+    if stamps := STAMPS.get():
+        stamps.note_sending()
+    return request
+
+
+def _stamp_response(response: bytes) -> bytes:
+    """grpcio calls this as the deserializer, a turn of the event loop before the caller goes on."""
+    if stamps := STAMPS.get():
+        stamps.note_response()
+    return response
 
 
 class _GrpcStream:

@@ -192,6 +192,8 @@ def _went_through(results: Results) -> Iterator[tuple[str, str]]:
         yield "went through", str(results.went_through)
     if downtime := downtime_words(results):
         yield "outages", downtime
+    if results.resolution:
+        yield "resolution", str(results.resolution)
 
 
 def _service(results: Results) -> Iterator[str]:

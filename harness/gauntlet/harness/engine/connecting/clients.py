@@ -24,9 +24,10 @@ from gauntlet.harness.targets import Target, TargetError
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.targets.roster import member_or_spare
-from gauntlet.harness.transport.channel import Dial
+from gauntlet.harness.transport.channel import Channel, Dial
 from gauntlet.workloads.client import PATHS, Client, Connection
 from gauntlet.workloads.logins import Logins
+from gauntlet.workloads.probe import PATIENCE
 from google.protobuf.message import Message
 
 CONNECT_SECONDS = 20.0
@@ -55,6 +56,7 @@ class ClientPool:
         self._open: list[tuple[Client, EtcdClient | None]] = []
         self.lent_in_phase: list[Client] = []
         self._lent_before: list[Client] = []
+        self._probe_channels: dict[str, Channel] = {}  # by endpoint
         self._extra_seconds = 0.0
         self._usual_timeouts: dict[Client, float] = {}  # of the clients that wait longer now
 
@@ -119,6 +121,18 @@ class ClientPool:
         endpoint = self._target.members[member].endpoint
         channel = self._target.wire(endpoint, None)
         return [self._on(endpoint, lambda _endpoint, _tls: channel, member) for _ in range(count)]
+
+    def probe(self, member: str) -> Client:
+        """Returns a client that gives its calls up soon, and adds as little delay to them as possible.
+
+        All such clients of a member share one connection of our wire, past the links that faults break.
+        """
+        endpoint = self._target.tested_endpoints.get(member) or member_or_spare(self._target, member).direct
+        if endpoint not in self._probe_channels:
+            self._probe_channels[endpoint] = self._target.wire(endpoint, None)
+        connection = self._connection(endpoint, lambda _endpoint, _tls: self._probe_channels[endpoint])
+        latency = examination_of(self._target).endpoint(member).latency_ms / 1000
+        return self.of(connection, member, PATIENCE + LATENCIES * latency)
 
     def _connection(self, endpoint: str, dial: Dial) -> EtcdClient:
         return EtcdClient(endpoint, timeout=self._plan.timeout, dial=guarded(dial, self._guard))
@@ -223,6 +237,8 @@ class ClientPool:
         for login in list(self._logins.values()):
             await login.close()
         await self.release(client for client, _ in self._open)
+        for channel in self._probe_channels.values():
+            await channel.close()
 
 
 async def turn_auth_on_unrecorded(target: Target) -> None:

@@ -7,6 +7,7 @@ import errno
 import shutil
 from typing import Final
 
+from gauntlet.harness.engine.load.own_delay import OwnDelay
 from gauntlet.harness.engine.long_runs.epoch_files import Epochs, Notes
 from gauntlet.harness.engine.observer import Observer, View
 from gauntlet.harness.engine.prepare import PreparedRun
@@ -29,6 +30,7 @@ class Journal:
         self.faults = Notes(lambda: [epoch.faults for epoch in epochs.open])
         self.leaders = Notes(lambda: [epoch.leaders for epoch in epochs.open])
         self.load_seconds = 0.0
+        self.own_delay = OwnDelay()
         self._target = run.target
         self._clock: RunClock | None = None
 
@@ -42,6 +44,7 @@ class Journal:
         """Writes members.json."""
         if self._clock is not None:
             self.note_deaths()
+            self.members.own_delay_ms = self.own_delay.median_ms
             self.members.machine["end"] = self._machine()
         if self.epochs.open:
             self.epochs.end(self.members, self.view.earlier + self.load_seconds)
@@ -62,6 +65,7 @@ class Journal:
             quorums=quorums,
             workload=replace(clients, missing=[]),
             machine=seen,
+            own_delay_ms=self.own_delay.median_ms,
             died=[],
             border=border,
         )

@@ -7,14 +7,14 @@ healed, and the run cannot pass. If a client, an observer or Toxiproxy fails, so
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final
 
 from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.long_runs.borders import BACKLOG, Borders
 from gauntlet.harness.engine.nemesis.base import OVERTIME, Nemesis
 from gauntlet.harness.engine.observer import LOAD, Stopped
-from gauntlet.harness.engine.recorder import Pace, RunClock
+from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.tools.tasks import ended, raise_errors, wait_until
@@ -30,7 +30,6 @@ class LoadUnderFaults:
         self._live, self._nemesis = live, nemesis
         self._plan, self._load, self._journal = live.run.plan, live.load, live.journal
         self._clock = RunClock(asyncio.get_running_loop().time)
-        self._pace = Pace(self._plan.rate)
         schedule = self._schedule = live.schedule
         if live.application:
             schedule.over = live.application.over
@@ -52,9 +51,11 @@ class LoadUnderFaults:
     async def _drive(self) -> None:
         live, load, journal = self._live, self._load, self._journal
         journal.phase(LOAD)
-        load.start(self._turn)
+        # The faults come first, so that a sharp phase at the start finds the workloads idle.
         faults = asyncio.create_task(self._inject_faults(), name="faults")
+        load.start(self._turn)
         borders = self._start_borders()
+        measuring = self._start_measuring()
         over = asyncio.create_task(self._until_over(faults), name="end of load")
         asked = asyncio.create_task(live.stop.wait(), name="stop")
         try:
@@ -63,23 +64,24 @@ class LoadUnderFaults:
                 done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
                 raise_errors(done)
             load.goes_on, journal.load_seconds = False, self._clock.seconds()
-            await ended(*borders)
+            await ended(*borders, *measuring)
             journal.phase("stopping" if live.stop.asked else "healing")
             if not live.stop.asked:
                 await _wait_for_all(asked, load.tasks, self._plan.timeout + _LOOK_AGAIN)
         finally:
             load.goes_on = False
-            await ended(*borders, *load.tasks, faults, over, asked)
+            await ended(*borders, *measuring, *load.tasks, faults, over, asked)
             await live.audit.stop()
         raise_errors((*load.tasks, faults))
         if live.stop.asked:
             raise Stopped
 
-    async def _turn(self) -> bool:
+    async def _turn(self, pace: Callable[[], Awaitable[None]] | None) -> bool:
         """Waits until a client may take its next step. Returns False if there is none."""
         if self._load.goes_on:
             await self._live.context.load.wait()
-            await self._pace.wait()
+            if pace is not None:
+                await pace()
         await wait_until(lambda: not (self._load.goes_on and self._is_ahead()))
         return self._load.goes_on
 
@@ -89,6 +91,13 @@ class LoadUnderFaults:
         if self._journal.epochs.sealed.qsize() >= BACKLOG:
             return True
         return claim is not None and claim.is_ahead(view.elapsed / view.plan.duration)
+
+    def _start_measuring(self) -> list[asyncio.Task[None]]:
+        """In simulated time the harness delays nothing."""
+        if self._live.facts.virtual_time:
+            return []
+        measuring = self._journal.own_delay.measure(lambda: self._load.usage.responses)
+        return [asyncio.create_task(measuring, name="own delay")]
 
     def _start_borders(self) -> list[asyncio.Task[None]]:
         if self._live.carry is None:

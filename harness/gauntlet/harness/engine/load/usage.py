@@ -30,10 +30,11 @@ def is_no_verdict(code: str, message: str) -> bool:
 @dataclass(slots=True)
 class Usage:
     """`calls` counts by RPC and by kind of watch request. `failed`: RPCs that were not always served.
-    `fastest_write`: seconds."""
+    `fastest_write`: seconds. `responses`: the number of unary calls that succeeded."""
 
     clients: set[Hashable] = field(default_factory=set)
     calls: Counter[str] = field(default_factory=Counter)
+    responses: int = 0
     failed: set[str] = field(default_factory=set)
     fastest_write: float | None = None
     fastest_at: dict[str, float] = field(default_factory=dict)  # the same for puts, by member
@@ -44,6 +45,7 @@ class Usage:
         if line["client"] not in self.clients or (request := line.get("request")) is None:
             return
         self.calls[rpc := line["rpc"]] += 1
+        self.responses += line.get("outcome") == "ok"
         if rpc == "Watch/Watch":
             self.calls.update(request.keys())
             self.calls[NOTIFY] += NOTIFY in request.get("create_request", ())

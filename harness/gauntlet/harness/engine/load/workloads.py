@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -12,6 +13,7 @@ from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.engine.connecting.clients import ClientPool
 from gauntlet.harness.engine.epochs import starts_again
 from gauntlet.harness.engine.load.evidence import Evidence
+from gauntlet.harness.engine.load.probing import count_probes, probing_of
 from gauntlet.harness.engine.load.usage import Usage
 from gauntlet.harness.engine.long_runs.old_keys import epoch_prefix
 from gauntlet.harness.engine.needs import ignored_needs
@@ -25,10 +27,13 @@ from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.long_lived import LongLived
 from gauntlet.workloads.maintenance import Maintenance
-from gauntlet.workloads.probe import Probe
-from gauntlet.workloads.registry import BUILT_IN, MIXED, checks
+from gauntlet.workloads.probe import PROBING, Probe
+from gauntlet.workloads.registry import BUILT_IN, MIXED
 from gauntlet.workloads.sizes import Sizes
 from gauntlet.workloads.workload import Place, Settings, Swarm, Workload, declared_needs, has_begun
+
+Turn = Callable[[Callable[[], Awaitable[None]] | None], Awaitable[bool]]
+"""Waits until a client may take a step, with its pace if it has one. Returns False if the load is over."""
 
 
 class Load:
@@ -61,7 +66,10 @@ class Load:
         self._generation: list[Client] = []
         self._resting = False  # between two generations
         self._shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in self._kinds}
-        self._pace = Pace(plan.rate)
+        self._pace, self._step_pace = Pace(plan.rate), Pace(plan.rate)  # the former for `beside` methods
+        self._probing = probing_of(run, self._step_pace, Maintenance in self._kinds)
+        self._unpaused = asyncio.Event()  # is clear during a sharp phase
+        self._unpaused.set()
         self._may_step, self._may_restart = (
             asyncio.Event(),
             asyncio.Event(),
@@ -78,6 +86,9 @@ class Load:
     def _new(self, number: int, epoch: int) -> Workload:
         plan, target, clients, kind = self._run.plan, self._run.target, self._clients, self._kinds[number]
         members, connect = self._members, partial(self._noted, clients.connect, kind)
+        if kind is Probe:
+            connect = partial(self._noted, clients.probe, kind)
+            self._shared[kind][PROBING] = self._probing
         etcd = connect(members[number % len(members)])
         etcd.only = self._only
         place = Place(
@@ -106,29 +117,61 @@ class Load:
         for allowed, now in ((self._may_step, not resting), (self._may_restart, but_beside or not resting)):
             allowed.set() if now else allowed.clear()
 
+    @property
+    def has_probes(self) -> bool:
+        return Probe in self._kinds
+
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        """The workloads begin nothing during the block. The probes go on."""
+        self._unpaused.clear()
+        try:
+            yield
+        finally:
+            self._unpaused.set()
+
+    @contextmanager
+    def probing_fast(self, slow_member: str) -> Iterator[None]:
+        self._probing.slow_member = slow_member
+        self._probing.sharp.set()
+        try:
+            yield
+        finally:
+            self._probing.sharp.clear()
+
     async def _paced(self) -> None:
         await self._may_restart.wait()
-        await self._pace.wait()
+        await self._keep(self._pace)
 
-    def start(self, turn: Callable[[], Awaitable[bool]]) -> None:
+    async def _keep(self, pace: Pace) -> None:
+        """Clients that a sharp phase has held do not all go on at one moment."""
+        await pace.wait()
+        while not self._unpaused.is_set():
+            await self._unpaused.wait()
+            await pace.wait()
+
+    def start(self, turn: Turn) -> None:
         self._turn = turn
         self.tasks += map(self._start, self.workloads)
 
     def _start(self, workload: Workload) -> asyncio.Task[None]:
+        pace = None if isinstance(workload, Probe) else partial(self._keep, self._step_pace)
+        next_turn = partial(self._turn, pace)
+
         async def unless_resting() -> bool:
-            return await self._turn() and not self._resting
+            return await next_turn() and not self._resting
 
         async def in_episodes() -> bool:
             if not has_begun(workload):
-                return await self._turn()
+                return await next_turn()
             if isinstance(workload, Maintenance):
                 return False
-            while await self._may_step.wait() and await self._turn():
+            while await self._may_step.wait() and await next_turn():
                 if self._may_step.is_set():
                     return True
             return False
 
-        turn = unless_resting if type(workload) in self._again else self._turn
+        turn = unless_resting if type(workload) in self._again else next_turn
         turn = in_episodes if self._run.nemesis.gives_steps else turn
         return asyncio.create_task(workload.live(turn), name=f"client {workload.etcd.number}")
 
@@ -172,7 +215,9 @@ class Load:
             client.lacks = {*self._run.profile.lacks, "KV/Compact"}
         if kind in self._again:
             self._generation.append(client)
-        if probe or kind is Probe:
+        if kind is Probe:
+            self.hidden.append(client.number)
+        elif probe:
             self.probes.append(client.number)
         elif kind is LongLived:
             self.probes.append(client.number)
@@ -237,19 +282,13 @@ def _needs(kind: type[Workload]) -> tuple[str, ...]:
 
 
 def _beside(run: PreparedRun) -> list[type[Workload]]:
-    """Somebody administers the cluster, unless it is somebody else's or `unattended`. Under faults each
-    member is probed, if a check looks at that; but not in simulated time, where calls are what costs. An
+    """Somebody administers the cluster, unless it is somebody else's or `unattended`. An
     application that runs without a workload has the store to itself."""
     if run.nemesis.gives_steps:
         kinds = (kind for kind in helpers(run.plan, run.target) if kind not in run.workloads)
         return [kind for kind in kinds for _ in range(len(run.target.members) if kind is Sizes else 1)]
     lasting: list[type[Workload]] = [LongLived] * run.has_long_lived
-    if not (run.workloads and run.target.can(PROCESS) and run.target.whole):
-        return lasting
-    judged = {*Probe.checks} <= {*checks(run.workloads), *run.plan.checks}
-    probed = judged and run.has_faults and not run.plan.spec.features.virtual_time
-    return [
-        *[Maintenance] * (not run.plan.unattended),
-        *(Probe for _ in run.target.members if probed),
-        *lasting,
-    ]
+    probes = [Probe] * count_probes(run)
+    if run.workloads and run.target.can(PROCESS) and run.target.whole and not run.plan.unattended:
+        return [Maintenance, *probes, *lasting]
+    return [*probes, *lasting]

@@ -23,6 +23,8 @@ class Scheduled(Nemesis):
         plan, faults, schedule, application = live.run.plan, live.run.faults, live.schedule, live.application
         if self._ends_quietly():
             schedule.before_last_heal, schedule.ends_with_a_fault = self._end_load_early, True
+        if live.load.has_probes:
+            schedule.sharp_load = live.load
         schedule.punctual = is_punctual(plan)
         schedule.owed = owed_faults(plan, faults)
         if application and application.recovery:
