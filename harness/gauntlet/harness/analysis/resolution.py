@@ -41,11 +41,12 @@ def resolution_of(run: Run, cluster: Cluster) -> Resolution | None:
     if sharp:
         phases = Windows(sharp)
         writes = [write for write in writes if phases.touches(_end(write), _end(write))]
-    gaps = list(_gaps(writes, served))
+    gaps = sorted(_gaps(writes, served))
     return Resolution(
         sharp_phases=len(sharp),
         writes=len(writes),
         read_after_ms=round(median(gaps) / _MS, 2) if gaps else None,
+        soonest_tenth_ms=round(gaps[len(gaps) // 10] / _MS, 2) if gaps else None,
         median_call_ms=round(median(latencies) / _MS, 1),
         own_delay_ms=cluster.members.own_delay_ms,
     )
@@ -65,6 +66,7 @@ def of_epochs(epochs: Sequence[Resolution]) -> Resolution | None:
         sharp_phases=sum(epoch.sharp_phases for epoch in sharpest),
         writes=sum(epoch.writes for epoch in sharpest),
         read_after_ms=middle(epoch.read_after_ms for epoch in sharpest),
+        soonest_tenth_ms=middle(epoch.soonest_tenth_ms for epoch in sharpest),
         median_call_ms=round(median(epoch.median_call_ms for epoch in epochs), 1),
         own_delay_ms=middle(epoch.own_delay_ms for epoch in epochs),
     )

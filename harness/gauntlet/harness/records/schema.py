@@ -246,12 +246,14 @@ class Resolution(Struct):
     """How short a race the run could show.
 
     `read_after_ms` is the median time from the response to one of the `writes` until the next linearizable
-    read began at another member. If the run had `sharp_phases`, only the writes in those count.
+    read began at another member, and a tenth of these times were at most `soonest_tenth_ms`. If the run had
+    `sharp_phases`, only the writes in those count.
     """
 
     sharp_phases: int
     writes: int
     read_after_ms: float | None
+    soonest_tenth_ms: float | None
     median_call_ms: float  # of the workload's reads and writes
     own_delay_ms: float | None  # the part of that in which a response waited for Gauntlet; None if simulated
 
@@ -259,8 +261,10 @@ class Resolution(Struct):
         said = []
         if self.read_after_ms is not None:
             where = f" in {counted(self.sharp_phases, 'sharp phase')}" if self.sharp_phases else ""
-            among = f"median of {counted(self.writes, 'write')}{where}"
-            said.append(f"other members were read {self.read_after_ms:g} ms after a write ({among})")
+            said.append(
+                f"other members were read {self.read_after_ms:g} ms after a write, a tenth within"
+                f" {self.soonest_tenth_ms:g} ms ({counted(self.writes, 'write')}{where})"
+            )
         said.append(f"the median call took {self.median_call_ms:g} ms")
         if self.own_delay_ms is not None:
             said[-1] += f", of which about {min(self.own_delay_ms, self.median_call_ms):g} ms in Gauntlet"

@@ -380,21 +380,23 @@ class LocalCluster(Target):
         return make_certificates(self.options.directory / "tls")
 
     async def _halt(self, grace: float) -> None:
-        """Members first, so that none sees the network go; each step is tried whatever became of others."""
+        """Each step is tried whatever became of others. The links between members go first: otherwise a
+        leader waits to hand over to a member that is stopping too, and each waits for its peers to leave."""
         members, self._local = self._local, {}
-        results = await asyncio.gather(
+        switchboard, self._switchboard = self._switchboard, None
+        results: list[BaseException | None] = []
+        if switchboard is not None:
+            results += await asyncio.gather(switchboard.stop(), return_exceptions=True)
+        results += await asyncio.gather(
             *(member.stop(grace) for member in members.values()), return_exceptions=True
         )
         self._launcher.close()
         self._listeners = None
         links, self._links = self._links, None
-        switchboard, self._switchboard = self._switchboard, None
         server, self.toxiproxy = self.toxiproxy, None
         ports, self._ports = self._ports, None
         if links is not None:
             await links.close(delete=server is not None and server.child is None)
-        if switchboard is not None:
-            results += await asyncio.gather(switchboard.stop(), return_exceptions=True)
         if server is not None:
             results += await asyncio.gather(server.stop(), return_exceptions=True)
         if ports is not None:

@@ -13,16 +13,18 @@ import socket
 import struct
 import threading
 import time
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections import deque
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 from ipaddress import ip_address
-from itertools import zip_longest
+from itertools import chain, zip_longest
 from typing import Literal
 
 import psutil
 from gauntlet.harness.targets.proc import sessions
 
+_RECENT = 32
 _NETLINK_SOCK_DIAG = 4
 _SOCK_DIAG_BY_FAMILY = 20
 _NLM_F_REQUEST = 1
@@ -44,6 +46,7 @@ class DialerLookup:
         self._netlink = _open_netlink()
         self._connections = _Connections()
         self._lock = threading.Lock()
+        self._recent: deque[tuple[int, str]] = deque(maxlen=_RECENT)  # descriptors that dialers have had
 
     def close(self) -> None:
         if self._netlink is not None:
@@ -76,7 +79,20 @@ class DialerLookup:
             inode = _ask_kernel(self._netlink, dialer, ours)
         if inode is None:
             return 0
-        return _holder_by_inode(pids, inode)
+        return self._holder_by_inode(pids, inode)
+
+    def _holder_by_inode(self, pids: Collection[int], inode: int) -> int:
+        """A member that dials again and again gets the same few descriptors, so those come first. Then it
+        takes one of each process in turn, because one of the processes may hold thousands."""
+        recent = [(pid, path) for pid, path in tuple(self._recent) if pid in pids]
+        in_turn = chain.from_iterable(zip_longest(*map(_descriptors, pids)))
+        for pid, path in chain(recent, filter(None, in_turn)):
+            with suppress(OSError):
+                if os.readlink(path) == f"socket:[{inode}]":
+                    if (pid, path) not in recent:
+                        self._recent.appendleft((pid, path))
+                    return int(pid)
+        return 0
 
 
 class _Connections:
@@ -146,17 +162,6 @@ def _open_netlink() -> socket.socket | None:
             return netlink
     netlink.close()
     return None
-
-
-def _holder_by_inode(pids: Iterable[int], inode: int) -> int:
-    """Takes one descriptor of each process in turn, because one of the processes may hold thousands."""
-    wanted = f"socket:[{inode}]"
-    for turn in zip_longest(*map(_descriptors, pids)):
-        for pid, path in filter(None, turn):
-            with suppress(OSError):
-                if os.readlink(path) == wanted:
-                    return int(pid)
-    return 0
 
 
 def _descriptors(pid: int) -> Iterator[tuple[int, str]]:

@@ -262,7 +262,7 @@ async def serve(control: socket.socket) -> None:
 
 
 def main() -> None:
-    """Every message between members passes here, and uvloop needs half the CPU for one."""
+    """Every message between members passes here, and uvloop needs less CPU for one than asyncio does."""
     uvloop.run(serve(socket.socket(fileno=int(sys.argv[1]))))
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, Final
 
 from gauntlet.harness.engine.connecting.live_run import LiveRun
@@ -44,7 +45,8 @@ class LoadUnderFaults:
         view.clock, view.active = self._clock, lambda: self._schedule.active
         target.delay_locks(self._plan.delays_locks)
         try:
-            await self._drive()
+            with self._measuring_own_delay():
+                await self._drive()
         finally:
             target.delay_locks(False)
 
@@ -55,7 +57,6 @@ class LoadUnderFaults:
         faults = asyncio.create_task(self._inject_faults(), name="faults")
         load.start(self._turn)
         borders = self._start_borders()
-        measuring = self._start_measuring()
         over = asyncio.create_task(self._until_over(faults), name="end of load")
         asked = asyncio.create_task(live.stop.wait(), name="stop")
         try:
@@ -64,13 +65,13 @@ class LoadUnderFaults:
                 done, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
                 raise_errors(done)
             load.goes_on, journal.load_seconds = False, self._clock.seconds()
-            await ended(*borders, *measuring)
+            await ended(*borders)
             journal.phase("stopping" if live.stop.asked else "healing")
             if not live.stop.asked:
                 await _wait_for_all(asked, load.tasks, self._plan.timeout + _LOOK_AGAIN)
         finally:
             load.goes_on = False
-            await ended(*borders, *measuring, *load.tasks, faults, over, asked)
+            await ended(*borders, *load.tasks, faults, over, asked)
             await live.audit.stop()
         raise_errors((*load.tasks, faults))
         if live.stop.asked:
@@ -92,12 +93,11 @@ class LoadUnderFaults:
             return True
         return claim is not None and claim.is_ahead(view.elapsed / view.plan.duration)
 
-    def _start_measuring(self) -> list[asyncio.Task[None]]:
+    def _measuring_own_delay(self) -> AbstractContextManager[None]:
         """In simulated time the harness delays nothing."""
         if self._live.facts.virtual_time:
-            return []
-        measuring = self._journal.own_delay.measure(lambda: self._load.usage.responses)
-        return [asyncio.create_task(measuring, name="own delay")]
+            return nullcontext()
+        return self._journal.own_delay.measuring(lambda: self._load.usage.responses)
 
     def _start_borders(self) -> list[asyncio.Task[None]]:
         if self._live.carry is None:
