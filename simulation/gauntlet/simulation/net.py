@@ -54,6 +54,10 @@ class Conditions:
     doubled_dials: float = 0.0
 
 
+LOOPBACK = Conditions(latency=(50_000, 250_000))
+"""Fast, and without losses. Packets arrive at any moment."""
+
+
 class ListeningSocket:
     """What a server needs of a socket: its address."""
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 import dataclasses
 import json
 from collections import Counter
-from collections.abc import Mapping
-from contextlib import ExitStack, closing
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack, closing, contextmanager
 from datetime import UTC, datetime
 
 from gauntlet.harness.errors import HarnessError
@@ -40,6 +40,7 @@ from gauntlet.simulation.cluster import Cluster
 from gauntlet.simulation.links import SimulatedLinks
 from gauntlet.simulation.member import SimulatedClock, SimulatedDisk, SimulatedProcess
 from gauntlet.simulation.member import SimulatedMember as SimulatedMember
+from gauntlet.simulation.net import LOOPBACK
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.process import Process
 from gauntlet.simulation.running_loop import VirtualTime
@@ -108,6 +109,15 @@ class SimulatedTarget(Target):
             self.members[name] = member
             self.versions[name] = member.version
         await self.wait_healthy(self.options.start_timeout)
+
+    @contextmanager
+    def _gauntlet_precise_network(self) -> Iterator[None]:
+        network = self.cluster.network
+        drawn, network.conditions = network.conditions, LOOPBACK
+        try:
+            yield
+        finally:
+            network.conditions = drawn
 
     def move_time_here(self) -> None:
         """Makes the running loop live in the cluster's time, in place of the loop that did so far."""

@@ -1,365 +1,45 @@
-"""Probes look for stale responses: they change something at one member, and ask the others at once.
-
-A response is provably stale only if its call began after the change had been acknowledged or shown. The
-clients of a workload seldom do that within a millisecond. When a leader is lost, they also soon all wait
-for a write, and so miss the time in which two members believe that they lead.
-
-Rules:
-1. A *chase* is one change at the probe's own member, and the questions that follow it at all others.
-2. Chases begin at random times, and do not wait for each other. So a member that is slow or cut off holds
-   nothing up, and has reads in flight when the next question arrives.
-3. A question is asked right after the response, or after a short random gap.
-4. In a *sharp phase* the workloads pause. The probes then go faster, ask in several ways at once, and
-   keep reading at the member that the phase has slowed.
-5. A probe judges nothing. Its calls are in the history like any other.
-"""
+"""A workload that programs of earlier releases may name or extend. The probes of a run are in chase.py."""
 
 from __future__ import annotations
 
 import asyncio
-from collections import defaultdict
-from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import AsyncExitStack, contextmanager, suppress
-from dataclasses import dataclass, field
-from functools import partial
-from typing import Any, Final, TypeVar
+from typing import Final
 
-from gauntlet.api.errors import Code, RpcError
-from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.workloads.client import Avoided, Client, compare, delete, get, put
-from gauntlet.workloads.workload import Workload, beside, step, together
+from gauntlet.workloads.client import Client
+from gauntlet.workloads.workload import Workload, beside, step
 
-T = TypeVar("T")
-Question = Callable[[Client], Awaitable[object]]
-
-PATIENCE: Final = 0.3  # seconds for a call
-CALLS_A_SECOND: Final = 75.0  # of all probes together
-SHARP_CALLS_A_SECOND: Final = 300.0
-SHARP_READS_A_SECOND: Final = 800.0  # on top of those, at the slow member
-MOST_READS: Final = 48  # of those in flight
-SHARP_QUESTIONS: Final = 2  # for each member, in one chase
-MOST_CHASES: Final = 8  # that one probe has under way
-LONGEST_GAP: Final = 0.01  # seconds between a response and a question
-KEYS: Final = 4  # of each probe
-LOOKS: Final = 3  # reads that wait for a write to show
-TTL: Final = 30  # seconds
-PROBING: Final = "probing"  # the key of the run's `Probing` in `Place.shared`
-
-
-async def _at_once() -> None:
-    return
-
-
-@dataclass(slots=True)
-class Probing:
-    """What a run allows its probes."""
-
-    calls_a_second: float = CALLS_A_SECOND
-    """Their rate together, outside sharp phases."""
-    charge: Callable[[], Awaitable[None]] = _at_once
-    """Is awaited once for each call, where their calls count towards the rate of the run."""
-    uses_leases: bool = False
-    administers: bool = False
-    """Whether they compact and change permissions in sharp phases."""
-    sharp: asyncio.Event = field(default_factory=asyncio.Event)
-    """Is set during a sharp phase."""
-    slow_member: str = ""
-    """The one that the latest sharp phase has slowed."""
-    is_changing_permissions: bool = False
-    """One chase at a time does so, because etcd refuses a request that overlaps any such change."""
+EVERY: Final = 0.15  # seconds between two writes at one member
+PATIENCE: Final = 0.2  # seconds for a call
 
 
 class Probe(Workload):
-    """What one member has acknowledged or shown is asked of all others at once."""
+    """Each member is written to, and what it acknowledges is read at once from all others.
+
+    When a leader is lost, the other clients soon all wait for a write, until their time-out. So they sleep
+    through the moment in which two members believe that they lead. These give a call up soon, and the one who
+    reads never writes.
+    """
 
     mixes = False  # it is there already, once for each member
 
     async def begin(self) -> None:
-        self._probing: Probing = self.place.shared.setdefault(PROBING, Probing())
-        self._idle: dict[str, list[Client]] = defaultdict(list)  # by member
-        self._users: dict[str, Client] = {}  # by member: has the token of the user whose permissions change
-        self._without_range_stream: set[str] = set()
-        self._under_way = 0
-        self._unpaid = 0  # calls that the next chase has to wait for
-
-    async def live(self, turn: Callable[[], Awaitable[bool]]) -> None:
-        async with asyncio.TaskGroup() as self._tasks:
-            await super().live(turn)
+        self.news = asyncio.Event()
+        self.readers: list[asyncio.Event] = self.place.shared.setdefault("readers", [])
+        self.readers.append(self.news)
 
     @step(1)
-    async def begin_a_chase(self) -> None:
-        if self._under_way < MOST_CHASES:
-            chases = self._chases()
-            (chase,) = self.random.choices(list(chases), list(chases.values()))
-            self._under_way += 1
-            self._tasks.create_task(self._chase(chase))
-        await self._pause()
+    async def write(self) -> None:
+        request = pb.PutRequest(key=f"{self.prefix}/{self.etcd.member}".encode(), value=self.fresh().encode())
+        await self.etcd.call("KV/Put", request, timeout=PATIENCE)
+        for news in self.readers:
+            if news is not self.news:
+                news.set()
+        await asyncio.sleep(EVERY)
 
     @beside
-    async def keep_reading(self, _etcd: Client) -> None:
-        """A race may be open only just after something that no client sees, such as the end of another read.
-        So in a sharp phase the slow member also gets reads at random times."""
-        probing, reads = self._probing, set[asyncio.Task[None]]()
-
-        async def read() -> None:
-            with self._client(self.etcd.member) as etcd:
-                await _ignoring_errors(partial(etcd.range, self._a_key()))
-
-        while await probing.sharp.wait():
-            if probing.slow_member == self.etcd.member and len(reads) < MOST_READS:
-                reads.add(task := self._tasks.create_task(read()))
-                task.add_done_callback(reads.discard)
-            await asyncio.sleep(self.random.uniform(0, 2 / SHARP_READS_A_SECOND))
-
-    def _chases(self) -> dict[Callable[[], Awaitable[None]], float]:
-        """Returns those that are allowed now, with their weights."""
-        probing = self._probing
-        chases = {self._put: 6.0, self._delete: 2, self._transact: 3, self._read: 2, self._watch: 1}
-        if probing.uses_leases:
-            chases[self._grant_and_revoke] = 2
-        if probing.administers and probing.sharp.is_set():
-            chases[self._compact] = 1
-            if not probing.is_changing_permissions:
-                chases[self._permit_and_forbid] = 2
-        return chases
-
-    async def _chase(self, chase: Callable[[], Awaitable[None]]) -> None:
-        try:
-            await _ignoring_errors(chase)
-        finally:
-            self._under_way -= 1
-
-    async def _pause(self) -> None:
-        """Waits for as long as the calls since the last pause take at the probes' rate, on average."""
-        probing = self._probing
-        calls, self._unpaid = max(1, self._unpaid), 0
-        share = calls * len(self.place.members) * self.random.uniform(0.5, 1.5)
-        if probing.sharp.is_set():
-            await asyncio.sleep(share / SHARP_CALLS_A_SECOND)
-            return
-        with suppress(TimeoutError):
-            async with asyncio.timeout(share / probing.calls_a_second):
-                await probing.sharp.wait()
-        for _ in range(calls):
-            await probing.charge()
-
-    # ---- calls ----
-
-    @property
-    def _home(self) -> str:
-        """Its own member, or another if that has left the cluster."""
-        members = self.place.members
-        return self.etcd.member if self.etcd.member in members else members[0]
-
-    def _other_than(self, member: str) -> list[str]:
-        """A cluster of one member has only that one to ask."""
-        return [other for other in self.place.members if other != member] or [member]
-
-    @contextmanager
-    def _client(self, member: str) -> Iterator[Client]:
-        """Lends a client of the member for one call, since each client makes one at a time."""
-        idle = self._idle[member]
-        etcd = idle.pop() if idle else self.place.connect(member)
-        etcd.only = self.etcd.only
-        try:
-            yield etcd
-        finally:
-            idle.append(etcd)
-
-    async def _at(self, member: str, call: Callable[[Client], Awaitable[T]]) -> T:
-        self._unpaid += 1
-        with self._client(member) as etcd:
-            return await call(etcd)
-
-    def _in_the_background(self, member: str, call: Question) -> None:
-        self._tasks.create_task(_ignoring_errors(partial(self._at, member, call)))
-
-    async def _change(self, call: Callable[[Client], Awaitable[T]]) -> T:
-        """Makes a change at its own member. Half of the time the others get a read just before."""
-        if self.one_in(2):
-            for member in self._other_than(self._home):
-                self._in_the_background(member, lambda etcd: etcd.range(self._a_key()))
-        return await self._at(self._home, call)
-
-    async def _ask(self, questions: Sequence[Question], source: str = "") -> None:
-        """Asks some of the questions at each member but the `source` of the news, by default its own."""
-
-        async def ask(member: str, question: Question, gap: float) -> None:
-            if gap:
-                await asyncio.sleep(gap)
-            await _ignoring_errors(partial(self._at, member, question))
-
-        count = min(SHARP_QUESTIONS, len(questions)) if self._probing.sharp.is_set() else 1
-        await together(
-            ask(member, question, self.random.uniform(0, LONGEST_GAP) if place or self.one_in(4) else 0.0)
-            for member in self._other_than(source or self._home)
-            for place, question in enumerate(self.random.sample(questions, count))
-        )
-
-    # ---- keys ----
-
-    def _a_key(self) -> str:
-        return f"{self.prefix}/{self.etcd.member}/{self.random.randrange(KEYS)}"
-
-    def _about(self, key: str, revision: int) -> list[Question]:
-        """Returns the requests whose responses must reflect that revision, which has changed the key."""
-        begin, end = f"{self.prefix}/", f"{self.prefix}0"
-        unchanged = compare(key, "mod", "=", revision)
-        option: dict[str, Any] = self.pick({"keys_only": True}, {"count_only": True}, {"limit": 1})
-        return [
-            lambda etcd: etcd.range(key),
-            lambda etcd: etcd.range(key),
-            lambda etcd: etcd.range(key, revision=revision),
-            lambda etcd: etcd.range(begin, end, **option),
-            lambda etcd: self._stream(etcd, key),
-            lambda etcd: etcd.txn([unchanged], [get(key)], [get(key)]),
-            self.pick(
-                lambda etcd: etcd.txn([unchanged], [put(key, self.fresh())], [get(key)]),
-                lambda etcd: etcd.delete(key, prev_kv=True),
-            ),
-        ]
-
-    async def _stream(self, etcd: Client, key: str) -> None:
-        """Reads by RangeStream, or by Range at a member that lacks that, as all before 3.7 do."""
-        if etcd.member in self._without_range_stream:
-            await etcd.range(key)
-            return
-        try:
-            await etcd.collect("KV/RangeStream", pb.RangeRequest(key=key.encode()))
-        except RpcError as error:
-            if error.code is Code.UNIMPLEMENTED:
-                self._without_range_stream.add(etcd.member)
-            raise
-
-    async def _put(self) -> None:
-        key = self._a_key()
-        written = await self._change(lambda etcd: etcd.put(key, self.fresh()))
-        await self._ask(self._about(key, written.header.revision))
-
-    async def _delete(self) -> None:
-        key = self._a_key()
-        deleted = await self._change(lambda etcd: etcd.delete(key))
-        await self._ask(self._about(key, deleted.header.revision))
-
-    async def _transact(self) -> None:
-        key = self._a_key()
-        exists = compare(key, "version", ">", 0)
-        change = delete(key) if self.one_in(3) else put(key, self.fresh())
-        done = await self._change(lambda etcd: etcd.txn([exists], [change], [put(key, self.fresh())]))
-        await self._ask(self._about(key, done.header.revision))
-
-    async def _read(self) -> None:
-        """Chases a write that a read has shown, which may be before its own member has acknowledged it."""
-        key, value, witness = self._a_key(), self.fresh(), self.pick(*self._other_than(self._home))
-        self._in_the_background(self._home, lambda etcd: etcd.put(key, value))
-        for _ in range(LOOKS):
-            read = await self._at(witness, lambda etcd: etcd.range(key))
-            if read.kvs and read.kvs[0].value == value.encode():
-                break
-            await asyncio.sleep(self.random.uniform(0, LONGEST_GAP))
-        else:
-            return
-        await self._ask(self._about(key, read.kvs[0].mod_revision), witness)
-
-    async def _watch(self) -> None:
-        """Chases a write that a watch has shown."""
-        key, witness = self._a_key(), self.pick(*self.place.members)
-        create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key.encode()))
-        self._unpaid += 1
-        with self._client(witness) as watcher:
-            async with asyncio.timeout(watcher.timeout):
-                stream = await watcher.open("Watch/Watch", create)
-            try:
-                await stream.receive(watcher.timeout)
-                self._in_the_background(self._home, lambda etcd: etcd.put(key, self.fresh()))
-                response = await stream.receive(watcher.timeout)
-                if response is not None and response.events:
-                    await self._ask(self._about(key, response.events[-1].kv.mod_revision), witness)
-            finally:
-                await stream.close()
-
-    # ---- leases, compactions and permissions ----
-
-    async def _grant_and_revoke(self) -> None:
-        key = f"{self.prefix}/{self.etcd.member}/leased"
-        lease = await self._change(lambda etcd: etcd.grant(TTL))
-
-        def attach(etcd: Client) -> Awaitable[object]:
-            return etcd.put(key, self.fresh(), lease=lease)
-
-        questions: list[Question] = [
-            attach,
-            lambda etcd: etcd.renew(lease),
-            lambda etcd: etcd.time_to_live(lease, keys=True),
-        ]
-        await self._ask(questions)
-        await _ignoring_errors(partial(self._at, self._home, attach))
-        await self._change(lambda etcd: etcd.revoke(lease))
-        await self._ask([*questions, lambda etcd: etcd.range(key), lambda etcd: etcd.revoke(lease)])
-
-    async def _compact(self) -> None:
-        key = self._a_key()
-        revision = (await self._at(self._home, lambda etcd: etcd.put(key, self.fresh()))).header.revision
-        await self._change(lambda etcd: etcd.compact(revision))
-        await self._ask(
-            [
-                lambda etcd: etcd.range(key, revision=revision - 1),
-                lambda etcd: etcd.txn([], [get(key, revision=revision - 1)]),
-                lambda etcd: etcd.compact(revision),
-            ]
-        )
-
-    async def _permit_and_forbid(self) -> None:
-        """Gives a new role a permission, and revokes it. With authentication on, a new user tries it."""
-        if self._probing.is_changing_permissions:
-            return
-        name, key = f"gauntlet-probe-{self.fresh()}", self._a_key().encode()
-        permission = authpb.Permission(permType=authpb.Permission.READWRITE, key=key)
-        grant = pb.AuthRoleGrantPermissionRequest(name=name, perm=permission)
-        revoke = pb.AuthRoleRevokePermissionRequest(role=name, key=key)
-        questions: list[Question] = [lambda etcd: etcd.call("Auth/RoleGet", pb.AuthRoleGetRequest(role=name))]
-        async with AsyncExitStack() as undo:
-            self._probing.is_changing_permissions = True
-            undo.callback(setattr, self._probing, "is_changing_permissions", False)
-            undo.push_async_callback(self._administer, "RoleDelete", pb.AuthRoleDeleteRequest(role=name))
-            await self._administer("RoleAdd", pb.AuthRoleAddRequest(name=name))
-            if self.etcd.user:
-                undo.push_async_callback(self._administer, "UserDelete", pb.AuthUserDeleteRequest(name=name))
-                await self._administer("UserAdd", pb.AuthUserAddRequest(name=name, password=name))
-                await self._administer("UserGrantRole", pb.AuthUserGrantRoleRequest(user=name, role=name))
-                questions += await self._as_user(name, key)
-            await self._administer("RoleGrantPermission", grant)
-            await self._ask(questions)
-            await self._administer("RoleRevokePermission", revoke)
-            await self._ask(questions)
-
-    async def _administer(self, call: str, request: Any) -> None:
-        await self._at(self._home, lambda etcd: etcd.call(f"Auth/{call}", request))
-
-    async def _as_user(self, name: str, key: bytes) -> list[Question]:
-        """Logs the user in at the other members, and returns requests of that user which need the key."""
-        others = self._other_than(self._home)
-        for member in others:
-            if member not in self._users:
-                self._users[member] = self.place.connect(member)
-        await together(self._users[member].try_login(name, name) for member in others)
-
-        async def ask(question: Question, etcd: Client) -> None:
-            etcd.use_token_of(self._users.get(etcd.member, self.etcd))
-            try:
-                await question(etcd)
-            finally:
-                etcd.use_token_of(self.etcd)
-
-        return [
-            partial(ask, lambda etcd: etcd.range(key)),
-            partial(ask, lambda etcd: etcd.txn([], [get(key)])),
-            partial(ask, lambda etcd: etcd.put(key, self.fresh())),
-        ]
-
-
-async def _ignoring_errors(work: Callable[[], Awaitable[object]]) -> None:
-    """The history has each error, and a probe has nothing else to do about it."""
-    with suppress(RpcError, TimeoutError, Avoided):
-        await work()
+    async def read(self, etcd: Client) -> None:
+        await self.news.wait()
+        self.news.clear()
+        request = pb.RangeRequest(key=f"{self.prefix}/".encode(), range_end=f"{self.prefix}0".encode())
+        await etcd.call("KV/Range", request, timeout=PATIENCE)

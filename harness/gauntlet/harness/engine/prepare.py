@@ -30,7 +30,7 @@ from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults import FaultPlan, parse_faults
 from gauntlet.harness.faults.application import NEXT
 from gauntlet.harness.faults.declaration import declaration_of
-from gauntlet.harness.faults.plan import LONG
+from gauntlet.harness.faults.plan import LONG, sharp_faults
 from gauntlet.harness.known_bugs.table import SPOILING
 from gauntlet.harness.plan import (
     DEFAULT,
@@ -141,7 +141,7 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
             " workload that needs a new cluster for each, if none can be started or a --plan outlasts one"
         )
     plan = replace(plan, left_out=first.left_out)
-    ids = [fault.id for fault in faults.faults]
+    ids = [fault.id for fault in (*faults.faults, *sharp_faults(*faults.phases))]
     if plan.only and not set(plan.only.split(",")) <= set(ids):
         raise PlanError(f"--only {plan.only}: the faults of this schedule are {','.join(ids) or 'none'}")
     _find_checks(name for planned in faults.faults for name in planned.fault.checks)

@@ -20,7 +20,7 @@ Rules:
 from __future__ import annotations
 
 import math
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from random import Random
 from statistics import fmean
@@ -28,7 +28,6 @@ from typing import Any
 
 from gauntlet.harness.faults.catalogue import FaultKind
 from gauntlet.harness.faults.decisive import LAG_SECONDS, DecisiveFault, decisive_faults, is_mild
-from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import Fault, as_meant
 from gauntlet.harness.faults.haste import sometimes_hasty
 from gauntlet.harness.faults.legacy import ALIASES, for_cluster_of
@@ -96,10 +95,29 @@ class Phase:
     def seconds(self) -> float:
         return self.quiet + max((each.end for each in self.faults), default=0.0)
 
-    @property
-    def is_sharp(self) -> bool:
-        """Whether the workloads pause during it, and the probes go faster (sharp.py)."""
-        return any(declaration_of(planned.fault).sharp for planned in self.faults)
+
+@dataclass(frozen=True, slots=True)
+class SharpenedPhase(Phase):
+    """Its quiet begins with a sharp phase for each of these slight faults (sharp.py)."""
+
+    sharp: tuple[PlannedFault, ...] = ()
+
+
+def sharp_faults(*phases: Phase) -> list[PlannedFault]:
+    return [fault for phase in phases if isinstance(phase, SharpenedPhase) for fault in phase.sharp]
+
+
+def _with_only(phase: Phase, ids: Collection[str]) -> Phase:
+    faults = tuple(fault for fault in phase.faults if fault.id in ids)
+    sharp = tuple(fault for fault in sharp_faults(phase) if fault.id in ids)
+    return SharpenedPhase(phase.quiet, faults, sharp) if sharp else Phase(phase.quiet, faults)
+
+
+def _as_json(phase: Phase) -> dict[str, Any]:
+    fields = {"quiet": phase.quiet, "faults": [fault.as_json() for fault in phase.faults]}
+    if sharp := sharp_faults(phase):
+        fields["sharp"] = [fault.as_json() for fault in sharp]
+    return fields
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,12 +144,9 @@ class FaultPlan:
         empty; all of it for an empty text."""
         if not ids or not self.phases:
             return self
-        named = ids.split(",")
-        kept = [
-            replace(phase, faults=tuple(fault for fault in phase.faults if fault.id in named))
-            for phase in self.phases
-        ]
-        return replace(self, phases=(*(phase for phase in kept[:-1] if phase.faults), kept[-1]))
+        *phases, last = (_with_only(phase, ids.split(",")) for phase in self.phases)
+        kept = (phase for phase in phases if phase.faults or sharp_faults(phase))
+        return replace(self, phases=(*kept, last))
 
     def scaled(self, factor: float) -> FaultPlan:
         """With all times multiplied, except the wait for the first fault."""
@@ -147,13 +162,7 @@ class FaultPlan:
         return replace(self, phases=tuple(phases), duration=self.duration * factor)
 
     def as_json(self) -> dict[str, Any]:
-        return {
-            "phases": [
-                {"quiet": phase.quiet, "faults": [fault.as_json() for fault in phase.faults]}
-                for phase in self.phases
-            ],
-            "refused": dict(self.refused),
-        }
+        return {"phases": [_as_json(phase) for phase in self.phases], "refused": dict(self.refused)}
 
 
 def make_plan(

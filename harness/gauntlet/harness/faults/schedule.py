@@ -7,8 +7,8 @@ Rules:
 3. A named fault that has not taken effect yet, and that was refused or overlapped others, gets one more turn
    right after its phase, alone.
 4. The fault that waits for a failover is always owed, and gets a second turn if it was refused.
-5. A sharp phase takes place only if the run has probes. It does not count as a fault that took effect, and
-   leaves the other faults their time.
+5. Sharp phases take place only in a run with probes, and count as no fault that took effect. They use up to
+   half of the quiet that they begin. What they need beyond that is added, so that they displace no fault.
 """
 
 from __future__ import annotations
@@ -23,7 +23,15 @@ from typing import Any
 from gauntlet.harness.faults.fault import Fault, FaultContext, as_meant
 from gauntlet.harness.faults.injector import Injector
 from gauntlet.harness.faults.legacy import also_with_target
-from gauntlet.harness.faults.plan import SECOND_TURN, FailoverFault, FaultPlan, HeldFault, Phase, PlannedFault
+from gauntlet.harness.faults.plan import (
+    SECOND_TURN,
+    FailoverFault,
+    FaultPlan,
+    HeldFault,
+    Phase,
+    PlannedFault,
+    sharp_faults,
+)
 from gauntlet.harness.faults.protocols import Clock, SharpLoad, Writer
 
 _BEFORE_A_SECOND_TURN = 0.5  # seconds of quiet
@@ -45,7 +53,7 @@ class Schedule(Injector):
         self.before_last_heal: Callable[[], None] = lambda: None  # if that fault took effect
         self.around_phase: Callable[[Sequence[dict[str, Any]]], AbstractAsyncContextManager[object]]
         self.around_phase = nullcontext  # gets `records`
-        self.sharp_load: SharpLoad | None = None  # of a run that has probes
+        self._gauntlet_sharp_load: SharpLoad | None = None  # of a run that has probes
         self.punctual = False
         self.owed: Collection[str] = ()  # names of faults
         self.ends_with_a_fault = False  # then the last quiet between faults gives way to them
@@ -59,12 +67,14 @@ class Schedule(Injector):
         for plan in chain([self.plan], extensions):
             end = clock.ns() / 1e9 + plan.duration
             for phase in plan.phases:
+                if (load := self._gauntlet_sharp_load) and (sharp := sharp_faults(phase)):
+                    began = clock.ns()
+                    for planned in sharp:
+                        await self._sharp_phase(planned, load, clock)
+                    spent = (clock.ns() - began) / 1e9
+                    of_the_quiet = min(spent, phase.quiet / 2)
+                    phase, end = replace(phase, quiet=phase.quiet - of_the_quiet), end + spent - of_the_quiet
                 left = end - clock.ns() / 1e9
-                if phase.is_sharp:
-                    if not await self._sharp_phase(phase, clock):
-                        return
-                    end = clock.ns() / 1e9 + left
-                    continue
                 if self.punctual and plan.duration:
                     phase = self._in_time(phase, left)
                 elif plan.duration and not phase.faults and left < 0:
@@ -87,20 +97,15 @@ class Schedule(Injector):
                 await self._phase(phase, clock)
         return True
 
-    async def _sharp_phase(self, phase: Phase, clock: Clock) -> bool:
-        """Returns False if the schedule was over before it."""
-        if (load := self.sharp_load) is None:
-            return True
-        (planned,) = phase.faults
-
+    async def _sharp_phase(self, planned: PlannedFault, load: SharpLoad, clock: Clock) -> None:
         async def hurry_probes(fault: Fault) -> None:
             with load.probing_fast(fault.members[0]):
                 await self._wait(planned.end - planned.start)
 
         held = HeldFault(planned.id, planned.fault, planned.start, planned.end, planned.params, hurry_probes)
         await self.may_begin.wait()
-        with load.paused():
-            return await self._quiet_and_faults(replace(phase, faults=(held,)), clock)
+        with load.paused(), self._target._gauntlet_precise_network():
+            await self._quiet_and_faults(Phase(0.0, (held,)), clock)
 
     def _second_turns(self, phase: Phase) -> list[PlannedFault]:
         """Returns the turns that rules 3 and 4 add for those faults of the phase that have ended."""
@@ -137,7 +142,7 @@ class Schedule(Injector):
             return phase
         left -= last_quiet
         quiet = phase.quiet
-        if self.ends_with_a_fault and phase is self.plan.phases[-2]:
+        if self.ends_with_a_fault and phase.faults is self.plan.phases[-2].faults:
             quiet = max(min(quiet, left - max(fault.end for fault in phase.faults)), min(quiet, _LAST_QUIET))
         owed = set(self.owed) - {record["name"] for record in self.records}
         faults = tuple(

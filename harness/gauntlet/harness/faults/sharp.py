@@ -7,24 +7,23 @@ and a member that is some milliseconds behind.
 Rules:
 1. The delays are too slight to explain anything, so these faults excuse nothing. They do not count among the
    faults of the run, and nobody can name them.
-2. They are drawn apart and numbered last, so they change nothing else in a seed's schedule.
-3. The first comes before all other faults, and the others before the last ones. A long run repeats them.
-4. Their time is taken from the longest quiet of the plan.
+2. They are drawn apart, with the IDs s1, s2 and so on, so they change nothing else in a seed's schedule.
+3. The first comes before all other faults, and two more before the last ones. A long run repeats those.
 """
 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import replace
 from random import Random
-from typing import Any, Final
+from typing import Final
 
 from gauntlet.harness.faults.declaration import declares
-from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.fault import Causes, Fault
 from gauntlet.harness.faults.machine import SlowDisk
 from gauntlet.harness.faults.network import Effect, Latency, LinkFault
-from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault
+from gauntlet.harness.faults.plan import FaultPlan, PlannedFault, SharpenedPhase
 from gauntlet.harness.faults.roles import FOLLOWER, LEADER
 from gauntlet.harness.targets.links import Toxic
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
@@ -61,7 +60,8 @@ class SlightLatency(LinkFault):
 class SlightlySlowDisk(SlowDisk):
     """One member's disk delays its writes by a few milliseconds, while the workloads pause."""
 
-    causes = ()
+    def declared(self) -> Causes:
+        return ()
 
     def words(self) -> str:
         return f"sharp phase: {super().words()}"
@@ -72,40 +72,28 @@ def with_sharp_phases(drawn: FaultPlan, usable: Collection[type[Fault]], scale: 
     factor of its times."""
     if Latency not in usable or drawn.duration < LEAST_DURATION * scale or len(drawn.phases) < 2:
         return drawn
-    random, numbers = Random(f"{drawn.seed}:sharp phases"), itertools.count(len(drawn.faults) + 1)
+    random, numbers = Random(f"{drawn.seed}:sharp phases"), itertools.count(1)
+    phases = list(drawn.phases)
 
-    def phase_of(kind: type[Fault], params: dict[str, Any]) -> Phase:
-        return Phase(DRAIN_SECONDS, (PlannedFault(f"f{next(numbers)}", kind, 0.0, SECONDS * scale, params),))
+    def planned(kind: type[Fault], member: str, **params: object) -> PlannedFault:
+        end = DRAIN_SECONDS + SECONDS * scale
+        return PlannedFault(f"s{next(numbers)}", kind, DRAIN_SECONDS, end, {"members": [member], **params})
 
-    def link(member: str, directions: tuple[str, ...], delays_ms: tuple[int, ...]) -> Phase:
-        params = {"direction": random.choice(directions), "latency_ms": random.choice(delays_ms)}
-        return phase_of(SlightLatency, {"members": [member], **params})
+    def link(member: str, directions: Sequence[str], latency_ms: int) -> PlannedFault:
+        return planned(SlightLatency, member, direction=random.choice(directions), latency_ms=latency_ms)
 
-    def later_phases() -> Iterator[Phase]:
-        """The longer delay is for a slow machine or network, where a follower has to lag by more."""
-        if SlowDisk in usable and random.random() < 2 / 3:
-            params = {"members": [random.choice((LEADER, FOLLOWER))], "most_ms": random.choice((5, 10))}
-            yield phase_of(SlightlySlowDisk, params)
-        else:
-            yield link(LEADER, (INBOUND, OUTBOUND, BOTH), (10,))
-        yield link(FOLLOWER, (INBOUND, INBOUND, BOTH), (25, 35))
+    def add(number: int, *sharp: PlannedFault) -> None:
+        phases[number] = SharpenedPhase(phases[number].quiet, phases[number].faults, sharp)
 
     # A follower that only hears late lags for most of the time, and still confirms many reads a second.
-    added = {0: [link(FOLLOWER, (INBOUND,), (10, 12))]}  # by the number of the phase that they precede
-    if drawn.duration >= FULL_DURATION * scale:
-        for number in range(len(drawn.phases) - 2, 0, -EVERY):
-            added[number] = list(later_phases())
-    phases = _with_less_quiet(drawn.phases, sum(phase.seconds for new in added.values() for phase in new))
-    in_order = (new for number, phase in enumerate(phases) for new in (*added.get(number, ()), phase))
-    return replace(drawn, phases=tuple(in_order))
-
-
-def _with_less_quiet(phases: Iterable[Phase], seconds: float) -> list[Phase]:
-    """Takes so much from the longest quiets, and at most half of each."""
-    shortened = list(phases)
-    for number in sorted(range(len(shortened)), key=lambda number: -shortened[number].quiet):
-        phase = shortened[number]
-        taken = min(seconds, phase.quiet / 2)
-        shortened[number] = replace(phase, quiet=round(phase.quiet - taken, 3))
-        seconds -= taken
-    return shortened
+    add(0, link(FOLLOWER, [INBOUND], 10))
+    later = range(len(phases) - 2, 0, -EVERY) if drawn.duration >= FULL_DURATION * scale else ()
+    for number in later:
+        if SlowDisk in usable and random.random() < 2 / 3:
+            member, most_ms = random.choice((LEADER, FOLLOWER)), random.choice((5, 10))
+            second = planned(SlightlySlowDisk, member, most_ms=most_ms)
+        else:
+            second = link(LEADER, (INBOUND, OUTBOUND, BOTH), 10)
+        # On a slow machine or network, a follower has to lag by more.
+        add(number, second, link(FOLLOWER, (INBOUND, INBOUND, BOTH), random.choice((25, 35))))
+    return replace(drawn, phases=tuple(phases))

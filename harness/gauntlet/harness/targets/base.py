@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -330,6 +331,10 @@ class Target(ABC):
     def write_logs(self) -> None:
         """Brings the members' log files up to date, where the logs are kept in memory."""
         return
+
+    def _gauntlet_precise_network(self) -> AbstractContextManager[None]:
+        """Surrounds a sharp phase. A simulated network may be too coarse and lossy for one."""
+        return nullcontext()
 
     def delay_locks(self, on: bool) -> None:
         """Turns the lock delays of instrumented members on or off."""

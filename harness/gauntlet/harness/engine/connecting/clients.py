@@ -25,9 +25,9 @@ from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.targets.roster import member_or_spare
 from gauntlet.harness.transport.channel import Channel, Dial
+from gauntlet.workloads.chase import PATIENCE
 from gauntlet.workloads.client import PATHS, Client, Connection
 from gauntlet.workloads.logins import Logins
-from gauntlet.workloads.probe import PATIENCE
 from google.protobuf.message import Message
 
 CONNECT_SECONDS = 20.0

@@ -28,6 +28,7 @@ class OwnDelay:
         ended since the last ones.
         """
         loop = asyncio.get_running_loop()
+        timer: asyncio.TimerHandle
 
         def sample(due: float, before: int) -> None:
             nonlocal timer

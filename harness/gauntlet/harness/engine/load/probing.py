@@ -8,7 +8,7 @@ from gauntlet.harness.engine.epochs import has_own_classes
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Pace
 from gauntlet.harness.targets.capabilities import PROCESS
-from gauntlet.workloads.probe import CALLS_A_SECOND, Probe, Probing
+from gauntlet.workloads.chase import CALLS_A_SECOND, Chaser, Probing
 from gauntlet.workloads.registry import checks
 
 SHARE: Final = 0.25  # of the run's rate, at the most, where calls are costly
@@ -17,12 +17,14 @@ SHARE: Final = 0.25  # of the run's rate, at the most, where calls are costly
 def count_probes(run: PreparedRun) -> int:
     """Returns one for each member, or 0 for a run without probes.
 
-    They need a workload beside them, a check that judges them, and all of etcd's API. A user's own class may
-    count on every revision being its own, unless faults disturb real processes anyway.
+    They need a workload beside them, a check that judges them, and all of etcd's API. Without faults, a run
+    on a cluster of ours sends only what was asked for. A user's own class may count on that elsewhere too.
     """
-    if not (run.workloads and run.target.whole and set(Probe.checks) <= _checks_of(run)):
+    if not (run.workloads and run.target.whole and set(Chaser.checks) <= _checks_of(run)):
         return 0
-    if has_own_classes(run.plan) and not (run.has_faults and _are_calls_cheap(run)):
+    if not (run.has_faults or run.plan.foreign):
+        return 0
+    if has_own_classes(run.plan) and not _are_calls_cheap(run):
         return 0
     return len(run.target.members)
 

@@ -24,10 +24,10 @@ from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.records.schema import Clients
 from gauntlet.harness.targets import PROCESS
 from gauntlet.harness.tools.tasks import ended, raise_errors
+from gauntlet.workloads.chase import PROBING, Chaser
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.long_lived import LongLived
 from gauntlet.workloads.maintenance import Maintenance
-from gauntlet.workloads.probe import PROBING, Probe
 from gauntlet.workloads.registry import BUILT_IN, MIXED
 from gauntlet.workloads.sizes import Sizes
 from gauntlet.workloads.workload import Place, Settings, Swarm, Workload, declared_needs, has_begun
@@ -86,7 +86,7 @@ class Load:
     def _new(self, number: int, epoch: int) -> Workload:
         plan, target, clients, kind = self._run.plan, self._run.target, self._clients, self._kinds[number]
         members, connect = self._members, partial(self._noted, clients.connect, kind)
-        if kind is Probe:
+        if kind is Chaser:
             connect = partial(self._noted, clients.probe, kind)
             self._shared[kind][PROBING] = self._probing
         etcd = connect(members[number % len(members)])
@@ -101,7 +101,7 @@ class Load:
             addresses=target.reserved_addresses,
             connect_probe=partial(self._noted, clients.connect, kind, probe=True),
             connect_lanes=partial(self._lanes, clients, kind),
-            pace=None if kind in (Probe, Maintenance, LongLived) else self._paced,
+            pace=None if kind in (Chaser, Maintenance, LongLived) else self._paced,
         )
         prefix = epoch_prefix(plan.prefix, epoch if kind in self._again else 0)
         return kind(etcd, Settings(plan.seed, plan.clients, plan.keys, prefix), place)
@@ -119,7 +119,7 @@ class Load:
 
     @property
     def has_probes(self) -> bool:
-        return Probe in self._kinds
+        return Chaser in self._kinds
 
     @contextmanager
     def paused(self) -> Iterator[None]:
@@ -155,7 +155,7 @@ class Load:
         self.tasks += map(self._start, self.workloads)
 
     def _start(self, workload: Workload) -> asyncio.Task[None]:
-        pace = None if isinstance(workload, Probe) else partial(self._keep, self._step_pace)
+        pace = None if isinstance(workload, Chaser) else partial(self._keep, self._step_pace)
         next_turn = partial(self._turn, pace)
 
         async def unless_resting() -> bool:
@@ -215,7 +215,7 @@ class Load:
             client.lacks = {*self._run.profile.lacks, "KV/Compact"}
         if kind in self._again:
             self._generation.append(client)
-        if kind is Probe:
+        if kind is Chaser:
             self.hidden.append(client.number)
         elif probe:
             self.probes.append(client.number)
@@ -288,7 +288,7 @@ def _beside(run: PreparedRun) -> list[type[Workload]]:
         kinds = (kind for kind in helpers(run.plan, run.target) if kind not in run.workloads)
         return [kind for kind in kinds for _ in range(len(run.target.members) if kind is Sizes else 1)]
     lasting: list[type[Workload]] = [LongLived] * run.has_long_lived
-    probes = [Probe] * count_probes(run)
+    probes = [Chaser] * count_probes(run)
     if run.workloads and run.target.can(PROCESS) and run.target.whole and not run.plan.unattended:
         return [Maintenance, *probes, *lasting]
     return [*probes, *lasting]

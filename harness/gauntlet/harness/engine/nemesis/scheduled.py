@@ -24,7 +24,7 @@ class Scheduled(Nemesis):
         if self._ends_quietly():
             schedule.before_last_heal, schedule.ends_with_a_fault = self._end_load_early, True
         if live.load.has_probes:
-            schedule.sharp_load = live.load
+            schedule._gauntlet_sharp_load = live.load
         schedule.punctual = is_punctual(plan)
         schedule.owed = owed_faults(plan, faults)
         if application and application.recovery:
