@@ -105,6 +105,7 @@ OF_MEMBERS = {
     ),
 }
 AT_RESTART = ("cannot_start_again", "hangs_at_restart")  # a default schedule need not restart a member
+RACES = ("joined-read-index", "reused-read-index")  # which need a sharp phase; see test_races.py
 # What only a loss of power shows, which no real cluster has.
 DURABILITY = (
     "missing-sync",
@@ -123,6 +124,7 @@ REASONS = {
     "short-log-vote": rf"voted for a candidate whose log is behind|{WRONG_DATA}",
     **dict.fromkeys(("early-acknowledgement", "missing-sync", "rename-before-sync"), LOST_DATA),
     "stale-reads": "broken: [^;]*real_time",
+    **dict.fromkeys(RACES, "etcd: [^;]*; broken: [^;]*(real_time|refusals)"),
     "unsynced-database": "CorruptDataError: [^;]*database",
     "unsynced-directory": "CorruptDataError|has already been bootstrapped",
     "state-before-entries": "are committed, and the log ends at",
@@ -226,7 +228,7 @@ def check_control(faults: str, seconds: int, seed: int, directory: Path) -> None
 
 
 def test_the_harness_offers_every_mutant_and_each_is_tested() -> None:
-    assert plan.MUTANTS == tuple(mutants.MUTANTS) == (*MUTANTS, *DURABILITY)
+    assert plan.MUTANTS == tuple(mutants.MUTANTS) == (*MUTANTS, *RACES, *DURABILITY)
 
 
 def test_every_rule_has_a_reason_and_fits_what_it_replaces() -> None:

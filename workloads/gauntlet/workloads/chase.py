@@ -85,6 +85,8 @@ class Chaser(Workload):
         self._idle: dict[str, list[Client]] = defaultdict(list)  # by member
         self._users: dict[str, Client] = {}  # by member: has the token of the user whose permissions change
         self._without_range_stream: set[str] = set()
+        self._allowed: Sequence[Chase] = ()
+        self._deck: list[Chase] = []  # those of them that are still to come
         self._under_way = 0
         self._unpaid = 0  # calls that the next chase has to wait for
 
@@ -95,10 +97,8 @@ class Chaser(Workload):
     @step(1)
     async def begin_a_chase(self) -> None:
         if self._under_way < MOST_CHASES:
-            chases = self._chases()
-            (chase,) = self.random.choices(list(chases), list(chases.values()))
             self._under_way += 1
-            self._tasks.create_task(self._chase(chase))
+            self._tasks.create_task(self._chase(self._next_chase()))
         await self._pause()
 
     @beside
@@ -117,18 +117,17 @@ class Chaser(Workload):
                 task.add_done_callback(reads.discard)
             await asyncio.sleep(self.random.uniform(0, 2 / SHARP_READS_A_SECOND))
 
-    def _chases(self) -> dict[Chase, float]:
-        """Returns those that are allowed now, with their weights."""
+    def _next_chase(self) -> Chase:
+        """They are dealt like cards, so that even a short phase has every kind that is allowed in it."""
         probing = self._probing
-        chases: dict[Chase, float] = {self._put: 6, self._delete: 2, self._transact: 3}
-        chases |= {self._read: 2, self._watch: 1}
+        allowed = [*[self._put] * 3, *[self._transact] * 2, self._delete, self._read, self._watch]
         if probing.uses_leases:
-            chases[self._grant_and_revoke] = 2
+            allowed += [self._grant_and_revoke] * 2
         if probing.administers and probing.sharp.is_set():
-            chases[self._compact] = 1
-            if not probing.is_changing_permissions:
-                chases[self._permit_and_forbid] = 2
-        return chases
+            allowed += [self._compact, self._compact, self._permit_and_forbid]
+        if not self._deck or allowed != self._allowed:
+            self._deck, self._allowed = self.random.sample(allowed, len(allowed)), allowed
+        return self._deck.pop()
 
     async def _chase(self, chase: Chase) -> None:
         try:

@@ -82,7 +82,8 @@ class PreparedRun:
     @cached_property
     def has_faults(self) -> bool:
         """Whether faults are scheduled or named in episodes, or a script may inject some."""
-        return bool(self.faults.faults or faults_named(self.plan)) or self.nemesis.kind is NemesisKind.SCRIPT
+        scheduled = self.faults.faults or sharp_faults(*self.faults.phases)
+        return bool(scheduled or faults_named(self.plan)) or self.nemesis.kind is NemesisKind.SCRIPT
 
     @property
     def overtime(self) -> str:
