@@ -2,6 +2,7 @@
 
 import runpy
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -31,28 +32,28 @@ def codes_of(result):
     return {finding["code"] for check in invalid for finding in check.findings}
 
 
-def read_in_a_txn(cluster, leader, follower):
+def read_in_a_txn(leader, at_follower):
     leader.put("k", "new")
-    follower.txn(success=[get("k")])
+    at_follower().txn(success=[get("k")])
 
 
-def ask_for_a_new_lease(cluster, leader, follower):
-    follower.time_to_live(leader.grant(60))
+def ask_for_a_new_lease(leader, at_follower):
+    at_follower().time_to_live(leader.grant(60))
 
 
-def read_what_was_compacted(cluster, leader, follower):
+def read_what_was_compacted(leader, at_follower):
     old, new = leader.put("k", "old"), leader.put("k", "new")
-    follower.get("k")
+    at_follower().get("k")
     leader.compact(new)
-    follower.get("k", revision=old)
+    at_follower().get("k", revision=old)
 
 
-def read_after_a_revocation(cluster, leader, follower):
+def read_after_a_revocation(leader, at_follower):
     leader.call("Auth/RoleAdd", name="reader")
     leader.call("Auth/UserAdd", name="ann", password="secret")
     leader.call("Auth/UserGrantRole", user="ann", role="reader")
     leader.call("Auth/RoleGrantPermission", name="reader", perm={"key": b"k"})
-    ann = cluster.client(follower.member, user="ann", password="secret")
+    ann = at_follower(user="ann", password="secret")
     ann.get("k")
     leader.call("Auth/RoleRevokePermission", role="reader", key=b"k")
     ann.get("k")
@@ -72,10 +73,14 @@ def test_a_client_can_observe_it_at_a_distant_follower(name, is_planted, monkeyp
     if is_planted:
         plant(name, monkeypatch)
     plan = Plan(target="simulated", seed=4, auth="permission" in name)
-    with ClusterUnderTest(Settings(plan), tmp_path) as under_test, suppress(RunFailed):
-        with under_test.scenario() as cluster, cluster.fault("latency", "follower", latency_ms=50) as slow:
-            with suppress(RpcError):
-                OBSERVATIONS[name](cluster, cluster.client("leader"), cluster.client(slow.members[0]))
+    with (
+        ClusterUnderTest(Settings(plan), tmp_path) as under_test,
+        suppress(RunFailed),
+        under_test.scenario() as cluster,
+        cluster.fault("latency", "follower", latency_ms=50, jitter_ms=0) as slow,
+        suppress(RpcError),
+    ):
+        OBSERVATIONS[name](cluster.client("leader"), partial(cluster.client, slow.members[0]))
     assert (CODES[name] in codes_of(cluster.result)) is is_planted
     assert is_planted or cluster.result.verdict == "valid"
 

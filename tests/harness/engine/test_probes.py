@@ -16,6 +16,7 @@ from gauntlet.harness.testing import ClusterUnderTest, Plan, Settings, run_once
 from gauntlet.workloads import Workload, step
 
 LIGHT = {"target": "simulated", "workload": "lease", "clients": 2, "rate": 10, "seed": 1}
+LIGHT |= {"faults": "all", "duration": 20}
 
 
 class Own(Workload):
@@ -31,7 +32,9 @@ def lines_of(result):
 
 
 def probe_lines(result):
-    lines = lines_of(result)
+    """The audit and the final reads use the probes' keys too, but only after a restart or the load."""
+    clients = members_of(result.directory).workload
+    lines = [line for line in lines_of(result) if line.get("call_ns", line.get("at_ns")) < clients.end_ns]
     probes = {line["client"] for line in lines if "/probe/" in json.dumps(line.get("request", {}))}
     return [line for line in lines if line["client"] in probes]
 
@@ -154,35 +157,34 @@ def test_which_runs_have_probes(options, has_probes):
 )
 def test_probes_keep_to_what_the_run_allows(options, unsent, tmp_path):
     result = run_once(Settings.of(LIGHT | {"only": "s1", "until": 1} | options), tmp_path)
-    sent = {line["rpc"] for line in probe_lines(result) if line["client"] not in final_readers(result)}
+    sent = {line["rpc"] for line in probe_lines(result)}
     assert "KV/Put" in sent
+    assert result.verdict != "invalid"
     assert not [rpc for rpc in sent if rpc.startswith(unsent)]
 
 
-def final_readers(result):
-    clients = members_of(result.directory).workload
-    return {line["client"] for line in lines_of(result)} - set(clients.triers)
-
-
 def test_a_member_that_is_cut_off_is_asked_after_writes_elsewhere(tmp_path):
-    with ClusterUnderTest(Settings.of(LIGHT | {"rate": 100}), tmp_path) as under_test:
-        with under_test.scenario(workload="register") as cluster, cluster.fault("isolate", "leader") as cut:
-            cluster.sleep(5)
+    with (
+        ClusterUnderTest(Settings.of(LIGHT | {"rate": 40}), tmp_path) as under_test,
+        under_test.scenario(workload="register") as cluster,
+        cluster.fault("isolate", "leader") as cut,
+    ):
+        cluster.sleep(6)
     (fault,) = faults_of(cluster.result.directory)
-    late = [
-        line
-        for line in probe_lines(cluster.result)
-        if fault.end_ns - 1e9 < line.get("call_ns", 0) < fault.end_ns
-    ]
+    last_seconds = range(fault.end_ns - 3 * 10**9, fault.end_ns)
+    late = [line for line in probe_lines(cluster.result) if line.get("call_ns", 0) in last_seconds]
     assert any(line["rpc"] == "KV/Put" and line["outcome"] == "ok" for line in late)
     assert any(line["rpc"] == "KV/Range" and line["member"] in cut.members for line in late)
 
 
 def test_a_scenario_without_a_workload_has_none(tmp_path):
-    with ClusterUnderTest(Settings.of({"target": "simulated", "seed": 1}), tmp_path) as under_test:
-        with under_test.scenario() as cluster, cluster.fault("latency", "follower"):
-            cluster.client().put("k", "1")
-            cluster.sleep(1)
+    with (
+        ClusterUnderTest(Settings.of({"target": "simulated", "seed": 1}), tmp_path) as under_test,
+        under_test.scenario() as cluster,
+        cluster.fault("latency", "follower"),
+    ):
+        cluster.client().put("k", "1")
+        cluster.sleep(1)
     assert not probe_lines(cluster.result)
 
 
