@@ -6,6 +6,8 @@ from dataclasses import astuple
 from pathlib import Path
 
 import pytest
+from gauntlet.checkers import Check
+from gauntlet.checkers.etcd.calls import Put, Range
 from gauntlet.harness.cli.terminal.result import body
 from gauntlet.harness.engine import fault_choice
 from gauntlet.harness.engine.load import probing
@@ -25,6 +27,19 @@ class Own(Workload):
     @step(1)
     async def write(self):
         await self.etcd.put(self.a_key(), self.fresh())
+
+
+class Written(Check):
+    """A user's check: every key that is read was put."""
+
+    promises = ("written",)
+
+    def judge(self, run, tally):
+        written = {operation.call.key for operation in run.history if isinstance(operation.call, Put)}
+        for operation, _, response in run.answered(Range):
+            tally.saw("written")
+            if any(kv.key not in written for kv in response.kvs or () if b"/probe/" in kv.key):
+                tally.accuse("written", "unwritten key", "Nobody put it.", operation)
 
 
 def lines_of(result):
@@ -112,6 +127,7 @@ def test_they_change_nothing_else_in_a_schedule(seed, monkeypatch):
         ({"nodes": 1}, []),
         ({"faults": "latency,slow-disk"}, []),
         ({"left_out": "latency"}, []),
+        ({"workload": f"{__name__}:Own"}, []),
         ({"only": "f1"}, []),
         ({"only": "f1,s2"}, ["s2"]),
     ],
@@ -140,8 +156,7 @@ def test_links_are_slow_in_each_direction_and_a_disk_only_where_it_may_be():
 )
 def test_which_runs_have_probes(options, has_probes):
     run = prepare(Plan(**LIGHT | options), Path())
-    run.target.members = {"m1": None}
-    assert bool(probing.count_probes(run)) is has_probes
+    assert probing.has_probes(run.plan, run.target, run.has_faults) is has_probes
 
 
 @pytest.mark.parametrize(
@@ -186,6 +201,14 @@ def test_a_scenario_without_a_workload_has_none(tmp_path):
         cluster.client().put("k", "1")
         cluster.sleep(1)
     assert not probe_lines(cluster.result)
+
+
+@pytest.mark.integration
+def test_a_check_of_ones_own_sees_them_and_only_puts_and_reads(tmp_path):
+    options = {"target": "reference", "checks": [f"{__name__}:Written"], "only": "s1", "until": 2}
+    result = run_once(Settings.of(LIGHT | options), tmp_path)
+    assert {line["rpc"] for line in probe_lines(result)} == {"KV/Put", "KV/Range"}
+    assert result.verdict != "invalid"
 
 
 @pytest.mark.integration

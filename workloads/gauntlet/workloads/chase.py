@@ -28,6 +28,7 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads.client import Avoided, Client, compare, delete, get, put
+from gauntlet.workloads.logins import LOGIN_SECONDS
 from gauntlet.workloads.workload import Workload, beside, step, together
 
 T = TypeVar("T")
@@ -60,6 +61,8 @@ class Probing:
     """Their rate together, outside sharp phases."""
     charge: Callable[[], Awaitable[None]] = _at_once
     """Is awaited once for each call, where their calls count towards the rate of the run."""
+    only_puts_and_reads: bool = False
+    """Is set where a user's check sees their calls, and may expect no others."""
     uses_leases: bool = False
     administers: bool = False
     """Whether they compact and change permissions in sharp phases."""
@@ -88,7 +91,8 @@ class Chaser(Workload):
         self._allowed: Sequence[Chase] = ()
         self._deck: list[Chase] = []  # those of them that are still to come
         self._under_way = 0
-        self._unpaid = 0  # calls that the next chase has to wait for
+        self._unpaid = len(self.place.members)  # calls that the next chase has to wait for
+        self._has_paused = False
 
     async def live(self, turn: Callable[[], Awaitable[bool]]) -> None:
         async with asyncio.TaskGroup() as self._tasks:
@@ -96,10 +100,12 @@ class Chaser(Workload):
 
     @step(1)
     async def begin_a_chase(self) -> None:
-        if self._under_way < MOST_CHASES:
+        """The first step only waits, so that a run with a low rate does not begin with a burst."""
+        if self._has_paused and self._under_way < MOST_CHASES:
             self._under_way += 1
             self._tasks.create_task(self._chase(self._next_chase()))
         await self._pause()
+        self._has_paused = True
 
     @beside
     async def keep_reading(self, _etcd: Client) -> None:
@@ -120,6 +126,8 @@ class Chaser(Workload):
     def _next_chase(self) -> Chase:
         """They are dealt like cards, so that even a short phase has every kind that is allowed in it."""
         probing = self._probing
+        if probing.only_puts_and_reads:
+            return self.pick(self._put, self._put, self._read)
         allowed = [*[self._put] * 3, *[self._transact] * 2, self._delete, self._read, self._watch]
         if probing.uses_leases:
             allowed += [self._grant_and_revoke] * 2
@@ -212,9 +220,11 @@ class Chaser(Workload):
         begin, end = f"{self.prefix}/", f"{self.prefix}0"
         unchanged = compare(key, "mod", "=", revision)
         option: dict[str, Any] = self.pick({"keys_only": True}, {"count_only": True}, {"limit": 1})
+        reads: list[Question] = [lambda etcd: etcd.range(key), lambda etcd: etcd.range(begin, end)]
+        if self._probing.only_puts_and_reads:
+            return reads
         return [
-            lambda etcd: etcd.range(key),
-            lambda etcd: etcd.range(key),
+            *reads,
             lambda etcd: etcd.range(key, revision=revision),
             lambda etcd: etcd.range(begin, end, **option),
             lambda etcd: self._stream(etcd, key),
@@ -340,7 +350,9 @@ class Chaser(Workload):
             await self._ask(questions)
 
     async def _administer(self, call: str, request: Any) -> None:
-        await self._at(self._home, lambda etcd: etcd.call(f"Auth/{call}", request))
+        """A new password takes as long as a login."""
+        timeout = LOGIN_SECONDS if call == "UserAdd" else None
+        await self._at(self._home, lambda etcd: etcd.call(f"Auth/{call}", request, timeout=timeout))
 
     async def _as_user(self, name: str, key: bytes) -> list[Question]:
         """Logs the user in at the other members, and returns requests of that user which need the key."""

@@ -35,7 +35,7 @@ def resolution_of(run: Run, cluster: Cluster) -> Resolution | None:
     sharp = [
         Span(fault.start_ns, fault.end_ns or fault.start_ns)
         for fault in cluster.faults
-        if fault.sharp and fault.evidence.took_effect and not fault.carried
+        if fault.sharp and not (fault.carried or fault.evidence.refused or fault.evidence.error)
     ]
     writes = [operation for operation in served if c.effective(c.answer_of(operation))]
     if sharp:

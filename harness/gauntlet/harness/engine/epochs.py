@@ -25,9 +25,11 @@ def needs_new_clusters(plan: Plan) -> bool:
 
 def has_own_classes(plan: Plan) -> bool:
     """Does it have a workload or a check of the user's?"""
-    kinds = plan.workloads()
-    judging = (find_check(name) for name in (*checks(kinds), *plan.checks))
-    return any(kind not in BUILT_IN for kind in kinds) or any(check.module for check in judging)
+    return any(kind not in BUILT_IN for kind in plan.workloads()) or has_own_checks(plan)
+
+
+def has_own_checks(plan: Plan) -> bool:
+    return any(find_check(name).module for name in (*checks(plan.workloads()), *plan.checks))
 
 
 def starts_again(kind: type[Workload], plan: Plan) -> bool:

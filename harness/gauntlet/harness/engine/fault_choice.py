@@ -12,6 +12,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from gauntlet.harness.engine.load.probing import allows_probes
 from gauntlet.harness.engine.nemesis.choice import choose_nemesis
 from gauntlet.harness.engine.stimuli import check_episodes, faults_named
 from gauntlet.harness.faults import FaultPlan, Phase, make_plan, parse_faults
@@ -68,7 +69,7 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
     # The last faults of a longer run may heal without load, and an application's must not be covered up.
     keeps_its_end = plan.duration >= LONG_SECONDS or bool(plan.application)
     faults = with_a_failover(faults, _kinds(plan), member_names(target), keeps_its_end)
-    if _has_all_faults(plan) and not (plan.foreign or plan.relayed):
+    if _has_all_faults(plan) and not (plan.foreign or plan.relayed) and allows_probes(plan, target):
         usable = [kind for kind in _kinds(plan) if kind.name() not in refused]
         faults = with_sharp_phases(faults, usable, plan.fault_scale)
     return plan, faults

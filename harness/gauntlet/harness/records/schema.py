@@ -260,7 +260,9 @@ class Resolution(Struct):
     def __str__(self) -> str:
         said = []
         if self.read_after_ms is not None:
-            where = f" in {counted(self.sharp_phases, 'sharp phase')}" if self.sharp_phases else ""
+            where = ", no sharp phase"
+            if self.sharp_phases:
+                where = f" in {counted(self.sharp_phases, 'sharp phase')}"
             said.append(
                 f"other members were read {self.read_after_ms:g} ms after a write, a tenth within"
                 f" {self.soonest_tenth_ms:g} ms ({counted(self.writes, 'write')}{where})"

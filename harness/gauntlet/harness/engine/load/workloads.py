@@ -13,7 +13,7 @@ from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.engine.connecting.clients import ClientPool
 from gauntlet.harness.engine.epochs import starts_again
 from gauntlet.harness.engine.load.evidence import Evidence
-from gauntlet.harness.engine.load.probing import count_probes, probing_of
+from gauntlet.harness.engine.load.probing import has_probes, probing_of
 from gauntlet.harness.engine.load.usage import Usage
 from gauntlet.harness.engine.long_runs.old_keys import epoch_prefix
 from gauntlet.harness.engine.needs import ignored_needs
@@ -67,7 +67,7 @@ class Load:
         self._resting = False  # between two generations
         self._shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in self._kinds}
         self._pace, self._step_pace = Pace(plan.rate), Pace(plan.rate)  # the former for `beside` methods
-        self._probing = probing_of(run, self._step_pace, Maintenance in self._kinds)
+        self._probing = probing_of(plan, run.target, self._step_pace, Maintenance in self._kinds)
         self._unpaused = asyncio.Event()  # is clear during a sharp phase
         self._unpaused.set()
         self._may_step, self._may_restart = (
@@ -215,9 +215,7 @@ class Load:
             client.lacks = {*self._run.profile.lacks, "KV/Compact"}
         if kind in self._again:
             self._generation.append(client)
-        if kind is Chaser:
-            self.hidden.append(client.number)
-        elif probe:
+        if probe or kind is Chaser:
             self.probes.append(client.number)
         elif kind is LongLived:
             self.probes.append(client.number)
@@ -288,7 +286,7 @@ def _beside(run: PreparedRun) -> list[type[Workload]]:
         kinds = (kind for kind in helpers(run.plan, run.target) if kind not in run.workloads)
         return [kind for kind in kinds for _ in range(len(run.target.members) if kind is Sizes else 1)]
     lasting: list[type[Workload]] = [LongLived] * run.has_long_lived
-    probes = [Chaser] * count_probes(run)
+    probes = [Chaser for _ in run.target.members] if has_probes(run.plan, run.target, run.has_faults) else []
     if run.workloads and run.target.can(PROCESS) and run.target.whole and not run.plan.unattended:
         return [Maintenance, *probes, *lasting]
     return [*probes, *lasting]
