@@ -94,9 +94,16 @@ def test_sharp_phases_find_it(name, monkeypatch, tmp_path):
     assert CODES[name] in codes_of(run_once(Settings(plan), tmp_path))
 
 
+@pytest.mark.parametrize("seed", range(1, 4))
+def test_the_headline_names_staleness_and_not_its_symptoms(seed, tmp_path):
+    light = {"workload": "register", "clients": 1, "rate": 2, "only": "s1", "until": 0.4}
+    result = run_once(Settings(Plan(target="simulated", mutant="stale-reads", seed=seed, **light)), tmp_path)
+    assert "stale answer" in result.headline
+
+
 @pytest.mark.nightly
 @pytest.mark.parametrize("target", ["reference", "simulated"])
 @pytest.mark.parametrize("mutant", OF_THE_READ_INDEX)
 def test_a_default_run_finds_it(mutant, target, tmp_path):
     result = run_once(Settings(Plan(target=target, mutant=mutant, seed=1)), tmp_path)
-    assert codes_of(result) & {"stale-response", "false-future-revision"}
+    assert "stale answer" in result.headline

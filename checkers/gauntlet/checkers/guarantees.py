@@ -231,7 +231,8 @@ class Tally:
         }
         result = CheckResult(name, Verdict.UNKNOWN, "", full)
         if findings:
-            alike = (finding for finding in findings if finding.label == findings[0].label)
+            label = _leading(findings).label
+            alike = (finding for finding in findings if finding.label == label)
             first = max(alike, key=lambda finding: finding.late_ns)
             result.verdict, result.explanation = Verdict.INVALID, first.to_json(faults)
             result.summary = f"{first.label}; broken: {', '.join(self.broken())} ({subject})"
@@ -279,6 +280,14 @@ class Tally:
             "violations": self.counts.get(guarantee, 0),
             "why_not_proven": self.unproven.get(guarantee),
         }
+
+
+def _leading(findings: Sequence[Finding]) -> Finding:
+    """Returns the earliest, unless that is a symptom of a stale read and another finding names the cause."""
+    if findings[0].code in (Code.FALSE_FUTURE_REVISION.id, Code.READ_OF_COMPACTED_REVISION.id):
+        stale = (finding for finding in findings if finding.code == Code.STALE_RESPONSE.id)
+        return next(stale, findings[0])
+    return findings[0]
 
 
 def active(faults: Iterable[Mapping[str, Any]], start_ns: int, end_ns: int) -> list[str]:
