@@ -330,8 +330,8 @@ class LocalCluster(Target):
     async def _interpose(
         self, clients: Mapping[str, str], peers: Mapping[str, str], ports: PortPool, tls: Tls | None
     ) -> tuple[dict[str, str], dict[str, str]]:
-        """Proxies before every member. Where clients then reach each member, and where
-        the others do."""
+        """Proxies before every member. Returns where clients then reach each member, and where the
+        others do."""
         directory, names = self.options.directory, list(clients)
         server = await start_toxiproxy(self.options.toxiproxy, directory / "toxiproxy.log")
         self.toxiproxy = server

@@ -280,8 +280,8 @@ def _needs(kind: type[Workload]) -> tuple[str, ...]:
 
 
 def _beside(run: PreparedRun) -> list[type[Workload]]:
-    """Somebody administers the cluster, unless it is somebody else's or `unattended`. An
-    application that runs without a workload has the store to itself."""
+    """Somebody administers the cluster, unless it is somebody else's or `unattended`. An application that
+    runs without a workload has the store to itself."""
     if run.nemesis.gives_steps:
         kinds = (kind for kind in helpers(run.plan, run.target) if kind not in run.workloads)
         return [kind for kind in kinds for _ in range(len(run.target.members) if kind is Sizes else 1)]
