@@ -98,6 +98,7 @@ def test_sharp_phases_find_it(name, monkeypatch, tmp_path):
 def test_the_headline_names_staleness_and_not_its_symptoms(seed, tmp_path):
     light = {"workload": "register", "clients": 1, "rate": 2, "only": "s1", "until": 0.4}
     result = run_once(Settings(Plan(target="simulated", mutant="stale-reads", seed=seed, **light)), tmp_path)
+    assert result.verdict == "invalid"
     assert "stale answer" in result.headline
 
 
@@ -106,4 +107,5 @@ def test_the_headline_names_staleness_and_not_its_symptoms(seed, tmp_path):
 @pytest.mark.parametrize("mutant", OF_THE_READ_INDEX)
 def test_a_default_run_finds_it(mutant, target, tmp_path):
     result = run_once(Settings(Plan(target=target, mutant=mutant, seed=1)), tmp_path)
+    assert result.verdict == "invalid"
     assert "stale answer" in result.headline

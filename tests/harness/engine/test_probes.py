@@ -125,6 +125,7 @@ def test_they_change_nothing_else_in_a_schedule(seed, monkeypatch):
         ({"duration": 9}, ["s1"]),
         ({"duration": 5}, []),
         ({"nodes": 1}, []),
+        ({"target": "endpoints:127.0.0.1:1,127.0.0.1:2,127.0.0.1:3"}, []),
         ({"faults": "latency,slow-disk"}, []),
         ({"left_out": "latency"}, []),
         ({"workload": f"{__name__}:Own"}, []),

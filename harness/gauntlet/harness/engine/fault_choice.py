@@ -69,7 +69,7 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
     # The last faults of a longer run may heal without load, and an application's must not be covered up.
     keeps_its_end = plan.duration >= LONG_SECONDS or bool(plan.application)
     faults = with_a_failover(faults, _kinds(plan), member_names(target), keeps_its_end)
-    if _has_all_faults(plan) and not (plan.foreign or plan.relayed) and allows_probes(plan, target):
+    if _has_all_faults(plan) and not plan.relayed and allows_probes(plan, target):
         usable = [kind for kind in _kinds(plan) if kind.name() not in refused]
         faults = with_sharp_phases(faults, usable, plan.fault_scale)
     return plan, faults

@@ -26,7 +26,8 @@ def allows_probes(plan: Plan, target: Target) -> bool:
 
 def has_probes(plan: Plan, target: Target, has_faults: bool) -> bool:
     """For a started cluster. Without faults, a run on a cluster of ours sends only what was asked for."""
-    return (has_faults or plan.foreign) and target.whole and allows_probes(plan, target)
+    is_wanted = has_faults or not plan.spec.features.managed
+    return is_wanted and target.whole and allows_probes(plan, target)
 
 
 def probing_of(plan: Plan, target: Target, steps: Pace, is_administered: bool) -> Probing:
@@ -35,7 +36,7 @@ def probing_of(plan: Plan, target: Target, steps: Pace, is_administered: bool) -
     probing.only_puts_and_reads = has_own_checks(plan)
     if not _are_calls_cheap(plan, target):
         probing.calls_a_second = min(CALLS_A_SECOND, SHARE * plan.rate)
-    if plan.foreign:
+    if not plan.spec.features.managed:
         probing.charge = steps.wait
     return probing
 
