@@ -30,7 +30,6 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass
 from typing import Any, cast
 
-import uvloop
 from gauntlet.harness.targets.dialer import Address, DialerLookup
 
 _NO_LINGER = struct.pack("ii", 1, 0)
@@ -263,6 +262,8 @@ async def serve(control: socket.socket) -> None:
 
 def main() -> None:
     """Every message between members passes here, and uvloop needs less CPU for one than asyncio does."""
+    import uvloop  # which Windows lacks, where this module may still be imported
+
     uvloop.run(serve(socket.socket(fileno=int(sys.argv[1]))))
 
 
