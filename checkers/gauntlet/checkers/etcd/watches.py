@@ -87,7 +87,11 @@ class Request:
             keys = f"keys from {self.key!r} to before {self.range_end!r}"
         without = " without puts" * self.noput + " without deletes" * self.nodelete
         start = f" from revision {self.start_revision}" if self.start_revision else ""
-        return f"{keys}{without}{start}"
+        if self.from_negative:
+            start = " from a negative revision"
+        options = [name for name in ("prev_kv", "progress_notify", "fragment") if getattr(self, name)]
+        with_options = f" with {' and '.join(options)}" if options else ""
+        return f"{keys}{without}{start}{with_options}"
 
 
 @dataclass(slots=True)

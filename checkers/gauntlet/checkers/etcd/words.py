@@ -62,6 +62,10 @@ def call_words(call: Call) -> str:
                     ("at revision", call.revision),
                     ("sort by", "" if call.sort_target == "key" else call.sort_target),
                     ("order", "" if call.sort_order == "none" else call.sort_order),
+                    ("min_mod_revision", call.min_mod_revision),
+                    ("max_mod_revision", call.max_mod_revision),
+                    ("min_create_revision", call.min_create_revision),
+                    ("max_create_revision", call.max_create_revision),
                 )
                 if value
             ]
@@ -73,11 +77,13 @@ def call_words(call: Call) -> str:
             extra += [word for word in ("prev_kv", "ignore_value", "ignore_lease") if getattr(call, word)]
             return f"put({', '.join([text(call.key), repr(text(call.value)), *extra])})"
         case Delete():
-            return f"delete({_span(call.key, call.end)})"
+            return f"delete({_span(call.key, call.end)}{', prev_kv' if call.prev_kv else ''})"
         case Txn() if call is NO_REQUEST:
             return "an operation without a request"
         case Txn():
             compares = " and ".join(_compare(compare) for compare in call.compare[:SHOWN]) or "true"
+            if len(call.compare) > SHOWN:
+                compares += f" and {len(call.compare) - SHOWN} more"
             then = _several([call_words(each) for each in call.success])
             otherwise = (
                 f" else {_several([call_words(each) for each in call.failure])}" if call.failure else ""
@@ -92,15 +98,17 @@ def call_words(call: Call) -> str:
         case KeepAlive():
             return f"lease_keep_alive({call.id:x})"
         case TimeToLive():
-            return f"lease_time_to_live({call.id:x})"
+            return f"lease_time_to_live({call.id:x}{', keys' if call.keys else ''})"
         case Leases():
             return "lease_leases"
         case Compact():
-            return f"compact({call.revision})"
+            return f"compact({call.revision}{', physical' if call.physical else ''})"
 
 
 def answer_words(answer: object) -> str:
     match answer:
+        case RangeAnswer(kvs=(), count=int(count)) if count:
+            return f"count {count}{_at(answer.revision)}"
         case RangeAnswer():
             return f"{pairs(answer.kvs)}{_at(answer.revision)}"
         case PutAnswer():
