@@ -42,7 +42,7 @@ async def expect_same_stream(
     chunks: list[pb.RangeResponse] = []
     try:
         async with await open_stream(t.client(), _PATH, request) as stream:
-            channel = Channel(t, stream, _PATH, "")
+            channel = Channel(t, stream, _PATH, "", [request])
             while (response := await channel.receive_quietly()) is not None:
                 chunks.append(response.range_response)
                 if pause and len(chunks) == 1:

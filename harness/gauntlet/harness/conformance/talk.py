@@ -8,6 +8,7 @@ Everything asked and answered is kept in `record`, so that two targets can be co
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -21,6 +22,7 @@ from gauntlet.harness.confinement.channel import admit_http
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.conformance.expect import Mismatch, expect_error
 from gauntlet.harness.conformance.normalise import Normaliser
+from gauntlet.harness.errors import counted
 from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.foreign import not_offered
@@ -32,6 +34,8 @@ from google.protobuf.message import Message
 Key = str | bytes
 ALL = b"\0"  # as a range's end: everything from its key on
 _WAIT = 8.0  # seconds for one answer of a stream
+_RECALLED = 4  # messages of a stream that a mismatch shows
+_LONGEST = 300  # characters of each
 _CHANGES = (pb.MemberAddRequest, pb.MemberRemoveRequest, pb.MemberUpdateRequest, pb.MemberPromoteRequest)
 
 _PATHS: dict[type[Message], str] = {}
@@ -276,7 +280,7 @@ class Talk:
     async def open(self, path: str, *requests: Message, via: str = "") -> Channel:
         """A stream of any kind; it is closed after the case."""
         stream = await open_stream(self.client(via), path, *requests)
-        channel = Channel(self, stream, path, via)
+        channel = Channel(self, stream, path, via, requests)
         for request in requests:
             self.record.append(Exchange(via, path, self.names.message(request), "sent"))
         self._open.append(channel)
@@ -350,23 +354,33 @@ class Talk:
 class Channel:
     """A stream whose answers go into the record."""
 
-    def __init__(self, talk: Talk, stream: Stream[Message, Message], path: str, via: str) -> None:
+    def __init__(
+        self, talk: Talk, stream: Stream[Message, Message], path: str, via: str, sent: Sequence[Message] = ()
+    ) -> None:
+        """sent: the requests with which the stream was opened."""
         self.talk = talk
         self.path = path
         self.via = via
         self._stream = stream
+        self._sent = deque(sent, maxlen=_RECALLED)
+        self._received: deque[Message] = deque(maxlen=_RECALLED)
+        self._responses = 0
 
     async def send(self, request: Message) -> None:
+        self._sent.append(request)
         self._note(self.talk.names.message(request), "sent")
         await self._stream.send(request)
 
     async def half_close(self) -> None:
         await self._stream.half_close()
 
-    async def receive(self, timeout: float = _WAIT) -> Any:
-        """The next answer, None at the end; RpcError when it ends so; a mismatch when nothing comes."""
+    async def receive(self, timeout: float = _WAIT, expected: str = "") -> Any:
+        """The next answer, None at the end; RpcError when it ends so; a mismatch when nothing comes.
+
+        expected: what the caller waits for, in words.
+        """
         try:
-            answer = await self.receive_quietly(timeout)
+            answer = await self.receive_quietly(timeout, expected)
         except RpcError as error:
             self._note("", self.talk.names.outcome(error))
             self.talk.note_lack(error)
@@ -374,19 +388,31 @@ class Channel:
         self._note("", self.talk.names.outcome(answer))
         return answer
 
-    async def receive_quietly(self, timeout: float = _WAIT) -> Any:
+    async def receive_quietly(self, timeout: float = _WAIT, expected: str = "") -> Any:
         """The same, but kept out of the record: for what comes in pieces that vary."""
         try:
             answer = await self._stream.receive(timeout)
-            self.talk.met_compaction |= bool(getattr(answer, "compact_revision", 0))
-            return answer
         except TimeoutError as error:
-            raise Mismatch(f"response on {self.path}", "one", f"none within {timeout:g} s") from error
+            raise self.silence(expected or f"response {self._responses + 1}", timeout) from error
+        self.talk.met_compaction |= bool(getattr(answer, "compact_revision", 0))
+        if answer is not None:
+            self._received.append(answer)
+            self._responses += 1
+        return answer
+
+    def silence(self, expected: str, seconds: float) -> Mismatch:
+        """Returns the mismatch for something that did not come, with the last messages of the stream."""
+        got = f"nothing within {seconds:g} s, after {counted(self._responses, 'response')}"
+        for verb, messages in (("sent", self._sent), ("received", self._received)):
+            for message in messages:
+                text = self.talk.names.message(message)
+                got += f"; {verb} {text if len(text) <= _LONGEST else f'{text[:_LONGEST]} ...'}"
+        return Mismatch(f"stream {self.path}", expected, got)
 
     async def error(self, timeout: float = _WAIT) -> RpcError:
         """The stream must end with an error: this one."""
         try:
-            answer = await self.receive(timeout)
+            answer = await self.receive(timeout, "an error")
         except RpcError as error:
             return error
         raise Mismatch(f"end of {self.path}", "an error", self.talk.names.outcome(answer))
@@ -406,6 +432,7 @@ class Watcher:
         self.id = 0
         self.created: Any = None
         self._events: list[tuple[int, Any]] = []
+        self._taken = 0  # events
 
     async def create(self, request: pb.WatchCreateRequest) -> Any:
         """Sends it and returns the answer that says created; `id` is then the watcher's."""
@@ -421,7 +448,7 @@ class Watcher:
     async def answer(self, timeout: float = _WAIT) -> Any:
         """The next answer that is not just events; events before it are kept for `event`."""
         while True:
-            answer = await self._next(timeout)
+            answer = await self._next(timeout, "a notice of a watch's creation, progress or end")
             stale = answer.watch_id == -1 and not (answer.created or answer.canceled)  # of `progress`
             if not stale and (answer.created or answer.canceled or not answer.events):
                 self.channel._note("", self.channel.talk.names.outcome(answer))
@@ -434,11 +461,12 @@ class Watcher:
     async def event_of(self, timeout: float = _WAIT) -> tuple[int, Any]:
         """The next event and the watcher it belongs to."""
         while not self._events:
-            answer = await self._next(timeout)
+            answer = await self._next(timeout, f"event {self._taken + 1}")
             if answer.canceled:
                 text = self.channel.talk.names.outcome(answer)
                 raise Mismatch("next response of the watch", "an event", text)
         watcher, event = self._events.pop(0)
+        self._taken += 1
         self.channel._note("", f"watcher {watcher}: {self.channel.talk.names.message(event)}")
         return watcher, event
 
@@ -477,9 +505,7 @@ class Watcher:
                         return answer
             except Mismatch as last:
                 if loop.time() > deadline:
-                    raise Mismatch(
-                        "progress of the stream", "a response", f"none within {_WAIT:g} s"
-                    ) from last
+                    raise self.channel.silence("a response to a progress request", _WAIT) from last
 
     async def quiet(self) -> None:
         """No event has come or is on its way."""
@@ -487,10 +513,10 @@ class Watcher:
         if self._events:
             raise Mismatch("events", "none", self.channel.talk.names.outcome(self._events[0][1]))
 
-    async def _next(self, timeout: float) -> Any:
-        answer = await self.channel.receive_quietly(timeout)
+    async def _next(self, timeout: float, expected: str = "a response") -> Any:
+        answer = await self.channel.receive_quietly(timeout, expected)
         if answer is None:
-            raise Mismatch("watch stream", "a response", "the end of the stream")
+            raise Mismatch("watch stream", expected, "the end of the stream")
         self._events += [(answer.watch_id, event) for event in answer.events]
         return answer
 

@@ -155,10 +155,12 @@ async def fragments_of_a_large_answer(t: Talk) -> None:
     for number in range(1, 5):
         await t.put(f"{number}", bytes(900_000))
     watcher = await t.watch("0", "9", start_revision=first, fragment=True)
-    sizes, fragments, count = [], [], 0
-    while count < 5:
-        answer = await watcher.channel.receive_quietly()
-        count += len(answer.events)
+    sizes, fragments = [], []
+    keys: list[bytes] = []
+    while len(keys) < 5:
+        answer = await watcher.channel.receive_quietly(expected=f"a fragment with event {len(keys) + 1} of 5")
+        keys += (event.kv.key.removeprefix(t.prefix) for event in answer.events)
+        expect("keys of the events in the fragments", keys, [b"0", b"1", b"2", b"3", b"4"][: len(keys)])
         sizes.append(answer.ByteSize())
         fragments.append(answer.fragment)
     expect_that("sizes", max(sizes) < 2_100_000, "below 2.1 MB each", sizes)
