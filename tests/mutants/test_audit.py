@@ -14,6 +14,7 @@ from gauntlet.reference.apply import StateMachine
 from gauntlet.reference.auth.store import AuthStore
 from gauntlet.reference.backend import AUTH_ROLES
 from gauntlet.reference.mvcc.compaction import CompactionJob
+from gauntlet.reference.mvcc.store import Store
 from gauntlet.reference.services.kv import KvService
 from mutants.every_call import keep_refusing
 from mutants.forgetful import KEY, Forgetful
@@ -206,3 +207,21 @@ def test_the_audit_does_not_repeat_an_invalid_url_that_a_member_was_given(listed
     etcd.call.side_effect = [pb.MemberListResponse(members=[{"peerURLs": listed}]), errors.PEER_URL_EXIST]
     asyncio.run(HARMLESS["Cluster/MemberAdd"].ask("Cluster/MemberAdd", etcd))
     etcd.call.assert_awaited_with("Cluster/MemberAdd", pb.MemberAddRequest(peerURLs=sent, isLearner=True))
+
+
+def test_the_hash_at_the_last_compaction_has_to_be_served(run, monkeypatch):
+    def compacted():
+        return run("register", nodes=1, faults="compact", duration=3)
+
+    healthy = compacted()
+    healthy.check()
+    assert "hash at the last compaction" in [trial["service"] for trial in trials(healthy)]
+    hash_kv = Store.hash_kv
+
+    def off_by_one(store, at=0):
+        if 0 < at <= store.compact_revision:
+            raise errors.COMPACTED
+        return (yield from hash_kv(store, at))
+
+    monkeypatch.setattr(Store, "hash_kv", off_by_one)
+    assert "it names no compacted revision" in compacted().record.explanation["headline"]

@@ -59,6 +59,7 @@ class Audit:
         services = self._connected()
         await self._take(services, await self._steps.compare(services))
         await self._take(services, self._steps.uses(services, replayed=[member]))
+        await self._take(services, self._steps.scans(services))
         await self._take(services, self._steps.repeats(services))
         await self._take(services, await self._steps.compare(services))
 
@@ -89,7 +90,7 @@ class Audit:
         """The audit at the end of a run."""
         self._services = None  # a fault may have broken the connections without a word
         services = self._connected()
-        for steps in (self._steps.reads, self._steps.uses, self._steps.repeats):
+        for steps in (self._steps.reads, self._steps.uses, self._steps.scans, self._steps.repeats):
             await self._take(services, steps(services), is_last=True)
 
     async def end_leases(self) -> None:

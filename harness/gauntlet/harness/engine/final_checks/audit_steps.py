@@ -102,6 +102,11 @@ class Steps:
         if self._may_administer and self._judges_leases:  # after its write, a member's list has to be exact
             yield self._optional(services, "list of leases", self._list_leases)
 
+    def scans(self, services: Services) -> Iterator[Service]:
+        """Steps that go through the whole database, which would disturb a load."""
+        if self._may_administer and self._observed.compacted > 1:
+            yield self._optional(services, "hash at the last compaction", self._hash_the_edge, SCAN_SECONDS)
+
     def repeats(self, services: Services) -> Iterator[Service]:
         """The RPCs whose latest call at a member has failed, where the other steps do not use them."""
         for member in services.at if self._is_whole else ():
@@ -146,6 +151,11 @@ class Steps:
         for revision in (compacted - 1, compacted):
             request = pb.RangeRequest(key=begin, range_end=end, revision=revision, limit=1)
             await expect(etcd, "KV/Range", request, errors.COMPACTED)
+
+    async def _hash_the_edge(self, etcd: Client) -> None:
+        """The check `responses` allows a refusal only if another compaction may have come since."""
+        request = pb.HashKVRequest(revision=self._observed.compacted)
+        await expect(etcd, "Maintenance/HashKV", request, errors.COMPACTED)
 
     async def _try_rights(self, member: str) -> None:
         if member not in self._guests:
