@@ -10,11 +10,10 @@ after the other so that nothing waits in a thread while somebody presses Ctrl-C.
 
 from __future__ import annotations
 
-import asyncio
 import datetime
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -41,6 +40,7 @@ from gauntlet.harness.settings.instrumentation import delayed_sites
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.data import remove_data
 from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors, interrupted_by_signal_errors
+from gauntlet.harness.tools.tasks import in_thread
 from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict
 
@@ -246,7 +246,7 @@ async def run(
 ) -> RunResult:
     """`record`, then `conclude` in a thread, then `tidy`."""
     directory = await record(plan, path, observer, stop)
-    result = await asyncio.to_thread(conclude, directory, just_recorded=True)
+    result = await in_thread(partial(conclude, directory, just_recorded=True))
     tidy(result)
     return result
 

@@ -1,12 +1,13 @@
 """Work that ends before its caller does, though the caller is cancelled.
 
 `asyncio.shield` keeps work from being cancelled, but not its caller from leaving it behind: it may still
-be under way when the loop closes. Work given to these two has ended when they return or raise.
+be under way when the loop closes. Work given to these functions has ended when they return or raise.
 """
 
 from __future__ import annotations
 
 import asyncio
+import ctypes
 import math
 import threading
 from collections.abc import Callable, Coroutine, Iterable
@@ -34,6 +35,41 @@ async def shielded(work: Coroutine[Any, Any, T]) -> T:
     if cancelled is not None:
         raise cancelled from (None if task.cancelled() else task.exception())
     return task.result()
+
+
+async def in_thread(work: Callable[[], T]) -> T:
+    """The result of a computation that runs in a thread. If the caller is cancelled, the work gets
+    KeyboardInterrupt at its next line of Python, as it would from Ctrl-C in the main thread."""
+    lock = threading.Lock()  # no exception may be sent to a thread that has left the work
+    thread: int | None = None
+    is_cancelled = False
+
+    def run() -> T:
+        nonlocal thread
+        try:
+            try:
+                with lock:
+                    if is_cancelled:
+                        raise KeyboardInterrupt
+                    thread = threading.get_ident()
+                return work()
+            finally:
+                with lock:
+                    thread = None
+        except KeyboardInterrupt:
+            raise asyncio.CancelledError from None
+
+    task = asyncio.ensure_future(asyncio.to_thread(run))
+    try:
+        return await asyncio.shield(task)
+    except asyncio.CancelledError:
+        with lock:
+            is_cancelled = True
+            if thread is not None:
+                interrupt = ctypes.py_object(KeyboardInterrupt)
+                ctypes.pythonapi.PyThreadState_SetAsyncExc(ctypes.c_ulong(thread), interrupt)
+        await shielded(asyncio.wait([task]))
+        raise
 
 
 async def ended(*tasks: asyncio.Future[Any]) -> None:
