@@ -66,7 +66,7 @@ BUGS = (
     Bug(14571, "permissions are stale after a snapshot",
         (AUTH,), ("3.5.5", "3.5.6"), (*RIGHTS, *Harm, Code.MEMBERS_DIFFER), ("--workload auth",)),
     Bug(14685, "a crash in a defragmentation applies writes twice",
-        (AUTH,), ("3.5.5", "3.5.6"), (REPEATED,)),
+        (AUTH,), ("3.5.5", "3.5.6"), (REPEATED, Harm.AHEAD)),
     Bug(15220, "a progress notification overtakes events",
         (AUTH,), ("3.5.7", "3.5.8"), ("etcd#15220",)),
     Bug(15271, "a watch goes back in time after a snapshot",

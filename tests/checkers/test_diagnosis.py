@@ -82,7 +82,7 @@ def test_an_outvoted_member_that_is_behind_has_lost_revisions(member):
 @pytest.mark.parametrize(("member", "other"), list(permutations(MEMBERS, 2)))
 def test_a_member_that_runs_ahead_is_blamed_and_not_the_one_that_looks_stale(member, other):
     found = diagnosis_of(ran_ahead(member, other), [kill(member, 4), kill(other, 5)], final_hashes(member))
-    assert (found.member, found.harm) == (member, Harm.REPEATED)
+    assert (found.member, found.harm) == (member, Harm.AHEAD)
     assert found.last_fault.start_ns == 4 * SECOND
 
 
@@ -121,7 +121,7 @@ def test_a_healthy_newcomer_is_not_blamed_for_a_member_that_repeats_writes():
     ]
     replay = watcher({"key": "\0", "range_end": "\0", "start_revision": 2}, (5.5, answer(4, events=events)))
     found = diagnosis_of([*ran_ahead("m1", "m2"), replay], [kill("m1", 4)], {"m1": {"hash": 1}})
-    assert (found.member, found.harm) == ("m1", Harm.REPEATED)
+    assert (found.member, found.harm) == ("m1", Harm.AHEAD)
 
 
 def test_a_newcomer_that_has_lost_revisions_is_blamed():
@@ -174,12 +174,8 @@ TRAP = fault("stall", "m1", 3.5, 4.2) | {
         ([], [TRAP], Activity.DEFRAGMENTATION, "a crash during a defragmentation"),
         ([call("Maintenance/Defragment", 3.95, {})], [], Activity.DEFRAGMENTATION, "a crash during a defrag"),
         ([call("Maintenance/Defragment", 3.95, {}) | {"member": "m2"}], [], None, "a crash:"),
-        (
-            [call("KV/Compact", 3, {"revision": 2}, answer(3))],
-            [],
-            Activity.COMPACTION,
-            "a crash that followed",
-        ),
+        ([call("KV/Compact", 3, {"revision": 2}, answer(3))], [], Activity.COMPACTION, "a crash:"),
+        ([call("Maintenance/Defragment", 3.9, {}, {})], [], Activity.DEFRAGMENTATION, "a crash:"),
         ([call("KV/Compact", 1.5, {"revision": 2}, answer(2))], [], None, "a crash:"),
         ([], [fault("pause", "m1", 5, 5.2), fault("clients", "client>m1", 5.5, 5.6)], None, "a crash:"),
     ],
@@ -265,3 +261,84 @@ def test_a_member_that_ignores_an_alarm_is_blamed_although_no_hashes_can_be_comp
 def test_a_member_that_falls_behind_after_it_agreed_is_no_witness(compared_at, blamed):
     lines = [*went_back("m2"), put("m1", 8, "d", 5), get("m3", 9, "d", 4)]
     assert diagnosis_of([*lines, hashed("m1", compared_at, 1), hashed("m3", compared_at, 1)]).member == blamed
+
+
+def listed(member, at, revision, *pairs):
+    response = answer(revision, kvs=list(pairs), count=len(pairs))
+    return call("KV/Range", at, {"key": "a", "range_end": "z"}, response) | {"member": member}
+
+
+def written(key, at, revision):
+    return call("KV/Put", at, {"key": key, "value": "1"}, answer(revision))
+
+
+A, B = kv("a", "1", 2, 2, 1), kv("b", "1", 3, 3, 1)
+
+
+def test_a_member_that_lacks_a_key_after_a_restart_is_not_said_to_repeat_writes():
+    """Its delete leaves that key out, so the revision looks like one that nobody has requested."""
+    events = [{"kv": A}, {"kv": B}, {"type": "DELETE", "kv": {"key": "a", "mod_revision": 4}}]
+    everything = {"key": "\0", "range_end": "\0", "start_revision": 2}
+    replay = watcher(everything, (0.1, answer(1, created=True)), (6.2, answer(4, events=events)))
+    delete = call("KV/DeleteRange", 6, {"key": "a", "range_end": "z"}, answer(4, deleted=1))
+    lines = [written("a", 1, 2), written("b", 2, 3), listed("m1", 5, 3, A), delete, replay]
+    found = diagnosis_of(lines, [kill("m1", 4), kill("m1", 6.5)], {"m1": {"hash": 1}})
+    assert "unrequested-write" in [symptom.code for symptom in found.symptoms]
+    assert (found.harm, found.last_fault.start_ns) == (None, 4 * SECOND)
+    assert found.finding["headline"] == (
+        "for range(a..z), m1 returned 1 keys; at revision 3 it is 2 keys, among them b"
+    )
+
+
+def test_a_wrong_read_leads_the_step_back_that_follows_it():
+    lines = [written("a", 1, 2), written("b", 2, 3), listed("m2", 5, 3, A), written("c", 6, 4)]
+    found = diagnosis_of([*lines, listed("m2", 7, 3, A)], [kill("m2", 4)], final_hashes("m2"))
+    assert (found.member, found.finding["code"], found.at_ns) == ("m2", "range-wrong-count", 5.1 * SECOND)
+
+
+def power(members, at, proof):
+    return kill("", at) | {"name": "power", "targets": members, "evidence": {"proof": proof}}
+
+
+def test_a_stale_read_after_a_loss_of_power_is_not_called_a_lost_write():
+    outage = power(list(MEMBERS), 4, "m1: all was synced; m2: 1 lost (0.wal); m3: 1 kept")
+    found = diagnosis_of(went_back("m2")[:-1], [outage], final_hashes(odd=""))
+    assert in_words(found.finding)[0] == "stale answer: m2 answered 'a', 3.9 s after 'b' had replaced it"
+    assert dict(found.rows())["its files"].endswith("had cost m2 unsynced changes: 1 lost (0.wal)")
+
+
+@pytest.mark.parametrize(
+    ("faults", "losses"),
+    [
+        ([power(["m2"], 4, "1 kept, 1 lost (a.snap.db); m2: process 1 became 2")], "1 lost (a.snap.db)"),
+        (
+            [power(["m1", "m2"], 4, "m1: 1 torn; m2: 2 cut, 1 name lost (a to b)")],
+            "2 cut, 1 name lost (a to b)",
+        ),
+        ([power(["m1", "m2"], 4, "m1: 1 torn; m2: all was synced")], ""),
+        ([power(["m2"], 0.1, "1 lost"), kill("m2", 4)], ""),
+        ([kill("m2", 4), power(["m2"], 9, "1 lost")], ""),
+    ],
+)
+def test_the_headline_of_lasting_damage_ends_with_what_the_last_restart_destroyed(faults, losses):
+    headline = diagnosis_of(went_back("m2"), faults, final_hashes("m2")).finding["headline"]
+    assert headline.partition("; a loss of power at 4.000 s had cost m2 unsynced changes: ")[2] == losses
+    assert ("had cost" in headline) == bool(losses)
+
+
+@pytest.mark.parametrize(("response", "is_interrupted"), [(None, True), ({}, False)])
+def test_an_alarm_that_blames_nobody_names_an_interrupted_defragmentation(response, is_interrupted):
+    defragment = call("Maintenance/Defragment", 1.95, {}, response) | {"member": "m2"}
+    run = own_run([defragment, put("m1", 3, "a", 2)], [kill("m2", 2), kill("m2", 20)])
+    alarm = Finding("hashes", Code.CORRUPT_ALARM, "Corrupt.", at_ns=30 * SECOND)
+    found = diagnose(run, [failed("cluster", alarm)])
+    ending = "; a crash had interrupted a defragmentation of m2 at 2.000 s"
+    assert (found.member, found.finding["headline"].endswith(ending)) == ("", is_interrupted)
+
+
+def test_a_member_that_only_other_findings_accuse_is_not_called_responsible():
+    run = own_run([put("m1", 1, "a", 2), get("m3", 6, "a", 2)])
+    first = Finding("once", Code.UNREQUESTED_WRITE, "Nobody wrote it.", at_ns=SECOND)
+    later = Finding("lives", "wrong", "Wrong.", operations=[2], at_ns=6 * SECOND)
+    found = diagnose(run, [failed("etcd", first), failed("watch", later)])
+    assert found.finding["headline"] == "Nobody wrote it; other violations accuse m3"

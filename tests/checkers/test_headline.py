@@ -47,9 +47,10 @@ CASES = {
         [put("m1", 1, "a", 2), get("m2", 3, None, 1), get("m1", 5, A, 2)],
         "m2 answered that there is no such key, 2.0 s after 'a' had been written",
     ),
-    "lost": (
+    "old value at the right revision": (
         [put("m1", 1, "a", 2), put("m3", 2, "b", 3), get("m2", 4.7, A, 3)],
-        "the write of 'b' is lost: m2 answered 'a', 2.7 s after m3 had acknowledged it",
+        "for get(k), m2 returned k with value 'a', mod_revision 2, version 1; at revision 3 it is k with"
+        " value 'b', mod_revision 3, version 2",
     ),
     "reused": (
         [put("m1", 1, "a", 2), put("m2", 1.005, "b", 2)],
@@ -133,11 +134,37 @@ def test_a_contradiction_is_between_operations_that_were_answered() -> None:
     assert said == "no order: dequeue() -> 2 on m1 contradicts enqueue(2) on m1 and 3 more"
 
 
-def test_a_write_that_was_overwritten_is_not_called_lost() -> None:
+def test_a_write_that_was_overwritten_is_not_called_the_newer_one() -> None:
     later = kv("k", "c", 3, 2, 3)  # m2 numbers its revisions differently
     run = run_of(put("m3", 2, "b", 3), put("m1", 3, "c", 4), get("m2", 4.7, later, 3))
     first, _, read = run.history
-    explanation: Any = {"code": "range-wrong-field", "brief": "members disagree on revision 3"}
+    explanation: Any = {"code": "stale-response", "brief": "members disagree on revision 3"}
     assert headline(explanation, [first, read], run.history) == "members disagree on revision 3"
     earlier = run_of(put("m1", 1, "c", 2)).history
-    assert "is lost" in headline(explanation, [first, read], [*earlier, first, read])
+    assert "had replaced it" in headline(explanation, [first, read], [*earlier, first, read])
+
+
+class Counted(list):
+    """A history that counts how often it is read."""
+
+    passes = 0
+
+    def __iter__(self):
+        self.passes += 1
+        return super().__iter__()
+
+
+@pytest.mark.parametrize("code", ["range-wrong-count", "stale-response"])
+def test_the_history_is_not_read_again_for_each_key(code: str) -> None:
+    keys = [f"k{number:03}" for number in range(100)]
+
+    def write_all(at: float, value: str, revision: int) -> Line:
+        puts = [{"request_put": {"key": key, "value": value}} for key in keys]
+        responses = [{"response_put": answer(revision)}] * len(keys)
+        return call("KV/Txn", at, {"success": puts}, answer(revision, succeeded=True, responses=responses))
+
+    kvs = [kv(key, "b", 3, 2, 2) for key in keys]
+    read = call("KV/Range", 3, {"key": "k", "range_end": "l"}, answer(3, kvs=kvs, count=len(keys)))
+    history = Counted(run_of(write_all(1, "a", 2), write_all(2, "b", 3), read).history)
+    assert headline({"code": code, "brief": "wrong"}, [history[0], history[2]], history) == "wrong"
+    assert history.passes <= 1

@@ -6,8 +6,6 @@ from __future__ import annotations
 
 from enum import StrEnum, unique
 
-LOST_WITH_THE_POWER = "writes lost with the power"  # the label of a stale response after a loss of power
-
 
 @unique
 class Code(StrEnum):

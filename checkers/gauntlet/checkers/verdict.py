@@ -39,8 +39,9 @@ class Explanation(TypedDict, total=False):
     headline: str  # these three are added by `story.tell`
     story: list[dict[str, Any]]
     changes: list[dict[str, Any]]  # of the members, alarms or permissions that it is about, as in `story`
-    check: str  # these two are added by a diagnosis
+    check: str  # these three are added by a diagnosis
     damage: str  # what stays wrong in which member; the headline begins with it
+    destroyed: str  # what faults had done to its files; the headline ends with it
 
 
 @dataclass(slots=True)

@@ -31,3 +31,11 @@ def test_the_last_calls_before_a_panic_are_told(write_run: Any, operation: Any, 
     assert report.startswith("# panic: boom\n")
     assert "deadly" in report
     assert "too late" not in report
+
+
+def test_a_member_that_does_not_serve_is_told_with_its_last_error(write_run: Any, operation: Any) -> None:
+    log = '{"level":"warn","msg":"Range fails","error":"auth: invalid auth token"}\n{"msg":"/health"}'
+    unserved = {"unhealthy": {"error": "m1 does not serve after 5 s", "log": log}, "unserved_member": "m1"}
+    history = [operation(3, "KV/Put", 0, 1, {"value": "a"}, {"header": {"revision": 2}})]
+    result = conclude(RunDirectory(write_run(history, unserved, versions={"members": {}})))
+    assert "5 s; the last error in its log is 'Range fails: auth: invalid auth token'" in result.headline

@@ -98,7 +98,7 @@ class Environment:
         """Nobody caused these, so they excuse nothing. They can be the circumstances of a known bug."""
         self.own_faults = sum(CARRIED not in record and "sharp" not in record for record in run.faults)
         """Their number, without those of other epochs and the slight delays of sharp phases."""
-        self._knows_members, self._members = run.knows_members, {each.member for each in run.headers}
+        self._knows_members = run.knows_members
         self._windows: dict[tuple[frozenset[Effect], str], Windows] = {}
         self._interruptions: dict[str, Windows] = {}
         self._restarts: dict[str, Windows] = {}
@@ -154,12 +154,6 @@ class Environment:
             for stall in self.stalls
             if self.leadership.was_deposed(stall.member, stall.start, stall.end)
         ]
-
-    def lost_power(self, start: int, end: int) -> bool:
-        """Did every member that the run knows of lose power in that time?"""
-        causes = (each for each in self.of({Effect.RESTART}) if each.fault == "power")
-        struck = {each.member for each in causes if start <= each.end and each.start <= end}
-        return bool(struck) and struck >= self._members
 
     def behind(self, member: str, start: int, end: int) -> str:
         """Why the member may not have applied what others have."""

@@ -18,6 +18,8 @@ The damaged member is, in this order:
    lasts;
 4. the only member, if it applied a write twice.
 
+Only a finding that names the repeated write shows that a member applies writes twice.
+
 A third member that was away at the first step back may have got the damage in a snapshot. It is no witness
 against a member that no fault had touched. Nor does the hash of one that has installed a snapshot since then
 outweigh rule 3. And one that falls behind only after it has shown the same hash as the member ahead has
@@ -52,13 +54,7 @@ _OF_THE_STORE: Final = ("etcd", "cluster", "hashes")  # checks
 _BESIDE_KEYS: Final = ("alarms", "members", "learners")  # guarantees of the check `cluster`
 _DIFFERENT: Final = (Code.HASH_MISMATCH.id, Code.MEMBERS_DIFFER.id)
 _REUSED: Final = (Code.REVISION_REUSED.id, Code.TWO_WRITES_WITH_ONE_REVISION.id)
-_UNREQUESTED: Final = (Code.REVISION_WITHOUT_WRITE.id, Code.UNREQUESTED_WRITE.id)
-_NOT_REFUSED: Final = (
-    Code.MISSING_ERROR.id,
-    Code.REFUSED_WRITE_APPLIED.id,
-    Code.SERVED_WITHOUT_PERMISSION.id,
-    Code.WRITE_WITHOUT_SPACE.id,
-)
+_OF_RANGES: Final = tuple(code.id for code in Code if code.name.startswith("RANGE_"))
 
 
 class Harm(StrEnum):
@@ -133,14 +129,11 @@ def first_damage(
     if step and lasts and (forgotten := _forgotten_state(run, findings, member, step, accuser)):
         return Damage(member, Harm.CHANGED, against, forgotten, min(forgotten["at_ns"], step.at_ns))
     if step and member_of(step.behind) == member and lasts:
-        return Damage(member, Harm.LOST, against, _as_finding(step, member, findings), step.at_ns)
+        return Damage(member, Harm.LOST, against, *_first_sign(run, findings, member, step, accuser))
     if repeat and (step or not odd):
         return Damage(member, Harm.REPEATED, against, *repeat)
     if step and lasts:
-        missed_a_refusal = any(has_code(finding, _NOT_REFUSED) for finding in findings)
-        repeats = _was_just_restarted(run, member, step.at_ns) and not missed_a_refusal
-        harm = Harm.REPEATED if repeats else Harm.AHEAD
-        return Damage(member, harm, against, _as_finding(step, member, findings), step.at_ns)
+        return Damage(member, Harm.AHEAD, against, *_first_sign(run, findings, member, step, accuser))
     for finding in findings if member in odd else ():
         is_compared = has_code(finding, _DIFFERENT) and member in (accuser.involved(finding) or [member])
         if is_compared or accuser.accused(finding) == member:
@@ -202,12 +195,11 @@ def _ran_ahead(
     beside_keys = (finding for finding in earlier if _is_beside_keys(finding, step))
     if {accuser.accused(finding) for finding in beside_keys} - {""} == {ahead}:
         return True
-
-    def restarted_at(member: str) -> int:
-        starts = (fault["start_ns"] for fault in restarts_of(run.faults, member))
-        return max((start for start in starts if start <= step.at_ns), default=-1)
-
-    if restarted_at(behind) < restarted_at(ahead) <= _returned(step.ahead):
+    if (
+        _restarted_at(run, behind, step.at_ns)
+        < _restarted_at(run, ahead, step.at_ns)
+        <= _returned(step.ahead)
+    ):
         repeat = _repeated_write(run, findings, ahead, step.at_ns, accuser)
         return repeat is not None or _was_just_restarted(run, ahead, step.at_ns)
     return False
@@ -222,6 +214,25 @@ def _witnesses(run: Run, step: _StepBack, members: Iterable[str]) -> set[str]:
     return {member for member in members if member == behind or not around.behind(member, *times)}
 
 
+def _restarted_at(run: Run, member: str, until_ns: int) -> int:
+    """Returns when the last fault began that restarted the member, or -1."""
+    starts = (fault["start_ns"] for fault in restarts_of(run.faults, member))
+    return max((start for start in starts if start <= until_ns), default=-1)
+
+
+def _first_sign(
+    run: Run, findings: Sequence[Explanation], member: str, step: _StepBack, accuser: Accuser
+) -> tuple[Explanation, int]:
+    """Returns the member's first wrong read between its restart and the step back, or else the step back
+    itself, with its time. Reads before the restart only look wrong if the member has rewritten the past."""
+    restarted = _restarted_at(run, member, step.at_ns)
+    for finding in findings:
+        is_earlier = restarted < (finding.get("at_ns") or NEVER) < step.at_ns
+        if is_earlier and has_code(finding, _OF_RANGES) and accuser.accused(finding) == member:
+            return finding, finding["at_ns"]
+    return _as_finding(step, member, findings), step.at_ns
+
+
 def _was_just_restarted(run: Run, member: str, at_ns: int) -> bool:
     restarts = restarts_of(run.faults, member)
     return any(fault["start_ns"] <= at_ns <= end_of(fault) + LOOK_BACK for fault in restarts)
@@ -232,8 +243,7 @@ def _forgotten_state(
 ) -> Explanation | None:
     """Returns the first finding that the member has other rights, alarms, members or leases than the rest, if
     that came first. It then refuses other writes than they do, and its revisions part from theirs later."""
-    starts = (fault["start_ns"] for fault in restarts_of(run.faults, member))
-    restarted = max((start for start in starts if start <= step.at_ns), default=0)
+    restarted = max(0, _restarted_at(run, member, step.at_ns))
     own = step.behind if member_of(step.behind) == member else step.ahead
     earlier = (
         operation for operation in _linearizable(run) if restarted < _returned(operation) < _returned(own)
@@ -340,13 +350,7 @@ def _repeated_write(
     the member has rewritten the revision."""
     restarts = restarts_of(run.faults, member)
     twice = [finding for finding in findings if has_code(finding, [Code.WRITE_APPLIED_TWICE.id])]
-    explained = _revisions_of_wrong_branches(findings, accuser)
-    unrequested = [
-        finding
-        for finding in findings
-        if has_code(finding, _UNREQUESTED) and finding.get("revision") not in explained
-    ]
-    for finding in (*twice, *unrequested):
+    for finding in twice:
         at_ns = finding.get("at_ns") or NEVER
         writes = (accuser.operations.get(number) for number in finding["operations"])
         called = max((write.call_time_ns for write in writes if write), default=0)
@@ -357,21 +361,6 @@ def _repeated_write(
     if twice and len(accuser.members) == 1:
         return twice[0], twice[0]["at_ns"]
     return None
-
-
-def _revisions_of_wrong_branches(findings: Sequence[Explanation], accuser: Accuser) -> set[int]:
-    """Returns the revisions that txns wrote in a wrong branch, which only look unrequested."""
-    revisions = set()
-    for finding in findings:
-        if has_code(finding, [Code.TXN_WRONG_BRANCH.id]):
-            for operation in filter(None, map(accuser.operations.get, finding["operations"])):
-                if (
-                    isinstance(operation.call, c.Txn)
-                    and operation.is_ok
-                    and c.effective(c.answer_of(operation))
-                ):
-                    revisions.add(_revision(operation))
-    return revisions
 
 
 # ---- hashes ----

@@ -3,6 +3,10 @@
 A member whose store stays wrong (`damage`) explains all other findings. Without one, the account begins with
 the check that found something first, and blames the member that this finding accuses. All other findings are
 its symptoms.
+
+What faults have destroyed of a member's files is part of the headline only if the finding is about that
+member's state: its store stays wrong, or it crashes or does not serve. One wrong response may as well come
+from a race.
 """
 
 from __future__ import annotations
@@ -15,15 +19,22 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.effects import NEVER
 from gauntlet.checkers.explain.accused import OF_RESPONSES, Accuser, has_code, names
 from gauntlet.checkers.explain.damage import Harm, Hashes, first_damage
-from gauntlet.checkers.explain.last_fault import LastFault, last_fault
+from gauntlet.checkers.explain.last_fault import (
+    LastFault,
+    interrupted_defragmentations,
+    last_fault,
+    lost_changes,
+)
 from gauntlet.checkers.explain.story import tell
-from gauntlet.checkers.guarantees import listed
+from gauntlet.checkers.guarantees import listed, seconds
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult, Explanation, first_explanation
 from porcupine.search import Verdict
 
 SAME_MOMENT: Final = 10**9  # ns within which findings are taken for one event, and the clearest is shown
 MOST_LISTED: Final = 4  # symptoms in a line
+_OF_LOGS: Final = "logs"
+_OF_THE_STATE: Final = (_OF_LOGS, "members", "hashes")  # checks
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,8 +50,9 @@ class LaterSymptom:
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
     """`finding`: the first damage, with its `headline` and `story`. `at_ns`: when it showed; None if only
-    the end of the run or a log shows it. `member`: the one that has it; empty if the findings point at none.
-    `harm`: None unless that member's store stays wrong. `against`: the majority that disagrees with it."""
+    the end of the run shows it. `member`: the one that has it; empty if the findings point at none.
+    `harm`: None unless that member's store stays wrong. `against`: the majority that disagrees with it.
+    `destroyed`: what faults had done to its files by then, in sentences."""
 
     finding: Explanation
     member: str = ""
@@ -49,6 +61,7 @@ class Diagnosis:
     against: list[str] = field(default_factory=list)
     last_fault: LastFault | None = None
     symptoms: list[LaterSymptom] = field(default_factory=list)
+    destroyed: list[str] = field(default_factory=list)
 
     @property
     def damage(self) -> str:
@@ -62,8 +75,12 @@ class Diagnosis:
         """Yields what the headline leaves out, as labels and texts."""
         if self.against:
             yield "majority", f"{' and '.join(self.against)} agree with each other"
+        if self.finding.get("check") == _OF_LOGS and self.at_ns is not None:
+            yield "logged", f"at {seconds(self.at_ns)}"
         if self.last_fault:
             yield "last fault", str(self.last_fault)
+        if self.destroyed:
+            yield "its files", "; ".join(self.destroyed)
         if labels := dict.fromkeys(symptom.label for symptom in self.symptoms):
             yield "symptoms", listed(labels, MOST_LISTED)
 
@@ -94,7 +111,8 @@ def diagnose(
         first = _root_of(_first_finding(failed), findings)
         member = _blamed(run, first, findings, accuser)
         found = _at_member(run, first, member, _time(first, accuser), snapshots(member) if member else ())
-        _name_member(found)
+        _name_member(found, accuser)
+    found = _with_destroyed(found, run, accuser)
     return replace(found, symptoms=_symptoms(found.finding, findings, accuser))
 
 
@@ -102,8 +120,8 @@ def diagnose_finding(run: Run, finding: Explanation, members: Iterable[str] = ()
     """Returns the diagnosis of a run as if this were its only finding. It has the name of its `check`."""
     accuser = Accuser(run, members)
     found = _at_member(run, finding, _blamed(run, finding, [], accuser), _time(finding, accuser), ())
-    _name_member(found)
-    return found
+    _name_member(found, accuser)
+    return _with_destroyed(found, run, accuser)
 
 
 def _has_findings(check: CheckResult) -> bool:
@@ -126,7 +144,7 @@ def _first_finding(failed: Sequence[CheckResult]) -> Explanation:
     """Checks that judge many operations together, or know no times, keep their place."""
     began = {
         check.name: min(finding.get("at_ns") or NEVER for finding in check.findings)
-        if check.name in OF_RESPONSES
+        if check.name in (*OF_RESPONSES, _OF_LOGS)
         else NEVER
         for check in failed
     }
@@ -171,9 +189,29 @@ def _at_member(
     return Diagnosis(finding, member, at_ns if at_ns < NEVER else None, last_fault=fault)
 
 
-def _name_member(found: Diagnosis) -> None:
-    if found.member and not names(found.finding["headline"], found.member):
+def _name_member(found: Diagnosis, accuser: Accuser) -> None:
+    if not found.member or names(found.finding["headline"], found.member):
+        return
+    if accuser.accused(found.finding):
         found.finding["headline"] += f"; {found.member} is responsible"
+    else:
+        found.finding["headline"] += f"; other violations accuse {found.member}"
+
+
+def _with_destroyed(found: Diagnosis, run: Run, accuser: Accuser) -> Diagnosis:
+    """Where members disagree and none is blamed, it looks at all of them."""
+    finding, at_ns = found.finding, found.at_ns or NEVER
+    is_of_the_state = found.harm or finding["check"] in _OF_THE_STATE or finding.get("guarantee") == "hashes"
+    destroyed: list[str] = []
+    if found.member:
+        destroyed += lost_changes(run, found.member, at_ns)
+        destroyed += interrupted_defragmentations(run, [found.member], at_ns)
+    elif is_of_the_state:
+        destroyed += interrupted_defragmentations(run, sorted(accuser.members), at_ns)
+    if destroyed and is_of_the_state:
+        finding["destroyed"] = "; ".join(destroyed)
+        finding["headline"] += f"; {finding['destroyed']}"
+    return replace(found, destroyed=destroyed)
 
 
 def _symptoms(first: Explanation, findings: Sequence[Explanation], accuser: Accuser) -> list[LaterSymptom]:

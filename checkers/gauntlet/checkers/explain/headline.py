@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, Final
 
-from gauntlet.checkers.codes import LOST_WITH_THE_POWER, Code
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.words import gap, text
 from gauntlet.checkers.explain.administration import OF_MEMBERS
@@ -23,6 +23,7 @@ from porcupine.history import Operation
 LONGEST_VALUE: Final = 24  # characters
 LONGEST_CALL: Final = 70
 
+Pair = tuple[bytes, bytes | None]
 Pairs = dict[bytes, bytes | None]  # None: the key is absent
 
 
@@ -48,8 +49,7 @@ class _Said:
 def headline(explanation: Explanation, named: Sequence[Operation], history: Iterable[Operation]) -> str:
     """Of an explanation that has its `story`. `named`: its operations, the first called first."""
     said = [found for operation in named if (found := _said(operation)) is not None]
-    lost = explanation.get("label") == LOST_WITH_THE_POWER  # which the operations alone do not show
-    for rule in () if lost else _RULES.get(explanation.get("code", ""), ()):
+    for rule in _RULES.get(explanation.get("code", ""), ()):
         for sentence in rule(said, history):
             return sentence
     return explanation.get("brief") or _plainly(explanation)
@@ -120,23 +120,33 @@ def _when(earlier: _Said, later: _Said, word: str = "after") -> str:
 def _overwritten(said: Sequence[_Said], history: Iterable[Operation]) -> Iterator[tuple[_Said, bytes, _Said]]:
     """(reader, key, who had written something else and returned before the reader asked)."""
     for reader in reversed(said):
+        earlier = sorted((write for write in said if write.written and write.before(reader)), key=_returned)
+        written_since: dict[int, set[Pair]] = {}  # by the ID of an earlier write
         for key, value in reader.shown.items():
-            others = [each for each in said if each.before(reader) and each.written.get(key, value) != value]
-            newer = max(others, key=lambda each: each.operation.return_time_ns or 0, default=None)
-            if newer and not _written_after(newer, reader, key, history):
+            others = (write for write in reversed(earlier) if write.written.get(key, value) != value)
+            if (newer := next(others, None)) is None:
+                continue
+            if newer.operation.id not in written_since:
+                written_since[newer.operation.id] = _written_after(newer, reader, history)
+            if (key, value) not in written_since[newer.operation.id]:
                 yield reader, key, newer
 
 
-def _written_after(write: _Said, reader: _Said, key: bytes, history: Iterable[Operation]) -> bool:
-    """Returns whether what the reader got is from a later write. Then these two contradict nothing."""
-    since, until = write.operation.call_time_ns, reader.operation.return_time_ns or 0
+def _returned(said: _Said) -> int:
+    return said.operation.return_time_ns or 0
+
+
+def _written_after(write: _Said, reader: _Said, history: Iterable[Operation]) -> set[Pair]:
+    """Returns what later writes have left for the reader. If it got one of these, it contradicts nothing."""
+    since, until = write.operation.call_time_ns, _returned(reader)
+    pairs: set[Pair] = set()
     for operation in history:
         is_between = operation.call_time_ns <= until and since <= (operation.return_time_ns or -1)
-        if is_between and (other := _said(operation)) and (key, reader.shown[key]) in other.written.items():
+        if is_between and (other := _said(operation)):
             has_later_revision = (other.revision or 0) > (write.revision or other.revision or 0)
             if write.before(other) or has_later_revision:
-                return True
-    return False
+                pairs.update(other.written.items())
+    return pairs
 
 
 def _stale(said: Sequence[_Said], history: Iterable[Operation]) -> Iterator[str]:
@@ -151,14 +161,6 @@ def _stale(said: Sequence[_Said], history: Iterable[Operation]) -> Iterator[str]
         else:
             how = f"{_value(written)} had replaced it"
         yield f"{_answered(reader, key)}, {when} {how}"
-
-
-def _lost(said: Sequence[_Said], history: Iterable[Operation]) -> Iterator[str]:
-    for reader, key, newer in _overwritten(said, history):
-        written = newer.written[key]
-        what = "a delete" if written is None else f"the write of {_value(written)}"
-        when = _when(newer, reader)
-        yield f"{what} is lost: {_answered(reader, key)}, {when} {newer.who} had acknowledged it"
 
 
 def _older(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator[str]:
@@ -182,18 +184,6 @@ def _reused(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator[st
             yield f"two writes were given revision {first.revision}, {whose}"
 
 
-def _garbage(said: Sequence[_Said], history: Iterable[Operation]) -> Iterator[str]:
-    for reader in said:
-        for key, value in reader.shown.items():
-            if value is not None and not any((key, value) in _tried(each) for each in history):
-                yield f"{_answered(reader, key)}, which no client had written"
-
-
-def _tried(operation: Operation) -> set[tuple[bytes, bytes | None]]:
-    found = _on_keys(operation)
-    return set() if found is None else set(_writes(c.call_of(found), None))
-
-
 def _early(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator[str]:
     for reader in said:
         for key, value in reader.shown.items():
@@ -207,7 +197,7 @@ _RULES: Final[Mapping[str, Sequence[_Rule]]] = {
     Code.STALE_RESPONSE.id: (_stale, _older),
     Code.REVISION_REUSED.id: (_older, _reused),
     Code.TWO_WRITES_WITH_ONE_REVISION.id: (_reused,),
-    **{code.id: (_garbage, _early, _lost) for code in Code if code.name.startswith("RANGE_")},
+    **{code.id: (_early,) for code in Code if code.name.startswith("RANGE_")},
 }
 
 

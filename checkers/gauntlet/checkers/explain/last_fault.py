@@ -1,8 +1,10 @@
-"""The last fault that hit a member before it went wrong, and what the member was doing then."""
+"""The last fault that hit a member before it went wrong, what the member was doing then, and what faults have
+destroyed. These are facts from the records. None of them is known to be the cause."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Final
@@ -16,6 +18,7 @@ from gauntlet.checkers.run import Fields, Run
 LOOK_BACK: Final = 5 * 10**9  # ns in which a restart counts for more than a later fault of another kind
 RECENT: Final = 2 * 10**9  # ns after an activity in which its files may not be durable yet
 _TRAP: Final = "trap"  # the fault that holds a goroutine; its proof is the stack
+_LOSS: Final = re.compile(r"\b\d+ (?:name )?(?:lost|cut|torn)\b(?: \([^)]*\))?")  # in the proof of `power`
 _OUTSIDE_THE_MEMBER: Final = (Effect.CLIENTS, Effect.REQUESTS)
 
 
@@ -58,18 +61,19 @@ class LastFault:
         """As in "a crash during a compaction"."""
         if self.name in _BY_FAULT:
             return f"a {_BY_FAULT[self.name]}"
-        return _BY_NAME.get(self.name, f"the fault {self.name}") + self._activity_words(" that followed")
+        return _BY_NAME.get(self.name, f"the fault {self.name}") + self._activity_words(if_over=False)
 
     def __str__(self) -> str:
-        doing = "" if self.name in _BY_FAULT else self._activity_words(", soon after")
+        doing = "" if self.name in _BY_FAULT else self._activity_words(if_over=True)
         held = f", held in {self.held_in}" if self.held_in else ""
         return f"{self.words} at {seconds(self.start_ns)}{doing}{held}"
 
-    def _activity_words(self, afterwards: str) -> str:
+    def _activity_words(self, if_over: bool) -> str:
+        """if_over: also name an activity that had just ended."""
         then = f" and a {Activity.SNAPSHOT_RECOVERY}" if self.then_snapshot else ""
-        if self.activity is None:
+        if self.activity is None or not (self.during or if_over):
             return then
-        return f"{' during' if self.during else afterwards} a {self.activity}{then}"
+        return f"{' during' if self.during else ', soon after'} a {self.activity}{then}"
 
 
 def restarts_of(faults: Sequence[Fields], member: str) -> list[Fields]:
@@ -99,10 +103,47 @@ def last_fault(run: Run, member: str, at_ns: int, snapshots: Sequence[int] = ())
         start,
         _restarts(fault, member),
         activity,
-        during=activity is not None and until >= start,
+        during=activity is not None and until > _struck_at(fault),
         held_in=stack[0] if stack else "",
         then_snapshot=any(start < installed <= at_ns for installed in snapshots),
     )
+
+
+def lost_changes(run: Run, member: str, at_ns: int) -> Iterator[str]:
+    """Yields a sentence if the member's last restart before that time has destroyed changes of its files."""
+    restarts = [fault for fault in restarts_of(run.faults, member) if fault["start_ns"] <= at_ns]
+    if not restarts or restarts[-1].get("name") != "power":
+        return
+    fault = restarts[-1]
+    proofs = str(fault.get("evidence", {}).get("proof") or "").split("; ")
+    own = (proof for proof in proofs if len(fault["targets"]) == 1 or proof.startswith(f"{member}: "))
+    if losses := ", ".join(loss for proof in own for loss in _LOSS.findall(proof)):
+        yield f"a loss of power at {seconds(_struck_at(fault))} had cost {member} unsynced changes: {losses}"
+
+
+def interrupted_defragmentations(run: Run, members: Iterable[str], at_ns: int) -> Iterator[str]:
+    """Yields a sentence for the last one of each member. It leaves a file that outlasts later restarts."""
+    unanswered = [
+        operation
+        for operation in run.history
+        if getattr(operation.call, "rpc", "") == "Maintenance/Defragment" and operation.is_unknown
+    ]
+    for member in members:
+        interrupting = [
+            fault
+            for fault in restarts_of(run.faults, member)
+            for request in unanswered
+            if member_of(request) == member
+            and request.call_time_ns <= _struck_at(fault) <= min(request.return_time_ns or NEVER, at_ns)
+        ]
+        if interrupting:
+            fault = interrupting[-1]
+            what = _BY_NAME.get(fault.get("name", ""), f"the fault {fault.get('name')}")
+            yield f"{what} had interrupted a defragmentation of {member} at {seconds(_struck_at(fault))}"
+
+
+def _struck_at(fault: Fields) -> int:
+    return int(fault.get("in_force_ns") or fault["start_ns"])
 
 
 def end_of(fault: Fields) -> int:

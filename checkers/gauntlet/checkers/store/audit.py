@@ -23,11 +23,10 @@ from dataclasses import replace
 from functools import cached_property, partial
 from typing import Any, Final
 
-from gauntlet.checkers.codes import LOST_WITH_THE_POWER, Code
-from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import deletes, puts, within
-from gauntlet.checkers.etcd.words import gap, operation_words, text
+from gauntlet.checkers.etcd.words import call_words, gap, operation_words, text
 from gauntlet.checkers.guarantees import Finding, Tally, seconds
 from gauntlet.checkers.model.compare import Difference, differences, same_changes
 from gauntlet.checkers.model.specification import Effect, succeeds
@@ -222,6 +221,9 @@ class Audit:
         for code, label, expected, got, evidence in found:
             why = f"{_who(operation)} returned {got}; at revision {revision} it is {expected}"
             more: Any = {"due": (expected, got), "code": code.id, "evidence": evidence}
+            if isinstance(call, c.Range):
+                member, due = operation.tags.get("member") or "the store", f"at revision {revision} it is"
+                more["brief"] = f"for {call_words(call)}, {member} returned {got}; {due} {expected}"
             self._fail(guarantee, label, why, *named, certain=isinstance(call, c.Grant), **more)
 
     # ---- leases ----
@@ -268,14 +270,6 @@ class Audit:
         at, newest, by = observed
         who, proof = (by, ()) if isinstance(by, str) else (_who(by), (by,))
         more: Any = {"revision": revision, "certain": True}
-        if environment(self.run).lost_power(at, operation.call_time_ns):
-            code = Code.REVISION_REUSED if newest == revision else Code.STALE_RESPONSE
-            why = f"After a loss of power, {_who(operation)} got revision {revision}; {who} had {newest}"
-            brief = f"the store went back from revision {newest} to {revision - wrote} when it lost power"
-            self._fail(
-                "real_time", LOST_WITH_THE_POWER, why, *proof, operation, code=code.id, brief=brief, **more
-            )
-            return
         if newest == revision:
             why = f"{_who(operation)} was given revision {revision}, which {who} had shown before the call"
             self._fail("real_time", Code.REVISION_REUSED, why, *proof, operation, **more)

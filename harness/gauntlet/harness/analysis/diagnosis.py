@@ -5,15 +5,20 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import cache
-from typing import Any
+from typing import Any, NamedTuple
 
+from gauntlet.checkers.codes import Code
+from gauntlet.checkers.environment.effects import NEVER
+from gauntlet.checkers.explain.accused import has_code, names
 from gauntlet.checkers.explain.diagnosis import Diagnosis, diagnose
 from gauntlet.checkers.explain.last_fault import LOOK_BACK
 from gauntlet.checkers.registry import applied, find
 from gauntlet.checkers.run import Run
-from gauntlet.checkers.verdict import CheckResult
+from gauntlet.checkers.verdict import CheckResult, Explanation
+from gauntlet.harness.analysis.member_logs import NAME as LOGS
+from gauntlet.harness.analysis.member_logs import last_error
 from gauntlet.harness.analysis.parts import APPLICATION
-from gauntlet.harness.analysis.timed_logs import INSTALLS_SNAPSHOT, read_logs
+from gauntlet.harness.analysis.timed_logs import INSTALLS_SNAPSHOT, STARTS, Logs, read_logs
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.records.rundir import RunDirectory
@@ -28,6 +33,27 @@ DIAGNOSIS = "diagnosis"  # the key in results.json
 def diagnosis_in(results: Mapping[str, Any]) -> Diagnosis | None:
     """Returns None for a run without a finding, and for one that an earlier release has checked."""
     return convert(results[DIAGNOSIS], Diagnosis) if results.get(DIAGNOSIS) else None
+
+
+class Crash(NamedTuple):
+    """When the process began whose log has a finding, and when it logged that, in ns; 0 where unknown."""
+
+    started_ns: int
+    at_ns: int
+
+
+def crash_of(finding: Explanation, logs: Logs, members: Members) -> Crash:
+    """Dates a finding of the check `logs`. Go's runtime prints no time. Then it is that of the member's death
+    if this was its last process, and otherwise that of the line before."""
+    member, record = finding.get("part"), next(iter(finding.get("records") or ()), {})
+    lines = [line for line in logs.lines if line.member == member]
+    stamp = f'"ts":"{record.get("logged_at") or record.get("logged_after")}"'.encode()
+    logged_ns = next((line.at_ns for line in lines if stamp in line.raw), None)
+    starts = [line.at_ns for line in lines if STARTS in line.raw]
+    earlier = [start for start in starts if logged_ns is None or start <= logged_ns]
+    if logged_ns is None or ("logged_after" in record and earlier == starts):
+        logged_ns = next((death.at_ns for death in members.died if names(death.error, str(member))), 0)
+    return Crash(max([0, *earlier]), max(0, logged_ns))
 
 
 def lead_up(diagnosis: Diagnosis, members: Members, end_ns: int) -> tuple[int, int]:
@@ -49,8 +75,17 @@ def diagnose_run(directory: RunDirectory, run: Run, checks: Sequence[CheckResult
             line.at_ns for line in logs().lines if line.member == member and INSTALLS_SNAPSHOT in line.raw
         ]
 
+    def dated(check: CheckResult) -> CheckResult:
+        if check.name != LOGS or not check.findings:
+            return check
+        findings: list[Explanation] = [
+            finding | {"at_ns": crash_of(finding, logs(), members).at_ns} for finding in check.findings
+        ]
+        first = min(findings, key=lambda finding: finding["at_ns"] or NEVER)
+        return replace(check, details={"findings": findings}, explanation=first)
+
     hashes = members.hashes.members if members.hashes else {member: {} for member in members.versions}
-    return diagnose(run, checks, hashes, snapshots)
+    return diagnose(run, list(map(dated, checks)), hashes, snapshots)
 
 
 def add_diagnosis(directory: RunDirectory, results: Results, run: Run) -> None:
@@ -64,6 +99,8 @@ def add_diagnosis(directory: RunDirectory, results: Results, run: Run) -> None:
             found = damage
             results.undecided.reason = f"{damage.damage}: {results.undecided.reason}"
     if found is not None:
+        if has_code(found.finding, [Code.MEMBER_NOT_RECOVERED.id]):
+            _add_last_error(found, results, members_of(directory))
         results.diagnosis = to_builtins(found)
         if results.verdict is Verdict.INVALID and (results.explanation or found.harm):
             results.explanation = found.finding
@@ -71,6 +108,17 @@ def add_diagnosis(directory: RunDirectory, results: Results, run: Run) -> None:
                 failed = (check for check in results.checks if check.verdict is Verdict.INVALID)
                 findings = (finding for check in failed for finding in check.findings)
                 results.grave_bugs = run.known.fitting(findings, found)
+
+
+def _add_last_error(found: Diagnosis, results: Results, members: Members) -> None:
+    """Of a member that does not serve, only its own log may say why."""
+    if members.unhealthy is None or members.unserved_member != found.member:
+        return
+    if error := last_error(members.unhealthy.log):
+        words = f"; the last error in its log is {error!r}"
+        found.finding["headline"] += words
+        if results.undecided and results.undecided.reason.endswith(members.unhealthy.error):
+            results.undecided.reason += words
 
 
 def _damage_by_known_bug(directory: RunDirectory, record: Results, run: Run) -> Diagnosis | None:

@@ -47,6 +47,7 @@ _DISK_FAILED: Final = re.compile("(?i)no space left on device|input/output error
 # Said by an etcd that is removed as it starts. Whether it had a reason to end, the check `members` asks.
 _ON_ITS_WAY_OUT: Final = '"msg":"listener failed","error":"server is stopping"'
 LOST_RENAME: Final = re.compile(r"name lost \(\w+\.snap\.db to db\)")
+_TIME: Final = '"ts":"'
 _STARTS: Final = '"starting an etcd server"'
 _CUT: Final = "repaired WAL"
 _LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")
@@ -101,10 +102,21 @@ def _elections(lines: Iterable[str], leaders: dict[tuple[int, str], str], tally:
 
 def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
     """One for each bad line that begins a story of its own: a stack's other lines belong to it."""
-    reading = _without_refusals(line for line, rejected in with_rejections(lines) if not rejected)
+    last_timed = ""
+
+    def noting_times() -> Iterator[str]:
+        nonlocal last_timed
+        for line in lines:
+            if _TIME in line:
+                last_timed = line
+            yield line
+
+    reading = _without_refusals(line for line, rejected in with_rejections(noting_times()) if not rejected)
     for line in reading:
         if not _BAD.search(line) or PANIC in line or _ON_ITS_WAY_OUT in line:
             continue
+        logged = last_timed.partition(_TIME)[2].partition('"')[0]
+        when = {"logged_at" if _TIME in line else "logged_after": logged} if logged else {}
         said, frames = _of_a_logged_traceback(line) or _of_a_crash(line, reading)
         if _DISK_FAILED.search(line) or _DISK_FAILED.search(said):
             continue
@@ -115,7 +127,7 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
             label = f"in {' < '.join(frames[:3])}: {label}"
         code = Code.DATA_RACE if "DATA RACE" in said else Code.CRASH_IN_LOG
         text, record = f"{member} said: {said[:400]}{where}", {"message": said[:400], "frames": frames}
-        yield Finding("logs", label, text, [record], part=member, brief=text, code=code.id)
+        yield Finding("logs", label, text, [record | when], part=member, brief=text, code=code.id)
 
 
 def _without_refusals(lines: Iterable[str]) -> Iterator[str]:
@@ -164,6 +176,12 @@ def skipped_a_lost_snapshot(log: Path) -> bool:
                     return True
                 lost = False
     return False
+
+
+def last_error(log: str) -> str:
+    """Returns the message and the error of the last line in JSON that has one, or an empty text."""
+    lines = (line for line in reversed(log.splitlines()) if line.startswith("{") and '"error":"' in line)
+    return _said(next(lines, ""))[:200]
 
 
 def _of_a_crash(line: str, reading: Iterator[str]) -> tuple[str, list[str]]:

@@ -30,6 +30,7 @@ BINS = 240  # pieces of the time axis in which lines are counted
 _CLOCK_SLACK = 10**9  # ns by which a clock may have been set before or after the time in the fault's record
 
 INSTALLS_SNAPSHOT = b"] restored snapshot ["  # Raft's line, in the logs of etcd and of the node
+STARTS = b'"starting an etcd server"'
 _HEAD = re.compile(rb'^\{"level":"(\w+)","ts":"([^"]+)"')
 _ID = re.compile(rb'"local-member-id":"([0-9a-f]+)"')
 _TELLING = re.compile(

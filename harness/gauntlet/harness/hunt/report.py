@@ -12,9 +12,10 @@ from gauntlet.checkers.explain.diagnosis import Diagnosis, diagnose_finding
 from gauntlet.checkers.explain.story import in_words, tell
 from gauntlet.checkers.run import error_of
 from gauntlet.checkers.verdict import Explanation
-from gauntlet.harness.analysis.diagnosis import DIAGNOSIS, diagnosis_in
+from gauntlet.harness.analysis.diagnosis import DIAGNOSIS, Crash, crash_of, diagnosis_in
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.analysis.pipeline import find_check, judge, read_run
+from gauntlet.harness.analysis.timed_logs import read_logs
 from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.circumstances import circumstances
@@ -89,6 +90,8 @@ def _explanation(directory: RunDirectory, finding: Finding) -> tuple[Explanation
         about = about if symptom.known else diagnosis.finding
     else:
         diagnosis = diagnose_finding(read_run(directory), about, members_of(directory).versions)
+        if destroyed := diagnosis.finding.get("destroyed"):
+            about = about | {"destroyed": destroyed}
         if results["explanation"] is not None and finding.counts:
             results |= {"explanation": diagnosis.finding, DIAGNOSIS: to_builtins(diagnosis)}
     directory.write_results(results)
@@ -107,22 +110,26 @@ def _told(directory: RunDirectory) -> dict[str, Explanation]:
     if result.diagnosis and (damage := Symptom.of_damage(result.diagnosis, members_of(directory))):
         found[damage.bare] = result.diagnosis.finding
     run = read_run(directory)
-    died = next(iter(members_of(directory).died), None)
+    members = members_of(directory)
     for about in found.values():
         if about["check"] == LOGS and about.get("part"):
-            about["operations"] = _last_calls(run.history, str(about["part"]), died.at_ns) if died else []
+            crash = crash_of(about, read_logs(directory.path, members), members)
+            about["at_ns"] = crash.at_ns
+            about["operations"] = _last_calls(run.history, str(about["part"]), crash)
         tell(about, run)
     return found
 
 
-def _last_calls(history: Sequence[Operation], member: str, found_dead_ns: int) -> list[int]:
-    """Of all clients, before the first one noticed that the member was gone."""
+def _last_calls(history: Sequence[Operation], member: str, crash: Crash) -> list[int]:
+    """Of all clients, before the first one noticed that the member was gone. There are none for a process
+    that crashed before it had served anybody."""
     its = [each for each in history if each.tags.get("member") == member]
-    alive = max(
-        (each.call_time_ns for each in its if each.is_ok and each.call_time_ns < found_dead_ns), default=0
-    )
+    served = [each.call_time_ns for each in its if each.is_ok]
+    alive = max((called for called in served if crash.started_ns <= called < crash.at_ns), default=None)
+    if alive is None and (crash.started_ns or not crash.at_ns):
+        return []
     lost = (each.return_time_ns or 0 for each in its if error_of(each).get("code") == "UNAVAILABLE")
-    gone = min((at for at in lost if at > alive), default=found_dead_ns)
+    gone = min((at for at in lost if (alive or 0) < at < crash.at_ns), default=crash.at_ns)
     before = sorted(
         (each for each in history if each.call_time_ns < gone), key=lambda each: each.call_time_ns
     )
@@ -141,7 +148,10 @@ def markdown(
     the finding, by requests alone. built: the instrumented binaries. told: the circumstances."""
     plan = finding.example.plan.redacted()
     head, *rest = in_words(about)
-    yield f"# {as_text(_title(finding, head))}"
+    title = _title(finding, head)
+    if (destroyed := about.get("destroyed")) and destroyed not in title:
+        title += f"; {destroyed}"
+    yield f"# {as_text(title)}"
     yield ""
     yield f"{as_text(_cluster(plan, versions))}. Found by Gauntlet {gauntlet_version()}."
     if bug := finding.bug:
@@ -152,7 +162,7 @@ def markdown(
     yield from ("", f"**Guarantee:** {as_text(_promised(about))}")
     yield from ("", f"**What happened:** {as_text(about['text'])}", "")
     if about["check"] == LOGS and about.get("story"):
-        yield from ("These calls were the last before it crashed; one of them may be the cause.", "")
+        yield from ("These calls were the last before it crashed.", "")
     yield from (f"    {printable(line)}".rstrip() for line in rest[1:] if line != about["text"])
     yield from told
     if plan.spec.features.controls_goroutines or plan.delays_locks or plan.coverage:
