@@ -1,7 +1,9 @@
 """Which runs have probes and sharp phases, what those send, and what the result says of them."""
 
+import asyncio
 import json
 from collections import Counter
+from contextlib import closing
 from dataclasses import astuple
 from pathlib import Path
 
@@ -11,10 +13,13 @@ from gauntlet.checkers.etcd.calls import Put, Range
 from gauntlet.harness.cli.terminal.result import body
 from gauntlet.harness.engine import fault_choice
 from gauntlet.harness.engine.load import probing
+from gauntlet.harness.engine.observer import LOAD, Observer, Stop
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.faults.plan import sharp_faults
 from gauntlet.harness.records.schema import faults_of, members_of
+from gauntlet.harness.run import conclude, record
 from gauntlet.harness.testing import ClusterUnderTest, Plan, Settings, run_once
+from gauntlet.harness.tools.runner import Runner
 from gauntlet.workloads import Workload, step
 
 LIGHT = {"target": "simulated", "workload": "lease", "clients": 2, "rate": 10, "seed": 1}
@@ -191,6 +196,22 @@ def test_a_member_that_is_cut_off_is_asked_after_writes_elsewhere(tmp_path):
     late = [line for line in probe_lines(cluster.result) if line.get("call_ns", 0) in last_seconds]
     assert any(line["rpc"] == "KV/Put" and line["outcome"] == "ok" for line in late)
     assert any(line["rpc"] == "KV/Range" and line["member"] in cut.members for line in late)
+
+
+def test_an_interrupted_run_counts_them_apart_from_the_workload(tmp_path):
+    stop = Stop()
+
+    class Interrupts(Observer):
+        def phase(self, view):
+            if view.phase == LOAD:
+                asyncio.get_running_loop().call_later(2, stop.ask)
+
+    work = record(Plan(**LIGHT | {"workload": "register"}), tmp_path / "run", Interrupts(), stop)
+    with closing(Runner()) as runner:
+        result = conclude(runner.run(work))
+    assert result.interrupted
+    of_probes = [line for line in lines_of(result) if line.get("outcome") and "/probe/" in str(line)]
+    assert result.record.stats["probes"] >= len(of_probes) > result.record.stats["operations"] > 0
 
 
 def test_a_scenario_without_a_workload_has_none(tmp_path):

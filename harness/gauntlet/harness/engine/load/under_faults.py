@@ -49,6 +49,7 @@ class LoadUnderFaults:
                 await self._drive()
         finally:
             target.delay_locks(False)
+            self._journal.members.workload = self._load.record()  # an interrupted run has no final checks
 
     async def _drive(self) -> None:
         live, load, journal = self._live, self._load, self._journal
