@@ -26,15 +26,16 @@ from porcupine.search import Verdict
 def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
     """Unknown when the schedule broke off, or no fault took effect: this is not the run that was asked
     for."""
-    faults = [fault for fault in cluster.faults if not (fault.carried or fault.sharp)]
-    done = [each for each in faults if not (each.unplanned or each.evidence.refused)]
-    refused = [each for each in faults if each.evidence.refused]
-    in_vain = [
-        {"id": each.id, "name": each.name, "evidence": whole.get("evidence", {})}
-        for each, whole in zip(cluster.faults, run.faults, strict=True)
-        if not (each.carried or each.sharp or each.unplanned)
-        if not (each.evidence.refused or each.evidence.took_effect)
-    ]
+    done, refused, in_vain = [], [], []
+    for fault, whole in zip(cluster.faults, run.faults, strict=True):
+        if fault.carried or fault.sharp:
+            continue
+        if fault.evidence.refused:
+            refused.append(fault)
+        elif not fault.unplanned:
+            done.append(fault)
+            if not fault.evidence.took_effect:
+                in_vain.append({"id": fault.id, "name": fault.name, "evidence": whole.get("evidence", {})})
     details = {
         "total": len(done),
         "took_effect": len(done) - len(in_vain),

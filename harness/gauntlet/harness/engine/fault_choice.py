@@ -19,7 +19,7 @@ from gauntlet.harness.faults import FaultPlan, Phase, make_plan, parse_faults
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.failover import with_a_failover
 from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault, as_meant
-from gauntlet.harness.faults.plan import LONG, SERVES_AGAIN
+from gauntlet.harness.faults.plan import LONG, LONG_SECONDS, QUIET_EVERY, SERVES_AGAIN
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.registry import ChosenFaults
 from gauntlet.harness.faults.rounds import with_triggered_faults
@@ -31,10 +31,8 @@ from gauntlet.harness.targets.base import CLOCK, DISK, PACKETS, PEER_PACKETS, PO
 from gauntlet.harness.targets.capabilities import Capabilities
 from gauntlet.harness.targets.roster import member_names
 
-LONG_SECONDS: Final = 15.0  # of a run that has a quiet stretch
 DECISIVE_SECONDS: Final = 10.0  # of a run that begins with the decisive faults
 QUIET_SECONDS: Final = 5.0
-QUIET_EVERY: Final = 15  # phases
 EXTENSIONS: Final = 3  # phases that are added while no fault has taken effect
 ROUND_SECONDS: Final = 120.0  # of faults that are drawn at a time for a run without a time limit
 _OF_THE_MACHINE: Final = (CLOCK, DISK, PACKETS, PEER_PACKETS, POWER, TRACED)
@@ -68,9 +66,10 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
     faults = replace(faults, refused=refused, phases=_with_a_quiet_stretch(plan, faults))
     # The last faults of a longer run may heal without load, and an application's must not be covered up.
     keeps_its_end = plan.duration >= LONG_SECONDS or bool(plan.application)
-    faults = with_a_failover(faults, _kinds(plan), member_names(target), keeps_its_end)
+    kinds = _kinds(plan)
+    faults = with_a_failover(faults, kinds, member_names(target), keeps_its_end)
     if _has_all_faults(plan) and not plan.relayed and allows_probes(plan, target):
-        usable = [kind for kind in _kinds(plan) if kind.name() not in refused]
+        usable = [kind for kind in kinds if kind.name() not in refused]
         faults = with_sharp_phases(faults, usable, plan.fault_scale)
     return plan, faults
 

@@ -42,6 +42,8 @@ _DECISIVE_PHASE = 3.0  # seconds in which the faults beside a shorter decisive o
 
 
 LONG = 120.0  # seconds; a run of more is a long one
+LONG_SECONDS = 15.0  # of a run that has a quiet stretch, and sharp phases before its last faults
+QUIET_EVERY = 15  # phases, after which a long run repeats those
 SECOND_TURN = "b"  # ends the ID of a fault that is tried again: f3b repeats f3
 
 

@@ -23,7 +23,7 @@ from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Causes, Fault
 from gauntlet.harness.faults.machine import SlowDisk
 from gauntlet.harness.faults.network import Effect, Latency, LinkFault
-from gauntlet.harness.faults.plan import FaultPlan, PlannedFault, SharpenedPhase
+from gauntlet.harness.faults.plan import LONG_SECONDS, QUIET_EVERY, FaultPlan, PlannedFault, SharpenedPhase
 from gauntlet.harness.faults.roles import FOLLOWER, LEADER
 from gauntlet.harness.targets.links import Toxic
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
@@ -31,8 +31,6 @@ from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 SECONDS: Final = 0.6  # of one phase
 DRAIN_SECONDS: Final = 0.05  # before it, in which the calls of the workloads end
 LEAST_DURATION: Final = 8.0  # seconds of a run that has one
-FULL_DURATION: Final = 15.0  # seconds of a run that has all three
-EVERY: Final = 15  # phases of a long run
 INBOUND, OUTBOUND, BOTH = "inbound", "outbound", "both"
 
 
@@ -87,7 +85,7 @@ def with_sharp_phases(drawn: FaultPlan, usable: Collection[type[Fault]], scale: 
 
     # A follower that only hears late lags for most of the time, and still confirms many reads a second.
     add(0, link(FOLLOWER, [INBOUND], 10))
-    later = range(len(phases) - 2, 0, -EVERY) if drawn.duration >= FULL_DURATION * scale else ()
+    later = range(len(phases) - 2, 0, -QUIET_EVERY) if drawn.duration >= LONG_SECONDS * scale else ()
     for number in later:
         if SlowDisk in usable and random.random() < 2 / 3:
             member, most_ms = random.choice((LEADER, FOLLOWER)), random.choice((5, 10))

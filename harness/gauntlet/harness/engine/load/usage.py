@@ -45,7 +45,8 @@ class Usage:
         if line["client"] not in self.clients or (request := line.get("request")) is None:
             return
         self.calls[rpc := line["rpc"]] += 1
-        self.responses += line.get("outcome") == "ok"
+        if line.get("outcome") == "ok":
+            self.responses += 1
         if rpc == "Watch/Watch":
             self.calls.update(request.keys())
             self.calls[NOTIFY] += NOTIFY in request.get("create_request", ())

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial
+from functools import cached_property, partial
 from typing import Any
 
 from gauntlet.checkers.facts import Facts
@@ -24,7 +24,7 @@ from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.records.schema import Clients
 from gauntlet.harness.targets import PROCESS
 from gauntlet.harness.tools.tasks import ended, raise_errors
-from gauntlet.workloads.chase import PROBING, Chaser
+from gauntlet.workloads.chase import PROBING, Chaser, Probing
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.long_lived import LongLived
 from gauntlet.workloads.maintenance import Maintenance
@@ -67,7 +67,6 @@ class Load:
         self._resting = False  # between two generations
         self._shared: dict[type[Workload], dict[str, Any]] = {kind: {} for kind in self._kinds}
         self._pace, self._step_pace = Pace(plan.rate), Pace(plan.rate)  # the former for `beside` methods
-        self._probing = probing_of(plan, run.target, self._step_pace, Maintenance in self._kinds)
         self._unpaused = asyncio.Event()  # is clear during a sharp phase
         self._unpaused.set()
         self._may_step, self._may_restart = (
@@ -120,6 +119,11 @@ class Load:
     @property
     def has_probes(self) -> bool:
         return Chaser in self._kinds
+
+    @cached_property
+    def _probing(self) -> Probing:
+        """Is shared by all generations of probes."""
+        return probing_of(self._run.plan, self._run.target, self._step_pace, Maintenance in self._kinds)
 
     @contextmanager
     def paused(self) -> Iterator[None]:
