@@ -228,6 +228,10 @@ class Requests:
         (chosen,) = self.random.choices(classes, cum_weights=weights)
         return chosen.draw(self)
 
+    def draw_edge(self, kind: str) -> Any:
+        """Returns a value of any class of the kind but its usual one."""
+        return self.random.choice(KINDS[kind][1:]).draw(self)
+
     # ---- keys ----
 
     def a_key(self) -> bytes:

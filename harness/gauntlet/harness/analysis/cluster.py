@@ -14,7 +14,7 @@ class Cluster:
     """`left_out`: why, by the name of the fault. `checked`: the results so far, by the name of the check.
     `idle_sites`: the named sites of lock delays, if none of them delayed.
     `unmet_needs`: what workloads and faults had to do without, a sentence each.
-    `scripted`: whether a scenario injected the faults."""
+    `scripted`: whether a scenario injected the faults, and relies on each of them."""
 
     members: Members
     faults: list[FaultRecord]

@@ -204,7 +204,7 @@ def judge(
         checked,
         named_in_vain(stored),
         stored.get("unmet_needs", ()),
-        plan.scripted,
+        plan.scripted and not stored.get("faults_are_drawn"),
         plan.max_outage,
     )
     beside = (*BESIDE, *(name for each in cluster.faults for name in each.checks))

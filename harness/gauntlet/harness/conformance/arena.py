@@ -32,6 +32,7 @@ from gauntlet.harness.confinement.claim import Claim, claim_cluster
 from gauntlet.harness.conformance.case import Case, Needs
 from gauntlet.harness.conformance.external import Obstacles, obstacle_among, probe_https
 from gauntlet.harness.conformance.talk import Place
+from gauntlet.harness.instrumented.coverage import SAVED_SECONDS, Coverage, collect
 from gauntlet.harness.provision.cluster import lacks, provide
 from gauntlet.harness.provision.needs import Needs as ClusterNeeds
 from gauntlet.harness.settings.member_settings import command_of, read_settings
@@ -71,8 +72,11 @@ class Arena:
         root: str = "",
         traits: Sequence[str] = (),
         serve_timeout: float = 0.0,
+        coverage: Coverage | None = None,
     ) -> None:
-        """root: the run's prefix, where this target is compared with a confined one."""
+        """root: the run's prefix, where this target is compared with a confined one.
+        coverage: gets the statements that the members reach."""
+        self._coverage = coverage
         self._terms = terms = terms or Terms()
         if terms.mistake:
             raise TargetSpecError(terms.mistake)
@@ -89,6 +93,7 @@ class Arena:
         self._directory = directory
         own_terms = replace(terms, prefix=self.root or terms.prefix)
         self._options = Options(spec, toxiproxy=toxiproxy, serve_timeout=serve_timeout, **asdict(own_terms))
+        self._options = replace(self._options, coverage=coverage is not None)
         self.whole = True  # of all of etcd's API
         self._token: str | None = None
         self._next_login = 0.0
@@ -222,8 +227,12 @@ class Arena:
     async def discard(self, needs: Needs) -> None:
         target = self._clusters.pop(needs, None)
         if target is not None:
+            if self._coverage is not None:
+                await asyncio.sleep(SAVED_SECONDS)
             with contextlib.suppress(TargetError):  # it may have died, which the case has told already
                 await target.stop()
+            if self._coverage is not None:
+                self._coverage.add(await asyncio.to_thread(collect, target.options.directory))
             shutil.rmtree(target.options.directory, ignore_errors=True)
 
     async def close(self) -> None:

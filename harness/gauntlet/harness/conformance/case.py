@@ -22,12 +22,13 @@ from typing import TYPE_CHECKING
 from gauntlet.harness.settings.spec import Version
 
 if TYPE_CHECKING:
+    from gauntlet.harness.conformance.sequences.abilities import Abilities
     from gauntlet.harness.conformance.sequences.steps import Script
     from gauntlet.harness.conformance.talk import Talk
 
 Body = Callable[["Talk"], Awaitable[None]]
-Draw = Callable[[int, bool], "Script"]
-"""Gets the seed, and whether two targets are compared."""
+Draw = Callable[[int, "Abilities"], "Script"]
+"""Gets the seed, and what the targets allow."""
 
 SEQUENCES = "sequences"
 AREAS = (
@@ -191,9 +192,12 @@ def case(
     return enter
 
 
+def sequence_case(title: str, text: str, draw: Draw) -> Case:
+    """Returns the case of a generated sequence."""
+    since, needs = Version.parse("3.5"), Needs(fresh=True)
+    return Case(SEQUENCES, title, None, text, since, None, needs, timeout=0.0, compared=True, draw=draw)
+
+
 def sequence(title: str, text: str, draw: Draw) -> None:
     """Enters a generated sequence in the table."""
-    since, needs = Version.parse("3.5"), Needs(fresh=True)
-    REGISTRY.add(
-        Case(SEQUENCES, title, None, text, since, None, needs, timeout=0.0, compared=True, draw=draw)
-    )
+    REGISTRY.add(sequence_case(title, text, draw))

@@ -51,9 +51,9 @@ def as_text(outcome: Outcome, passed_over: Sequence[str] = ()) -> str:
         of_it = [result for result in notable if result.status is status]
         if of_it:
             lines += ["", f"{status.value}:"]
-            lines += _by_cause(of_it, in_full=status.bad)
+            lines += by_cause(of_it, in_full=status.bad)
     if partial := [result for result in outcome.results if result.status is Status.PASS and result.detail]:
-        lines += ["", "passed, with a part left out:", *_by_cause(partial, in_full=False)]
+        lines += ["", "passed, with a part left out:", *by_cause(partial, in_full=False)]
     bad = sum(result.status.bad for result in outcome.results)
     verdict = "PASSED:" if outcome.ok else f"FAILED: {bad} of"
     if outcome.is_inconclusive:
@@ -83,7 +83,7 @@ def cause_of(detail: str) -> str:
     return _PARTICULAR.sub("", detail)
 
 
-def _by_cause(results: Sequence[Result], in_full: bool) -> Iterator[str]:
+def by_cause(results: Sequence[Result], in_full: bool) -> Iterator[str]:
     """Cases with one cause stand below one example."""
     alike: dict[str, list[Result]] = defaultdict(list)
     for result in results:

@@ -21,9 +21,11 @@ from gauntlet.harness.conformance.case import Case, Needs
 from gauntlet.harness.conformance.expect import Mismatch, words
 from gauntlet.harness.conformance.external import needs_disposable, needs_quiet, obstacle
 from gauntlet.harness.conformance.interference import compacted_since, written_since, written_while_idle
+from gauntlet.harness.conformance.sequences.pairs import Pair
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.trial import NEEDS_ALL_SERVICES
 from gauntlet.harness.conformance.talk import Exchange, Place, Talk
+from gauntlet.harness.instrumented.coverage import Coverage
 from gauntlet.harness.known_bugs.matching import failing
 from gauntlet.harness.settings.profile import APIS, Profile
 from gauntlet.harness.settings.spec import TargetSpec
@@ -74,6 +76,8 @@ class Result:
     difference: str = ""  # what a comparison found, with the two responses below each other
     is_undecided: bool = False  # a sequence was taken, and its checks came to no verdict
     is_unrecovered: bool = False  # it is undecided because a member did not serve again
+    pairs: frozenset[Pair] = field(default=frozenset(), repr=False)  # that a sequence has played
+    known_bugs: Sequence[str] = ()  # the references of those that it has met
 
 
 @dataclass(slots=True)
@@ -216,7 +220,9 @@ async def _run_once(case: Case, arena: Arena, nonce: str, compared: bool, last: 
     detail = crash or detail
     bug = failing(case.name, arena.etcd_versions)
     if bug is not None:
-        return Result(case, Status.KNOWN, f"{bug.url}: {bug.title}", seconds, record)
+        return Result(
+            case, Status.KNOWN, f"{bug.url}: {bug.title}", seconds, record, known_bugs=[bug.reference]
+        )
     return Result(case, Status.FAIL, detail, seconds, record, disturbed)
 
 
@@ -248,7 +254,8 @@ async def _attempt(case: Case, talk: Talk) -> str:
         last = f" (to {talk.record[-1].path} {talk.record[-1].request})" if talk.record else ""
         return f"expected a response, got {words(error)}{last}"
     except TimeoutError:
-        last = f"; last: {talk.record[-1].path}" if talk.record else ""
+        exchange = talk.record[-1] if talk.record else None
+        last = f"; last: {exchange.path} {exchange.request} -> {exchange.answer}" if exchange else ""
         return f"expected an end within {case.timeout:g} s, got none{last}"
     except IndexError:
         last = f": {talk.record[-1].answer} (to {talk.record[-1].request})" if talk.record else ""
@@ -277,7 +284,7 @@ async def run_sequence(
         return Result(
             case, Status.NOT_POSSIBLE, "sequences need a store that behaves as etcd, without a profile"
         )
-    script = search.suited(case.draw(seed, search.is_comparison))
+    script = search.suited(case.draw(seed, search.abilities()))
     try:
         for arena in arenas:
             if arena.version is None and not TargetSpec.parse(arena.spec).features.virtual_time:
@@ -306,7 +313,8 @@ async def run_sequence(
         return replace(result, is_undecided=True, is_unrecovered=judgement.is_unrecovered)
     elif judgement.known_bugs:
         status, detail = Status.KNOWN, "; ".join(filter(None, [", ".join(judgement.known_bugs), detail]))
-    return Result(case, status, redact(detail), time.monotonic() - started)
+    result = Result(case, status, redact(detail), time.monotonic() - started)
+    return replace(result, pairs=judgement.pairs, known_bugs=judgement.known_bugs)
 
 
 def as_profiled(result: Result, profile: Profile) -> Result:
@@ -403,13 +411,16 @@ async def run_suite(
     profile: Profile | None = None,
     on_failure: Tell = _quiet,
     serve_timeout: float = 0.0,
+    coverage: Coverage | None = None,
+    repeated_with: Sequence[str] = (),
 ) -> Outcome:
     """All the cases; `tell` is called after each. The results come in the order of the cases.
 
     `jobs` cases run at once, each on clusters of its own: no two are ever on the same member. Somebody's
     cluster is there only once, so there it is one case after the other; and so it is in simulated time.
     Generated sequences come first, and by themselves: their checks would keep other cases waiting.
-    `on_failure` is called as soon as a sequence fails, before it is shrunk.
+    `on_failure` is called as soon as a sequence fails, before it is shrunk. `coverage` gets the statements
+    that etcd reaches. `repeated_with` are further words for the command that repeats a sequence.
     """
     started = time.monotonic()
     seed = secrets.randbelow(2**31) if seed is None else seed
@@ -422,7 +433,7 @@ async def run_suite(
     is_simulated = any(feature.virtual_time for feature in features)
     if is_simulated or not all(feature.managed for feature in features):
         jobs = 1
-    search = Search(specs, toxiproxy, serve_timeout=serve_timeout)
+    search = Search(specs, toxiproxy, serve_timeout=serve_timeout, coverage=coverage, options=repeated_with)
     terms, profile = terms or Terms(), profile or Profile()
     if is_simulated and (not sequences or profile != Profile()):
         raise TargetSpecError("a simulated target takes only the area sequences, without a profile")
@@ -446,6 +457,7 @@ async def run_suite(
                     root,
                     profile.all_traits,
                     serve_timeout,
+                    coverage,
                 )
                 for number, spec in enumerate(specs)
             ]

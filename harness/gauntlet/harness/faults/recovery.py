@@ -10,7 +10,7 @@ from itertools import count
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import NO_SPACE, RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator
 from gauntlet.harness.faults.declaration import declares
@@ -48,6 +48,7 @@ class SnapshotRecovery(Fault):
     overhead = 3.0
     takes_down = True
     first = True
+    __refused = 0  # puts, by the alarm NOSPACE
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
@@ -161,8 +162,9 @@ class SnapshotRecovery(Fault):
         return self._missed()
 
     def _missed(self) -> int:
-        """Entries, at the least: each revision is one, whoever wrote it."""
-        return self._revisions[-1] - self._revisions[0] + 1 if self._revisions else 0
+        """Entries, at the least: each revision is one, whoever wrote it, and so is a put under an alarm."""
+        written = self._revisions[-1] - self._revisions[0] + 1 if self._revisions else 0
+        return written + self.__refused
 
     async def _put(self, client: Client, entries: int) -> None:
         for number in count():
@@ -172,8 +174,11 @@ class SnapshotRecovery(Fault):
                 key, value = f"{KEYS}/{number % 10}", f"{self.id}.{client.number}.{number}"
                 answer = await client.put(key, value)
                 insort(self._revisions, answer.header.revision)
-            except (RpcError, TimeoutError):
-                await asyncio.sleep(0.1)
+            except (RpcError, TimeoutError) as error:
+                if error == NO_SPACE:
+                    self.__refused += 1
+                else:
+                    await asyncio.sleep(0.1)
 
     async def _compact(self, member: Member) -> None:
         if self.params["compact"] == "no" or not self._revisions:

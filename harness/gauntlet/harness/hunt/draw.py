@@ -112,6 +112,7 @@ SETTINGS: Final = (
     ("--bootstrap-defrag-threshold-megabytes=1",),
     ("--downgrade-check-time=1s",),
     ("--metrics=extensive",),
+    ("--max-learners=2",),
 )
 # Experimental features: gates since 3.6, and flags before. A member that knows both refuses to be told both.
 GATES: Final = {
@@ -124,7 +125,7 @@ GATES: Final = {
     "FastLeaseKeepAlive=false": "",
 }
 OF_THE_SIMULATOR: Final = re.compile(
-    "snapshot-c|heartbeat|election-timeout|max-|batch-interval"
+    "snapshot-c|heartbeat|election-timeout|max-wals|max-snapshots|batch-interval"
 )  # it draws these
 VERIFY: Final = "ETCD_VERIFY=all"  # etcd checks its own invariants, and panics if one is broken
 FIXED: Final = "Only the default"  # says our node of flags that it takes for etcd's sake
@@ -370,6 +371,21 @@ def _flags(
 ) -> tuple[str, ...]:
     share = random.choice(shares)
     return tuple(random.choice(ways) for ways in settings if random.random() < share)
+
+
+def drawn_flags(
+    random: Random, settings: Sequence[Sequence[str]], nodes: int, given: Sequence[str]
+) -> list[str]:
+    """Draws flags for members that have the `given` ones already, and changes no setting twice."""
+    named = {flag.setting for flag in parse_flags(given)}
+    if nodes > 1:  # see `_survivable`
+        named.add("auto-compaction-retention")
+    flags: list[str] = []
+    for flag in parse_flags(_flags(random, settings, (0.0, 0.15, 0.5))):
+        if flag.setting not in named:
+            named.add(flag.setting)
+            flags += flag.words
+    return flags
 
 
 def _survivable(flags: Sequence[str], spec: TargetSpec, nodes: int, strict: bool) -> Sequence[str]:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import asyncio
 import math
 import shutil
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.budget import Budget, Spent
@@ -22,7 +22,7 @@ from gauntlet.harness.hunt.shrink import Repeats, showing, shrink
 from gauntlet.harness.hunt.symptoms import DAMAGE, GRAVE
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.tools.tasks import until_one_fails
 
 TRIES: Final = 10  # of the smallest run, to say how often it shows the finding
 
@@ -92,7 +92,7 @@ class Search:
                     raise _Enough
 
         with suppress(_Enough):
-            await _together(*(one_after_the_other() for _ in range(self.workers.size)))
+            await until_one_fails(*(one_after_the_other() for _ in range(self.workers.size)))
         await self.write_missing_reports()
 
     async def _look(self, plan: Plan) -> None:
@@ -124,7 +124,7 @@ class Search:
             await self._examine_in_turn(left)
             return
         with suppress(_Broken, Spent):
-            await _together(*(self._examine(finding, left) for finding in self.unexamined))
+            await until_one_fails(*(self._examine(finding, left) for finding in self.unexamined))
 
     async def _examine_in_turn(self, left: Callable[[], float]) -> None:
         """A race takes many runs to shrink: side by side none would get far. Diverged data comes first, then
@@ -201,12 +201,3 @@ async def every(seconds: float, act: Callable[[], None]) -> None:
     while True:
         await asyncio.sleep(seconds)
         act()
-
-
-async def _together(*work: Coroutine[Any, Any, None]) -> None:
-    """All at once; when one fails or is cancelled, none goes on."""
-    tasks = [asyncio.ensure_future(each) for each in work]
-    try:
-        await asyncio.gather(*tasks)
-    finally:
-        await ended(*tasks)

@@ -20,7 +20,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from multiprocessing.connection import Connection
 from pathlib import Path
-from typing import Any, Final, Self
+from typing import Any, Final, Self, TypeVar
 
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome, outcome_of
@@ -34,6 +34,8 @@ from gauntlet.harness.tools.machine import cores
 from gauntlet.harness.tools.python import restore_environment, start_fork_server
 from gauntlet.harness.tools.tasks import readable, shielded
 from gauntlet.harness.tools.watchdog import scratch
+
+T = TypeVar("T")
 
 LONGEST: Final = 300.0  # seconds that a run may take beside its load, unless members are slow
 YOUNG_OBJECTS: Final = 50_000  # between two collections; a run keeps most of what it does not free at once
@@ -89,6 +91,18 @@ class Workers:
             plan.duration + PATIENCE * LONGEST, outcome_of, plan, place, heals=not plan.spec.features.managed
         )
         return outcome
+
+    async def call(self, seconds: float, function: Callable[..., T], *arguments: object) -> T:
+        """Waits for its turn, and returns what the function does in a process of its own.
+
+        Raises HarnessError if the process gives no result within so many seconds.
+        """
+        try:
+            async with self._free:
+                result: T = await self._do(seconds, function, *arguments)
+        except _Ended as error:
+            raise HarnessError(str(error)) from error
+        return result
 
     async def write_report(self, finding: Finding, folder: Path) -> None:
         """One that takes too long is done without: the run is there."""

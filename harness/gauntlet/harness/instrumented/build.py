@@ -22,6 +22,7 @@ from gauntlet.harness.tools.find import etcd_version_in
 
 TOOL: Final = "etcd-instrumented"
 SERVER: Final = "go.etcd.io/etcd/server/v3"
+ETCDUTL: Final = "go.etcd.io/etcd/etcdutl/v3"
 MODULE: Final = "gauntlet.invalid/etcd"
 _ABOUT: Final = "build.json"
 _PROGRESS_SECONDS: Final = 15.0
@@ -106,10 +107,24 @@ class Build:
             while not wait([compiling], _PROGRESS_SECONDS).done:
                 say(f"{self}: building, {time.monotonic() - began:.0f} s")
             compiling.result()
+            if not self.simulated:
+                self._compile_etcdutl(go, flags, folder, say)
         version = etcd_version_in(ask([str(path), "--version"]))
         about = {"version": version, "go": go.version, "digest": _digest([path])}
         about["help"] = ask([str(path), "--help"])
         (folder / _ABOUT).write_text(json.dumps(about))
+
+    def _compile_etcdutl(self, go: Go, flags: list[str], folder: Path, say: Say) -> None:
+        """Builds a checkout's etcdutl, which the fault `restore` needs. With the server's flags, Go has most
+        of it compiled already."""
+        root = self.checkout
+        if root is None or not (root / "etcdutl" / "go.mod").is_file():
+            return
+        try:
+            go("mod", "edit", f"-require={ETCDUTL}@v3.0.0", f"-replace={ETCDUTL}={root / 'etcdutl'}")
+            go("build", *flags, "-ldflags=-w", "-o", str(folder / "etcdutl"), ETCDUTL)
+        except ToolError as error:
+            say(f"{self}: there will be no restore from a snapshot, because etcdutl does not build: {error}")
 
     @contextmanager
     def module(self) -> Iterator[tuple[Go, list[str]]]:

@@ -17,6 +17,7 @@ from gauntlet.harness.records.rundir import write_lines
 from gauntlet.harness.tools.build import find_go, run_go
 
 PROFILE: Final = "coverage.out"
+SAVED_SECONDS: Final = 0.3  # after which a real process has saved its counters (hooks/realtime.go)
 _PURPOSE: Final = "a coverage profile"
 _MODE: Final = "mode: set\n"
 _BLOCK: Final = re.compile(r"(\S+):(\d+)\.\d+,(\d+)\.\d+ (\d+)")
@@ -87,6 +88,16 @@ class Profile:
         return sum(each.statements for each in blocks if self.reached[each]), sum(
             each.statements for each in blocks
         )
+
+
+class Coverage:
+    """Adds up what the members of several clusters have reached, all with one source of etcd."""
+
+    def __init__(self) -> None:
+        self.profile = Profile({})
+
+    def add(self, profile: Profile) -> None:
+        self.profile = self.profile.merged(profile)
 
 
 @cache  # a hunt reads the same blocks after every run

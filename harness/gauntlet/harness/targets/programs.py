@@ -199,6 +199,8 @@ class Instrumented(Etcd):
         self.binary = self._build.binary(say)
         if not (self._build.simulated or self._build.checkout):
             super().find(say)  # for etcdutl
+        elif (beside := self.binary.path.with_name("etcdutl")).exists():
+            self.etcdutl = [str(beside)]
         self.executable, self.version, self.is_etcd = [str(self.binary.path)], self.binary.version, True
 
     def take_failpoints(self, say: Callable[[str], None]) -> None:

@@ -80,6 +80,15 @@ async def ended(*tasks: asyncio.Future[Any]) -> None:
         await dropped
 
 
+async def until_one_fails(*work: Coroutine[Any, Any, None]) -> None:
+    """Does all the work at once. When one part fails or is cancelled, none goes on."""
+    tasks = [asyncio.ensure_future(part) for part in work]
+    try:
+        await asyncio.gather(*tasks)
+    finally:
+        await ended(*tasks)
+
+
 async def wait_until(condition: Callable[[], object], seconds: float = math.inf) -> bool:
     """Polls a condition that nothing announces. Returns whether it held within so many seconds."""
     now = asyncio.get_running_loop().time

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import nullcontext
@@ -15,16 +16,20 @@ from gauntlet.harness.cli import completion, settings
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.help import command, option
 from gauntlet.harness.cli.options import TERMS, plan_options
-from gauntlet.harness.cli.terminal.as_json import print_json
+from gauntlet.harness.cli.terminal.as_json import as_json_text, print_json
 from gauntlet.harness.cli.terminal.layout import say
-from gauntlet.harness.cli.values import a_file, at_least_one
+from gauntlet.harness.cli.values import Duration, a_file, at_least_one
 from gauntlet.harness.errors import HarnessError, printable, unknown
 from gauntlet.harness.settings.options import Options
+from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.settings.terms import Terms
-from gauntlet.harness.text.redaction import redact
+from gauntlet.harness.text.redaction import redact, redact_json
 
 if TYPE_CHECKING:
     from gauntlet.harness.conformance.case import Case
+    from gauntlet.harness.conformance.sequences.search import Search
+    from gauntlet.harness.instrumented.coverage import Coverage
+    from gauntlet.harness.instrumented.patch import Patch
     from gauntlet.harness.settings.profile import Profile
 
 PRINTED = Path("-")  # as the file of --json
@@ -76,6 +81,17 @@ PRINTED = Path("-")  # as the file of --json
     callback=at_least_one,
     help="Send N randomly generated steps instead of running the cases.",
 )
+@option(
+    "--for",
+    "seconds",
+    type=Duration(positive=True),
+    help="Go on with drawn sequences, a run and a hunt, until this time is up; such as 10m.",
+)
+@option(
+    "--since",
+    metavar="REF",
+    help="For a checkout of etcd: list the lines that have changed since this git ref, and were not reached.",
+)
 @plan_options("seed", group="Options", help="Seed for names and generated steps; random by default.")
 @option(
     "--jobs",
@@ -95,11 +111,15 @@ def conformance(
     json: Path | None,
     html: Path | None,
     random: int | None,
+    seconds: float | None,
+    since: str | None,
     jobs: int | None,
     list_cases: bool,
     **values: Any,
 ) -> int:
     """Test a target's API against etcd's, case by case.
+
+    To test a change to etcd, give its checkout and a time: --target etcd:./etcd --since main --for 10m
 
     Exit codes: 0 every case passes (or is not offered by this version), 1 some do not, 2 inconclusive
     (no case ran, a member did not serve again, or sequences were undecided), 3 the harness failed.
@@ -108,7 +128,9 @@ def conformance(
     from gauntlet.harness.conformance.page import as_html
     from gauntlet.harness.conformance.report import as_json, as_text
     from gauntlet.harness.conformance.runner import JOBS, Result, run_suite
-    from gauntlet.harness.settings.profile import read_profile
+    from gauntlet.harness.conformance.sequences.search import Search
+    from gauntlet.harness.instrumented.coverage import Coverage
+    from gauntlet.harness.settings.profile import Profile, read_profile
     from gauntlet.harness.tools.tasks import run_until_interrupted
     from rich.console import Console
 
@@ -129,6 +151,25 @@ def conformance(
     if not any(map(Terms.of(options).confine, (target, *others))):
         resolved.drop(["prefix"], "the cases keep to it only on an external cluster that is not disposable")
     settings.warn_of_cluster_settings()
+    patch = _patch(since, target, against) if since else None
+    coverage = Coverage() if patch else None
+    repeated_with = ["--since", since] if since else []
+    if seconds is not None:
+        others_given: dict[str, object] = {
+            "--against": against,
+            "--draft": draft,
+            "--area": areas,
+            "--case": globs,
+        }
+        others_given |= {
+            "--random": random,
+            "--html": html,
+            "--jobs": jobs,
+            "--profile": differences != Profile(),
+        }
+        if flags := [flag for flag, value in others_given.items() if value]:
+            raise HarnessError(f"--for tests all of etcd on one target: leave {flags[0]} out")
+        return _run_stages(options, seconds, since or "", patch, json)
     if random is not None:
         only_cases = "it is for cases, not for --random"
         resolved.drop(["profile"], only_cases)
@@ -142,7 +183,11 @@ def conformance(
         for name, flag in of_cases.items():
             if settings.is_typed(name) and (name, json) != ("json", PRINTED):
                 settings.pass_over_option(flag, only_cases)
-        return _take_random_steps([target, *others], random, options, json == PRINTED)
+        search = Search(
+            [target, *others], toxiproxy, across_releases=True, serve_timeout=options.serve_timeout
+        )
+        search.coverage, search.options = coverage, repeated_with
+        return _take_random_steps(search, random, seed, patch, json == PRINTED)
     console = Console(stderr=json == PRINTED)
 
     progress, counts = console.status("starting"), Counter[str]()
@@ -171,6 +216,8 @@ def conformance(
         jobs=jobs or JOBS,
         tell=tell,
         on_failure=announce,
+        coverage=coverage,
+        repeated_with=repeated_with,
     )
     with progress if console.is_terminal else nullcontext():
         if draft is None:
@@ -179,17 +226,14 @@ def conformance(
             differences, outcome = run_until_interrupted(drafted(suite, cases, differences))
     for path, text in ((json, as_json), (html, as_html), (draft, lambda _: differences.as_toml())):
         if path is not None and not path == json == PRINTED:
-            try:
-                path.write_text(text(outcome), encoding="utf-8")
-            except OSError as error:
-                raise HarnessError(f"{path} cannot be written: {error}") from error
-            say(f"wrote {path}")
+            _write(path, text(outcome))
+    notes = [*_unreached(patch, coverage), *settings.notes()]
     if json == PRINTED:
-        for note in settings.notes():
+        for note in notes:
             say(note)
         print(as_json(outcome))
     else:
-        print(*map(printable, as_text(outcome, settings.notes()).split("\n")), sep="\n")
+        print(*map(printable, as_text(outcome, notes).split("\n")), sep="\n")
     if outcome.is_inconclusive:
         return 2
     return 0 if outcome.ok else 1
@@ -200,6 +244,7 @@ def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> lis
     from gauntlet.harness.conformance import cases  # noqa: F401 - importing them registers them
     from gauntlet.harness.conformance.case import AREAS, PROFILES, REGISTRY
     from gauntlet.harness.conformance.probes import probes
+    from gauntlet.harness.conformance.sequences import numbered
 
     names = [each.name for each in REGISTRY.all()]
     for name in profile.accepted.keys() - names:
@@ -212,29 +257,72 @@ def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> lis
     for area in areas:
         if area not in AREAS:
             raise HarnessError(unknown("area", area, AREAS))
-    found = REGISTRY.select(areas or PROFILES[profile.api], globs)
+    found = REGISTRY.select(areas or PROFILES[profile.api], globs) + numbered.named_in(globs)
     if not found:
         raise HarnessError("no case has such a name; `gauntlet conformance --list` prints them all")
     return found if areas or globs else found + probes((*profile.traits, *profile.lacks))
 
 
-def _take_random_steps(targets: Sequence[str], steps: int, options: Options, as_json: bool) -> int:
+def _patch(since: str, target: str, against: str | None) -> Patch:
+    from gauntlet.harness.instrumented.build import Build
+    from gauntlet.harness.instrumented.patch import Patch
+
+    checkouts = [Build(word).checkout for word in TargetSpec.parse(target).etcds]
+    if against or len(checkouts) != 1 or checkouts[0] is None:
+        raise HarnessError(
+            "--since needs one target, a git checkout of etcd: --target etcd:/path/to/checkout"
+        )
+    return Patch.since(checkouts[0], since)
+
+
+def _unreached(patch: Patch | None, coverage: Coverage | None) -> list[str]:
+    return list(patch.report(coverage.profile)) if patch and coverage else []
+
+
+def _write(path: Path, text: str) -> None:
+    try:
+        path.write_text(text, encoding="utf-8")
+    except OSError as error:
+        raise HarnessError(f"{path} cannot be written: {error}") from error
+    say(f"wrote {path}")
+
+
+def _run_stages(options: Options, seconds: float, since: str, patch: Patch | None, json: Path | None) -> int:
+    from gauntlet.checkers.verdict import EXIT_CODES
+    from gauntlet.harness.cli.terminal.stages_result import stages_as_json, stages_as_text
+    from gauntlet.harness.conformance.stage_jobs import Setup
+    from gauntlet.harness.conformance.stages import Stages
+
+    if seconds == math.inf:
+        raise HarnessError("--for must be finite")
+    setup = Setup(options.seed, since, options.toxiproxy, options.serve_timeout)
+    stages = Stages(options.target, setup, seconds, patch, say)
+    stages.run()
+    if json != PRINTED:
+        print(*map(printable, redact(stages_as_text(stages, settings.notes())).split("\n")), sep="\n")
+    if json == PRINTED:
+        print(as_json_text(redact_json(stages_as_json(stages))))
+    elif json is not None:
+        _write(json, as_json_text(redact_json(stages_as_json(stages))))
+    return EXIT_CODES[stages.verdict]
+
+
+def _take_random_steps(search: Search, steps: int, seed: int, patch: Patch | None, as_json: bool) -> int:
     """0 when every response was as the model says, and the same on both targets if there are two."""
     from gauntlet.harness.conformance.arena import NotPossible
-    from gauntlet.harness.conformance.sequences.search import Search, run_random
+    from gauntlet.harness.conformance.sequences.search import run_random
     from gauntlet.harness.tools.tasks import run_until_interrupted
 
-    seed = options.seed
-    search = Search(targets, options.toxiproxy, across_releases=True, serve_timeout=options.serve_timeout)
     try:
         found = run_until_interrupted(run_random(search, steps, seed))
     except NotPossible as error:
         raise HarnessError(f"--random is not possible here: {error}") from error
+    text = redact("\n".join([found.text, *_unreached(patch, search.coverage)]))
     if as_json:
-        print_json({"same": found.same, "seed": seed, "text": redact(found.text)})
+        print_json({"same": found.same, "seed": seed, "text": text})
     else:
         settings.print_notes()
-        print(*map(printable, redact(found.text).split("\n")), sep="\n")
+        print(*map(printable, text.split("\n")), sep="\n")
     if found.proves_little:
         return 2
     return 0 if found.same else 1

@@ -10,5 +10,9 @@ from gauntlet.harness.cli import settings
 from gauntlet.harness.records.formats import OUTPUT_FORMAT
 
 
+def as_json_text(result: Mapping[str, Any]) -> str:
+    return json.dumps(OUTPUT_FORMAT.stamped({**result, "passed_over": settings.notes()}), indent=2)
+
+
 def print_json(result: Mapping[str, Any]) -> None:
-    print(json.dumps(OUTPUT_FORMAT.stamped({**result, "passed_over": settings.notes()}), indent=2))
+    print(as_json_text(result))

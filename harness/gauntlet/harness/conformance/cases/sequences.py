@@ -7,7 +7,7 @@ from functools import partial
 from gauntlet.harness.conformance.case import sequence
 from gauntlet.harness.conformance.sequences import draw
 
-for _name, _recovery in draw.RECOVERIES.items():
+for _name, _recovery in draw.NAMED.items():
     sequence(
         f"all_state_survives_{_name}",
         f"Every kind of change is kept when {_recovery.about}.",

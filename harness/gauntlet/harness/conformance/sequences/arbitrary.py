@@ -2,26 +2,15 @@
 
 from __future__ import annotations
 
-from random import Random
 from typing import Any, Final
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
-from gauntlet.harness.conformance.sequences.changes import KEYS, LEASES, LONG_TTL
-from gauntlet.harness.conformance.sequences.steps import (
-    COMPACTED,
-    LEARNER,
-    NOW,
-    VACANT,
-    Call,
-    Http,
-    Step,
-    call,
-)
+from gauntlet.harness.conformance.sequences.names import LONG_TTL, Names
+from gauntlet.harness.conformance.sequences.steps import Call, Http, Step, call
+from gauntlet.harness.faults.fault import ROOT
 from gauntlet.workloads.api import RPCS
 from gauntlet.workloads.client import PATHS
-from gauntlet.workloads.requests import Requests, World
-from gauntlet.workloads.workload import Swarm
 
 _LEFT_TO_OTHERS: Final = ("Lock/", "Election/", "Auth/AuthEnable", "Auth/AuthDisable", "Maintenance/Alarm")
 """These wait, or change what later requests may do. `changes` sends them with what has to follow."""
@@ -30,6 +19,7 @@ _WEIGHTS: Final = {
     for rpc, weight in {**RPCS, "Watch/Watch": 4.0}.items()
     if not rpc.startswith(_LEFT_TO_OTHERS)
 }
+_OTHER_USERS: Final = 0.3  # the share of the requests that are not root's
 _PAGES: Final = (
     *("/health", "/health?serializable=true", "/health?exclude=NOSPACE", "/version", "/livez", "/readyz"),
     *("/livez?verbose", "/readyz?verbose", "/readyz?exclude=nonsense&verbose", "/livez/serializable_read"),
@@ -45,35 +35,26 @@ _HEALTH_SERVICES: Final = ("", "etcdserverpb.KV", "etcdserverpb.Health", "nonsen
 
 
 class Arbitrary:
-    """`is_compared`: the responses of two targets are, which allows requests that the model does not know."""
+    """If the responses of two targets are compared, there are also requests that the model does not know."""
 
-    def __init__(self, random: Random, is_compared: bool) -> None:
-        self._random, self._is_compared = random, is_compared
-        world = World(
-            keys=list(KEYS[:4]),
-            revision=NOW,
-            compacted=COMPACTED,
-            leases=list(LEASES[:3]),
-            members=[LEARNER],
-            learners=[LEARNER],
-            vacant=VACANT,
-        )
-        self._requests = Requests(world, Swarm(random.randrange(2**31)), random)
+    def __init__(self, names: Names) -> None:
+        self._names, self._random, self._requests = names, names.random, names.requests
 
     def step(self) -> Step:
         random = self._random
-        if self._is_compared and random.random() < 0.1:
+        if self._names.is_compared and random.random() < 0.1:
             return self._unmodelled()
         (rpc,) = random.choices(list(_WEIGHTS), list(_WEIGHTS.values()))
         method = services[PATHS[rpc]]
         request = self._requests.fill(method.request())
         self._tame(request)
-        return Call(rpc, request, by_gateway=method.unary and random.random() < 0.2)
+        user = random.choice([*self._names.users, ""]) if random.random() < _OTHER_USERS else ROOT
+        return Call(rpc, request, user=user, by_gateway=method.unary and random.random() < 0.2)
 
     def _tame(self, request: Any) -> None:
         """Leaves out what would happen at a moment of the member's choosing."""
         if isinstance(request, pb.LeaseGrantRequest):
-            request.ID = request.ID or self._random.choice(LEASES[:3])
+            request.ID = request.ID or self._random.choice(self._requests.world.leases)
             if request.TTL < LONG_TTL:
                 request.TTL = LONG_TTL
         elif isinstance(request, pb.DowngradeRequest):

@@ -7,9 +7,10 @@ from collections.abc import Collection
 from contextlib import suppress
 from typing import Any, Final
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import ROLE_ALREADY_EXIST, USER_ALREADY_EXIST, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import services
+from gauntlet.harness.conformance.sequences.steps import Transport
 from gauntlet.harness.engine.connecting.clients import CONNECT_SECONDS
 from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.faults.fault import ROOT
@@ -22,16 +23,20 @@ _SCAN_SECONDS: Final = 60.0  # for a response that comes in pieces
 class Callers:
     """A user keeps a token until a member refuses it, so a request also tries what should have ended it."""
 
-    def __init__(self, live: LiveRun) -> None:
-        self._live = live
+    def __init__(self, live: LiveRun, transport: Transport | None) -> None:
+        self._live, self._transport = live, transport
         self._clients: dict[tuple[str, str, bool], Client] = {}  # by member, user, and use of the gateway
         self._streams: dict[Client, tuple[Stream, asyncio.Task[None]]] = {}  # of watches, with their readers
         self._passwords: dict[str, str] = {}
-        self._has_root = self._auth_is_on = False
+        self._auth_is_on = False
 
     async def connect(self, member: str) -> Client:
-        """Returns a new client, which is root while authentication is on."""
-        client = self._live.connect(member)
+        """Returns a new gRPC client, which is root while authentication is on."""
+        if self._transport is Transport.WIRE:
+            [client] = self._live.clients.lanes(member, 1)
+            self._live.load.adopt(client)
+        else:
+            client = self._live.connect(member)
         await self._live.clients.wait_for_connection(client, CONNECT_SECONDS)
         return client
 
@@ -49,6 +54,8 @@ class Callers:
         self, rpc: str, request: Any, member: str, user: str = ROOT, by_gateway: bool = False
     ) -> Any:
         """Returns the response, all pieces of one that is streamed, or None for a request on a watch."""
+        if self._transport is Transport.JSON and services[PATHS[rpc]].unary:
+            by_gateway = True
         client = await self._client(member, user, by_gateway)
         await self._log_in(client, user)
         try:
@@ -108,12 +115,8 @@ class Callers:
     async def switch_auth(self, on: bool, member: str) -> None:
         if on == self._auth_is_on:
             return
-        if not self._has_root:
-            await self.call("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT), member)
-            await self.call("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT), member)
-            await self.call("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT), member)
-            self._has_root = True
         if on:
+            await self._make_root(member)
             await self.call("Auth/AuthEnable", pb.AuthEnableRequest(), member)
         else:
             await self.call("Auth/AuthDisable", pb.AuthDisableRequest(), member)
@@ -122,6 +125,19 @@ class Callers:
         for (_, user, _), client in self._clients.items():
             if user != ROOT:
                 client.logout()
+
+    async def _make_root(self, member: str) -> None:
+        """It may exist from an earlier round, unless the fault `switch-auth` has deleted it since."""
+        for rpc, request in (
+            ("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT)),
+            ("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT)),
+            ("Auth/UserGrantRole", pb.AuthUserGrantRoleRequest(user=ROOT, role=ROOT)),
+        ):
+            try:
+                await self.call(rpc, request, member)
+            except RpcError as error:
+                if error not in (USER_ALREADY_EXIST, ROLE_ALREADY_EXIST):
+                    raise
 
     async def reconnect(self, members: Collection[str]) -> None:
         """Waits until the clients of restarted members have connections again. They keep their tokens."""

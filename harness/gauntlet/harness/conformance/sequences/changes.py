@@ -13,67 +13,32 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import IntEnum
-from itertools import count, cycle
-from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.conformance.sequences.names import LONG_TTL, SHORT_TTL, Names
 from gauntlet.harness.conformance.sequences.steps import (
     COMPACTED,
     LEARNER,
     NOW,
-    VACANT,
     AwaitExpiry,
     Call,
     Contend,
     Follow,
+    Observe,
+    Renew,
     Step,
     call,
     watch,
 )
-from gauntlet.workloads.client import compare, delete, get, put, txn
+from gauntlet.harness.faults.fault import ROOT
+from gauntlet.workloads.client import ALL, compare, delete, get, put, txn
 
-T = TypeVar("T")
-
-KEYS: Final = tuple(b"%c" % letter for letter in b"abcdefghij")
-LEASES: Final = tuple(range(101, 111))
-SHORT_LEASE: Final = 99
-USERS: Final = ("ann", "ben", "cy", "dee")
-ROLES: Final = ("r", "s", "t", "u", "v")
 PASSWORDS: Final = ("one", "two")
-LONG_TTL: Final = 3600  # seconds; no such lease expires in a sequence
-SHORT_TTL: Final = 2
 ALL_KEYS: Final = {"key": b"a", "range_end": b"z"}
+REMOVE_LEARNER: Final = call("Cluster/MemberRemove", ID=LEARNER)  # etcd takes only one
 _ALARMED: Final = (1, 2)  # IDs of no member: an alarm counts for the cluster, whoever it names
-
-
-class Names:
-    """Deals names from the pools. Each comes again only after all others of its pool."""
-
-    def __init__(self, random: Random) -> None:
-        self.random = random
-        self._values = count(1)
-        self._addresses = cycle(VACANT)
-        self.shuffle()
-
-    def shuffle(self) -> None:
-        self.key = self._dealer(KEYS)
-        self.lease = self._dealer(LEASES)
-        self.user = self._dealer(USERS)
-        self.role = self._dealer(ROLES)
-
-    def _dealer(self, pool: Sequence[T]) -> Callable[[], T]:
-        return cycle(self.random.sample(pool, len(pool))).__next__
-
-    def value(self) -> bytes:
-        """Returns one that no other request writes."""
-        return b"%d" % next(self._values)
-
-    def unused_lease(self) -> int:
-        """Returns an ID that no other lease has had. The check `lock` knows a contender by it."""
-        return 1000 + next(self._values)
-
-    def urls(self) -> list[str]:
-        return [f"http://{next(self._addresses)}"]
+_RENEWED_TTL: Final = 4  # seconds
 
 
 class Turn(IntEnum):
@@ -125,10 +90,17 @@ def _span(key: bytes) -> dict[str, bytes]:
     return {"key": key, "range_end": key + b"0"}
 
 
+def _read_with_options(names: Names, key: bytes) -> Any:
+    read = names.requests.fill(pb.RangeRequest())
+    read.key, read.range_end = key, key + b"0"
+    return read
+
+
 def _of_key(names: Names, key: bytes, prepare: Sequence[Step], make: Sequence[Step]) -> Change:
     """The write at the end shows the version and the create revision that the member continues from."""
     past = call("KV/Range", **_span(key), revision=NOW - names.random.randrange(1, 12))
     probe = [call("KV/Range", **_span(key)), call("KV/Range", **_span(key), count_only=True), past]
+    probe.append(Call("KV/Range", _read_with_options(names, key)))
     return Change(prepare, make, probe, [_put(names, key, prev_kv=True), call("KV/Range", key=key)])
 
 
@@ -191,7 +163,7 @@ def _of_leases(leases: Sequence[int], key: bytes, prepare: Sequence[Step], make:
 @_changes("leases")
 def grant_lease(names: Names) -> Change:
     lease = names.lease()
-    return _of_leases([lease], names.key(), [_revoke(lease)], [_grant(lease)])
+    return _of_leases([lease], names.key(), [_revoke(lease)], [_grant(lease, names.long_ttl())])
 
 
 @_changes("leases")
@@ -254,9 +226,16 @@ def grant_lease_again(names: Names) -> Change:
 
 @_changes("expiry")
 def let_lease_expire(names: Names) -> Change:
-    key = names.key()
-    make = [_grant(SHORT_LEASE, SHORT_TTL), _put(names, key, lease=SHORT_LEASE)]
-    return Change(make=make, use=[AwaitExpiry(SHORT_LEASE), call("KV/Range", key=key)])
+    lease, key = names.unused_lease(), names.key()
+    make = [_grant(lease, SHORT_TTL), _put(names, key, lease=lease)]
+    return Change(make=make, use=[AwaitExpiry(lease), call("KV/Range", key=key)])
+
+
+@_changes("expiry")
+def keep_short_lease_alive(names: Names) -> Change:
+    lease, key = names.unused_lease(), names.key()
+    grant = _grant(lease, LONG_TTL if names.is_compared else _RENEWED_TTL)
+    return _of_leases([lease], key, [grant, Renew(lease)], [_put(names, key, lease=lease)])
 
 
 # Locks and elections.
@@ -265,11 +244,12 @@ def let_lease_expire(names: Names) -> Change:
 def _of_contenders(names: Names, name: str, take: Any, give_up: Callable[[int], Step]) -> Change:
     """The first of two contenders gives up, and the second has its turn."""
     first, second = names.unused_lease(), names.unused_lease()
-    prepare = [_grant(first), _grant(second)]
+    prepare: list[Step] = [_grant(first), _grant(second)]
     make: list[Step] = [Contend(take, name, first), Contend(take, name, second), give_up(first)]
     queue = call("KV/Range", key=f"{name}/".encode(), range_end=f"{name}0".encode())
     probe, use = [queue], [_revoke(second), queue]
     if take == "campaign":
+        prepare.append(Observe(name))
         make.append(Contend("proclaim", name, second))
         probe.append(call("Election/Leader", name=name.encode()))
         return Change(prepare, make, probe, [Contend("proclaim", name, second), *probe, *use])
@@ -354,6 +334,15 @@ def compact_in_the_past(names: Names) -> Change:
     return _of_compaction(names, [], NOW - names.random.randrange(1, 10))
 
 
+# Backups, which change nothing that a client can see, but make the member commit its database.
+
+
+@_changes("backups")
+def take_backup(names: Names) -> Change:
+    key = names.key()
+    return replace(_of_key(names, key, [], [_put(names, key), call("Maintenance/Snapshot")]), turn=Turn.EARLY)
+
+
 # Members.
 
 
@@ -362,8 +351,8 @@ def _add_learner(names: Names) -> Call:
 
 
 def _of_members(prepare: Sequence[Step], make: Sequence[Step]) -> Change:
-    remove, listing = call("Cluster/MemberRemove", ID=LEARNER), call("Cluster/MemberList", linearizable=True)
-    return Change(prepare, make, [listing], [remove, listing])
+    listing = call("Cluster/MemberList", linearizable=True)
+    return Change([REMOVE_LEARNER, *prepare], make, [listing], [REMOVE_LEARNER, listing])
 
 
 @_changes("members")
@@ -380,24 +369,26 @@ def update_learner(names: Names) -> Change:
 
 @_changes("members")
 def remove_learner(names: Names) -> Change:
-    return _of_members([_add_learner(names)], [call("Cluster/MemberRemove", ID=LEARNER)])
+    return _of_members([_add_learner(names)], [REMOVE_LEARNER])
 
 
 @_changes("members")
 def replace_learner(names: Names) -> Change:
-    return _of_members([_add_learner(names)], [call("Cluster/MemberRemove", ID=LEARNER), _add_learner(names)])
+    return _of_members([_add_learner(names)], [REMOVE_LEARNER, _add_learner(names)])
 
 
 # Users and roles.
 
 
 class _Rights:
-    """A new user with a new role, which permits one key or the keys below it too."""
+    """A new user with a new role, which permits one key, the keys below it too, or all from it on."""
 
     def __init__(self, names: Names) -> None:
         self._names = names
         self.user, self.role, self.key = names.user(), names.role(), names.key()
-        self.keys = names.random.choice(({"key": self.key}, _span(self.key)))
+        self.keys = names.random.choice(
+            ({"key": self.key}, _span(self.key), _span(self.key), {"key": self.key, "range_end": ALL})
+        )
         self.delete_user = call("Auth/UserDelete", name=self.user)
         self.delete_role = call("Auth/RoleDelete", role=self.role)
         self.add_user = call("Auth/UserAdd", name=self.user, password=PASSWORDS[0])
@@ -425,7 +416,7 @@ class _Rights:
     def _use(self) -> Iterator[Step]:
         """Some of the ways to touch a key, at it and just beyond what is permitted."""
         user, random = self.user, self._names.random
-        wider = {"key": self.key, "range_end": self.key + b"1"}
+        wider = {"key": self.key, "range_end": random.choice((self.key + b"1", ALL))}
         for keys in (self.keys, random.choice((wider, {"key": self.key + b"0"}))):
             key, end = keys["key"], keys.get("range_end", b"")
             operations = [get(key, end), put(key), put(key, prev_kv=True), delete(key, end, prev_kv=True)]
@@ -433,6 +424,7 @@ class _Rights:
                 call("KV/Range", user, **keys, serializable=True),
                 call("KV/Put", user, key=key, value=self._names.value(), prev_kv=random.random() < 0.5),
                 call("KV/DeleteRange", user, **keys, prev_kv=random.random() < 0.5),
+                call("KV/RangeStream", user, **keys),
                 call("KV/Txn", user, compare=[compare(key, "version", ">", 0, end)]),
                 call("KV/Txn", user, failure=[random.choice(operations)]),
                 call("KV/Txn", user, failure=[txn(failure=[random.choice(operations)])]),
@@ -445,6 +437,25 @@ class _Rights:
 def add_user(names: Names) -> Change:
     rights = _Rights(names)
     return rights.change([], rights.all)
+
+
+@_changes("users")
+def add_user_without_password(names: Names) -> Change:
+    """Nobody can log in as it, also after it was given a password."""
+    rights = _Rights(names)
+    add = call("Auth/UserAdd", name=rights.user, options={"no_password": True})
+    password = call("Auth/UserChangePassword", name=rights.user, password=PASSWORDS[1])
+    return rights.change([rights.add_role, rights.permit], [add, rights.grant_role, password])
+
+
+@_changes("users")
+def grant_or_revoke_role_root(names: Names) -> Change:
+    rights = _Rights(names)
+    grant = call("Auth/UserGrantRole", user=rights.user, role=ROOT)
+    revoke = call("Auth/UserRevokeRole", name=rights.user, role=ROOT)
+    if names.random.random() < 0.5:
+        return rights.change(rights.all, [grant])
+    return rights.change([*rights.all, grant], [revoke])
 
 
 @_changes("users")
@@ -537,7 +548,7 @@ def _alarm(action: str, member: int) -> Call:
 def _of_alarms(names: Names, prepare: Sequence[Step], make: Sequence[Step]) -> Change:
     """NOSPACE refuses what needs space, and nothing else. The list comes last: it goes through the log, and
     can make a member look at its alarms again."""
-    key, lease = b"under-alarm", LEASES[-1] + 1
+    key, lease = b"under-alarm", names.unused_lease()
     probe = [
         _put(names, key),
         call("KV/Txn", success=[put(key, names.value())]),

@@ -9,27 +9,32 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from itertools import count
+from itertools import count, cycle
 from random import Random
 from typing import Final
 
 from gauntlet.harness.conformance.sequences import large, options
+from gauntlet.harness.conformance.sequences.abilities import Abilities
 from gauntlet.harness.conformance.sequences.arbitrary import Arbitrary
-from gauntlet.harness.conformance.sequences.changes import CHANGES, Change, Changes, Names
+from gauntlet.harness.conformance.sequences.changes import CHANGES, Change, Changes
+from gauntlet.harness.conformance.sequences.names import Names
+from gauntlet.harness.conformance.sequences.pairs import ROUNDS, Pairs
+from gauntlet.harness.conformance.sequences.recoveries import COMMIT_SECONDS, Recoveries, Recovery, crash
 from gauntlet.harness.conformance.sequences.steps import (
     FIRST,
     NOW,
     Audit,
     AwaitExpiry,
     AwaitSpace,
+    Begin,
     Call,
     Contend,
+    End,
     Entry,
     Follow,
     Lead,
-    Leave,
-    Restart,
-    Return,
+    Observe,
+    Renew,
     Script,
     Send,
     Step,
@@ -38,11 +43,13 @@ from gauntlet.harness.conformance.sequences.steps import (
     call,
 )
 from gauntlet.harness.faults.fault import ROOT
+from gauntlet.harness.hunt.draw import VERIFY, drawn_flags
+from gauntlet.workloads.registry import BUILT_IN
+from gauntlet.workloads.workload import Swarm
 
-ROUNDS: Final = 4
 MEMBERS: Final = ("m1", "m2", "m3")
-_ARBITRARY_STEPS: Final = 60  # before each round that has any
-_COMMIT_SECONDS: Final = 0.15  # etcd commits its database ten times a second
+_SIZES: Final = {1: 7.0, 3: 12.0, 5: 1.0}  # how often a cluster has each; five members cost the most
+_ARBITRARY_STEPS: Final = 40  # before each round that has any
 _FLAGS: Final = ("--bcrypt-cost=4", "--strict-reconfig-check=false")
 _QUICK_ELECTIONS: Final = ("--heartbeat-interval=20", "--election-timeout=200")  # one voter has no rivals
 _SHORT_LOG: Final = ("--snapshot-count=10",)
@@ -51,107 +58,24 @@ _MANY_COMMITS: Final = ("--backend-batch-limit=1",)
 _SLOW_ELECTIONS: Final = ("--election-timeout=2000",)  # so long a follower that is cut off trusts its leader
 _RESPONSE_SECONDS: Final = 2.0  # for a member that is cut off; an earlier election would excuse its responses
 _CRASHES: Final = 12  # each of four kinds after each of three preparations
+_BETWEEN_OTHERS: Final = 7  # sequences of states, for each of another sort
+_SIMULATED_ETCD: Final = "simulated:etcd:3.7.4"  # every release can undergo the same there
 _WRITE: Final = call("KV/Put", key=b"last")
 
 
-@dataclass(frozen=True, slots=True)
-class Interlude:
-    """What `member` goes through in one round: `before` the changes are made, and in `stages` after them.
-    Its state is probed after each stage."""
-
-    stages: Sequence[Sequence[Step]]
-    member: str = FIRST
-    before: Sequence[Step] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class Recovery:
-    """One way in which a member has to get its state back. `interlude` gets the number of the round."""
-
-    about: str
-    interlude: Callable[[int], Interlude]
-    nodes: int = 1
-    flags: tuple[str, ...] = ()
-
-
-def _crash_before_a_commit(_round: int) -> Interlude:
-    return Interlude([[Restart("kill")]])
-
-
-def _crash_after_a_commit(_round: int) -> Interlude:
-    return Interlude([[Wait(_COMMIT_SECONDS), Restart("kill")]])
-
-
-def _loss_of_power(round: int) -> Interlude:
-    return Interlude([[Restart("power", under_load=round % 2 == 1)]])
-
-
-def _maintenance(round: int) -> Interlude:
-    """Each comes while the last write is not committed to the database."""
-    maintenance = [_WRITE, call("Maintenance/Snapshot"), _WRITE, call("Maintenance/Defragment")]
-    return Interlude([maintenance, [Restart("kill" if round else "restart")]])
-
-
-def _snapshot(round: int) -> Interlude:
-    """The member leads afterwards, because only a leader responds about leases. A sender is restarted before
-    its next turn: for 30 s it would keep its log, and send no second snapshot."""
-    sender, member = MEMBERS[round % 3], MEMBERS[(round + 1) % 3]
-    before: list[Step] = [Restart("kill", (sender,))] if round >= 3 else []
-    before += [Lead(sender), Leave("isolate", member)]
-    return Interlude([[Return(by_snapshot=True)], [Lead(member)]], member, before)
-
-
-def _snapshot_and_crash(round: int) -> Interlude:
-    """It is down during the changes, and crashes again after the snapshot. That restart lets it send the next
-    one."""
-    sender, member = MEMBERS[round % 3], MEMBERS[(round + 1) % 3]
-    before: list[Step] = [Lead(sender), Leave("kill", member)]
-    crash = Restart("kill", (member,), under_load=True)
-    return Interlude([[Return(by_snapshot=True), crash, Lead(member)]], member, before)
-
-
-def _new_leader(round: int) -> Interlude:
-    old, new = MEMBERS[round % 3], MEMBERS[(round + 1) % 3]
-    ways = (
-        Interlude([[Lead(new)]], new, [Lead(old)]),
-        Interlude([[Return(by_snapshot=False), Lead(new)]], new, [Lead(old), Leave("kill", new)]),
-        Interlude([[Restart("power", MEMBERS, under_load=True), Lead(new)]], new, [Lead(old)]),
-        Interlude([[Restart("kill", (old,)), Lead(new)]], new, [Lead(old)]),
-    )
-    return ways[round]
-
-
-RECOVERIES: Final = {
-    "a_snapshot": Recovery("a running member installs a snapshot", _snapshot, 3, _SHORT_LOG),
-    "a_snapshot_and_a_crash": Recovery(
-        "a member installs a snapshot and crashes", _snapshot_and_crash, 3, (*_SHORT_LOG, *_MANY_COMMITS)
-    ),
-    "a_new_leader": Recovery("another member takes the lead", _new_leader, 3),
-    "a_crash_before_a_commit": Recovery(
-        "a member applies its log again", _crash_before_a_commit, flags=_RARE_COMMITS
-    ),
-    "a_crash_after_a_commit": Recovery(
-        "a member reads its database", _crash_after_a_commit, flags=_SHORT_LOG
-    ),
-    "a_loss_of_power": Recovery("a member loses what it has not synced", _loss_of_power),
-    "maintenance": Recovery(
-        "a member sends a backup, defragments and restarts", _maintenance, flags=_RARE_COMMITS
-    ),
-}
-
-
 class _Builder:
-    """Collects the entries of a sequence.
+    """Collects the entries of a sequence for a cluster of so many members."""
 
-    `is_compared`: two targets get it, so nothing may happen at a moment of a member's choosing.
-    """
-
-    def __init__(self, seed: int, name: str, is_compared: bool) -> None:
+    def __init__(self, seed: int, name: str, abilities: Abilities, nodes: int = 1) -> None:
         self.random = Random(f"{seed}:{name}")
-        self.is_compared = is_compared
+        self.abilities, self.nodes = abilities, nodes
+        self.names = Names(self.random, abilities.is_compared)
+        self.recoveries = Recoveries(self.random, nodes, abilities)
         self.round = 0
         self._seed = self.random.randrange(2**31)
         self._entries: list[Entry] = []
+        self._changes: dict[int, list[str]] = {}
+        self._omissions: dict[str, None] = {}
         self._parts = count()
 
     def new_part(self) -> int:
@@ -161,9 +85,9 @@ class _Builder:
         """`part`: a new one by default. `member` gets the requests, if one is given."""
         part = self.new_part() if part is None else part
         for step in steps:
-            if member and isinstance(step, Call | Follow | Contend | AwaitExpiry):
+            if member and isinstance(step, Call | Follow | Renew | Observe | Contend | AwaitExpiry):
                 self._entries.append(Entry(replace(step, member=member), self.round, part))
-            elif self.is_compared and isinstance(step, Restart):
+            elif self.names.is_compared and isinstance(step, Begin):
                 self._entries.append(Entry(replace(step, under_load=False), self.round, part))
             else:
                 self._entries.append(Entry(step, self.round, part))
@@ -172,9 +96,96 @@ class _Builder:
         for steps in parts:
             self.add(steps)
 
-    def script(self, nodes: int = 1, flags: tuple[str, ...] = ()) -> Script:
-        elections = _QUICK_ELECTIONS if nodes == 1 else ()
-        return Script(self._entries, self._seed, nodes, (*_FLAGS, *elections, *flags))
+    def changes(self, chosen: Sequence[Changes]) -> list[tuple[int, Change]]:
+        """Draws these changes for the current round. Returns each with its part."""
+        self.names.shuffle()
+        self._changes[self.round] = [change.__name__ for change in chosen]
+        return [(self.new_part(), change(self.names)) for change in chosen]
+
+    def cut_power(self, members: Sequence[str], under_load: bool) -> list[Step]:
+        """Of a real process only the writes during the fault can be lost, and tracing those takes seconds.
+        So unless it is a single member under load, it is only killed."""
+        is_worth_tracing = self.abilities.virtual_time or (under_load and self.nodes == 1)
+        if why := self.abilities.excluded.get("power"):
+            self._omissions[f"members were only killed, because {why}"] = None
+        elif is_worth_tracing:
+            return crash("power", members, self.random, under_load, again=self.abilities.virtual_time)
+        elif under_load:
+            self._omissions["members were only killed; a simulated target also cuts their power"] = None
+        return crash("kill", members, self.random, under_load)
+
+    def script(self, flags: tuple[str, ...] = ()) -> Script:
+        elections = _QUICK_ELECTIONS if self.nodes == 1 and not self.abilities.virtual_time else ()
+        return Script(
+            self._entries,
+            self._seed,
+            self.nodes,
+            (*_FLAGS, *elections, *flags),
+            changes=self._changes,
+            omissions=tuple(self._omissions),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class NamedRecovery:
+    """A way to recover that has a case of its own, in which it meets every change."""
+
+    about: str
+    draw: Callable[[_Builder], Recovery]
+    nodes: int = 1
+    flags: tuple[str, ...] = ()
+
+
+def _crash(builder: _Builder, *before: Step) -> Recovery:
+    return Recovery([[*before, *crash("kill", [FIRST], builder.random)]])
+
+
+def _loss_of_power(builder: _Builder) -> Recovery:
+    return Recovery([builder.cut_power([FIRST], under_load=builder.round % 2 == 1)])
+
+
+def _maintenance(builder: _Builder) -> Recovery:
+    """Each comes while the last write is not committed to the database."""
+    maintenance = [_WRITE, call("Maintenance/Snapshot"), _WRITE, call("Maintenance/Defragment")]
+    return Recovery([maintenance, crash("kill" if builder.round else "restart", [FIRST], builder.random)])
+
+
+def _new_leader(builder: _Builder) -> Recovery:
+    old, new = builder.random.sample(MEMBERS, 2)
+    steps: list[Step] = []
+    before: list[Step] = []
+    if builder.round == 1:
+        before, steps = [Begin("kill", {"members": [new]})], [End("kill")]
+    elif builder.round == 2:
+        steps = builder.cut_power(MEMBERS, under_load=True)
+    elif builder.round == 3:
+        steps = crash("kill", [old], builder.random)
+    return Recovery([[*steps, Lead(new)]], new, [Lead(old)], before)
+
+
+NAMED: Final = {
+    "a_snapshot": NamedRecovery(
+        "a running member installs a snapshot",
+        lambda builder: builder.recoveries.by_snapshot("isolate"),
+        3,
+        _SHORT_LOG,
+    ),
+    "a_snapshot_and_a_crash": NamedRecovery(
+        "a member installs a snapshot and crashes",
+        lambda builder: builder.recoveries.by_snapshot("kill", then="kill"),
+        3,
+        (*_SHORT_LOG, *_MANY_COMMITS),
+    ),
+    "a_new_leader": NamedRecovery("another member takes the lead", _new_leader, 3),
+    "a_crash_before_a_commit": NamedRecovery("a member applies its log again", _crash, flags=_RARE_COMMITS),
+    "a_crash_after_a_commit": NamedRecovery(
+        "a member reads its database", lambda builder: _crash(builder, Wait(COMMIT_SECONDS)), flags=_SHORT_LOG
+    ),
+    "a_loss_of_power": NamedRecovery("a member loses what it has not synced", _loss_of_power),
+    "maintenance": NamedRecovery(
+        "a member sends a backup, defragments and restarts", _maintenance, flags=_RARE_COMMITS
+    ),
+}
 
 
 def _deal(random: Random) -> list[list[Changes]]:
@@ -186,22 +197,29 @@ def _deal(random: Random) -> list[list[Changes]]:
     return rounds
 
 
-def _round(
-    builder: _Builder, changes: Sequence[Change], interlude: Interlude, auth: tuple[bool, bool]
-) -> None:
-    """`auth`: whether authentication is on before the changes, and after them."""
-    member, parts = interlude.member, [(builder.new_part(), change) for change in changes]
+def _rounds(builder: _Builder, with_arbitrary: bool) -> Iterator[tuple[bool, bool]]:
+    """Begins each round. Yields whether authentication is on before its changes, and after them."""
+    arbitrary = Arbitrary(builder.names)
+    switches = builder.random.sample([(True, True), (True, True), (False, True), (True, False)], ROUNDS)
+    for builder.round, auth in enumerate(switches):
+        if with_arbitrary:
+            builder.add_parts([arbitrary.step()] for _ in range(_ARBITRARY_STEPS))
+        yield auth
+
+
+def _round(builder: _Builder, chosen: Sequence[Changes], recovery: Recovery, auth: tuple[bool, bool]) -> None:
+    member, parts = recovery.member, builder.changes(chosen)
     builder.add([SwitchAuth(auth[0])])
-    builder.add(step for step in interlude.before if not isinstance(step, Leave))
+    builder.add(recovery.first)
     for part, change in parts:
         builder.add([*change.prepare, *change.probe], part, member)
-    builder.add(step for step in interlude.before if isinstance(step, Leave))
+    builder.add(recovery.before)
     for part, change in sorted(parts, key=lambda entry: entry[1].turn):
-        waits = [step for step in change.use if isinstance(step, AwaitExpiry) and builder.is_compared]
+        waits = [step for step in change.use if isinstance(step, AwaitExpiry) and builder.names.is_compared]
         builder.add([*change.make, *waits, *change.probe], part, member)
     builder.add([SwitchAuth(auth[1])])
-    for stage in interlude.stages:
-        builder.add_parts([step] for step in stage)
+    for stage in recovery.stages:
+        builder.add(stage)
         for part, change in parts:
             builder.add(change.probe, part, member)
     builder.add([Audit(member)])
@@ -210,63 +228,87 @@ def _round(
         builder.add(change.use, part, member)
 
 
-def _all_rounds(builder: _Builder, interlude: Callable[[int], Interlude], with_arbitrary: bool) -> None:
-    random = builder.random
-    names, arbitrary = Names(random), Arbitrary(random, builder.is_compared)
-    switches = random.sample([(True, True), (True, True), (False, True), (True, False)], ROUNDS)
-    for builder.round, dealt in enumerate(_deal(random)):
-        names.shuffle()
-        if with_arbitrary:
-            builder.add_parts([arbitrary.step()] for _ in range(_ARBITRARY_STEPS))
-        _round(
-            builder, [change(names) for change in dealt], interlude(builder.round), switches[builder.round]
-        )
+def states(name: str, seed: int, abilities: Abilities) -> Script:
+    """Every change, crossed with the recovery of this name."""
+    named = NAMED[name]
+    builder = _Builder(seed, name, abilities, named.nodes)
+    for dealt, auth in zip(_deal(builder.random), _rounds(builder, with_arbitrary=False), strict=True):
+        _round(builder, dealt, named.draw(builder), auth)
+    return builder.script(named.flags)
 
 
-def states(name: str, seed: int, is_compared: bool = False, with_arbitrary: bool = False) -> Script:
-    """Every change, crossed with the recovery of this name. `with_arbitrary`: any requests come between."""
-    builder, recovery = _Builder(seed, name, is_compared), RECOVERIES[name]
-    _all_rounds(builder, recovery.interlude, with_arbitrary)
-    return builder.script(recovery.nodes, recovery.flags)
+def any_recoveries(seed: int, abilities: Abilities, pairs: Pairs, preferred: Sequence[str] = ()) -> Script:
+    """Rounds whose faults and changes have met least so far, on a cluster that is drawn too.
+
+    If there are `preferred` faults, each round has one of them.
+    """
+    random = Random(f"{seed}:cluster")
+    sizes = [size for size, faults in abilities.faults.items() if faults]
+    [nodes] = random.choices(sizes, [_SIZES[size] for size in sizes])
+    builder, possible = _Builder(seed, "any", abilities, nodes), abilities.faults[nodes]
+    for auth in _rounds(builder, with_arbitrary=True):
+        faults = [pairs.fault([name for name in possible if name in preferred] or possible)]
+        if random.random() < 0.5:
+            faults.insert(random.randrange(2), pairs.fault(possible))
+        chosen = pairs.changes(faults)
+        if not any(change in CHANGES["watches"] for change in chosen):  # streams are open across every fault
+            chosen.insert(0, random.choice(CHANGES["watches"]))
+        _round(builder, chosen, builder.recoveries.draw(faults), auth)
+    script = builder.script(random.choice(((), _SHORT_LOG, _RARE_COMMITS)))
+    return _on_any_cluster(replace(script, faults_are_drawn=True), abilities)
 
 
-def pairs_of_options(seed: int, is_compared: bool = False) -> Script:
-    builder = _Builder(seed, "options", is_compared)
-    builder.add(options.store())
+def _on_any_cluster(script: Script, abilities: Abilities) -> Script:
+    """Draws the transport, and further settings: those of hunts, and those that workloads ask for."""
+    random = Random(f"{script.seed}:settings")
+    transport = random.choice(abilities.transports)
+    if abilities.is_compared:  # many settings make a member act at moments of its own choosing
+        return replace(script, transport=transport)
+    of_workloads = {flag for kind in BUILT_IN if not kind.stress for flag in kind.flags(Swarm(script.seed))}
+    settings = [*([flag] for flag in sorted(of_workloads)), *abilities.settings()]
+    flags = drawn_flags(random, settings, script.nodes, script.flags)
+    env = (VERIFY,) if abilities.takes_env and random.random() < 0.5 else ()
+    return replace(script, transport=transport, flags=(*script.flags, *flags), env=env)
+
+
+def pairs_of_options(seed: int, abilities: Abilities) -> Script:
+    builder = _Builder(seed, "options", abilities)
+    builder.add(options.store(builder.names))
     for parts in (options.comparisons, options.reads, options.writes, options.watches):
-        builder.add_parts(parts(builder.random))
+        builder.add_parts(parts(builder.names))
     return builder.script()
 
 
-def large_store(seed: int, is_compared: bool = False) -> Script:
-    builder = _Builder(seed, "large", is_compared)
-    builder.add_parts(large.fill(builder.random))
-    builder.add_parts([[call("Maintenance/Defragment")], [Restart("kill")], [call("Maintenance/Snapshot")]])
-    builder.add_parts([large.read(), large.stream(), large.crowd(), *large.discard()])
-    builder.add_parts([[Restart("kill")], [AwaitSpace()], [Audit()]])
+def large_store(seed: int, abilities: Abilities) -> Script:
+    builder = _Builder(seed, "large", abilities)
+    lease, kill = builder.names.lease(), crash("kill", [FIRST], builder.random)
+    builder.add_parts(large.fill(builder.random, lease))
+    builder.add_parts([[call("Maintenance/Defragment")], kill, [call("Maintenance/Snapshot")]])
+    builder.add_parts([large.read(lease), large.stream(), large.crowd(), *large.discard(lease)])
+    builder.add_parts([kill, [AwaitSpace()], [Audit()]])
     return builder.script()
 
 
-def without_a_quorum(seed: int, is_compared: bool = False) -> Script:
+def without_a_quorum(seed: int, abilities: Abilities) -> Script:
     """A follower, and then the leader, is asked about changes from which it is cut off."""
-    builder = _Builder(seed, "quorum", is_compared)
-    random, names = builder.random, Names(builder.random)
+    builder = _Builder(seed, "quorum", abilities, len(MEMBERS))
+    random, names = builder.random, builder.names
     kinds = ("keys", "leases", "leases", "members", "users")
     for builder.round, as_leader in enumerate((False, True)):
         member, other = random.sample(MEMBERS, 2)
-        changes = [Change(make=[_WRITE], probe=list(options.ways_to_read(b"last")))]
+        changes = [Change(make=[_WRITE], probe=list(options.ways_to_read(b"last", names)))]
         changes += [random.choice(CHANGES[kind])(names) for kind in kinds]
         parts = [(builder.new_part(), change) for change in changes]
         builder.add([Lead(member if as_leader else other)])
         for part, change in parts:
             builder.add(change.prepare, part, member)
-        builder.add([Leave("isolate", member, as_leader), Lead(other)])
+        builder.add([Begin("isolate", {"members": [member]}), Lead(other)])
         for part, change in parts:
             # The others also use the state up, so what the member remembers of it is certainly outdated.
             builder.add([*change.make, *change.use], part, other)
             builder.add(_sent_to(member, [*change.probe, *change.use]), part)
-        builder.add([Wait(_RESPONSE_SECONDS), Return(by_snapshot=False), Audit(member)])
-    return builder.script(len(MEMBERS), _SLOW_ELECTIONS)
+        builder.add([Wait(_RESPONSE_SECONDS), End("isolate"), Audit(member)])
+    return builder.script(_SLOW_ELECTIONS)
 
 
 def _sent_to(member: str, steps: Iterable[Step]) -> Iterator[Send]:
@@ -276,10 +318,10 @@ def _sent_to(member: str, steps: Iterable[Step]) -> Iterator[Send]:
             yield Send(replace(step, member=member))
 
 
-def crashes_during_writes(seed: int, _is_compared: bool = False) -> Script:
+def crashes_during_writes(seed: int, abilities: Abilities) -> Script:
     """A follower, the leader and all members lose their power in turn, while a client writes. Before that,
     the member may have rewritten its database. A comparison gets the same writes."""
-    builder = _Builder(seed, "crashes", is_compared=False)
+    builder = _Builder(seed, "crashes", replace(abilities, is_compared=False), len(MEMBERS))
     rewrites: Sequence[list[Step]] = (
         [],
         [call("Maintenance/Defragment")],
@@ -288,32 +330,48 @@ def crashes_during_writes(seed: int, _is_compared: bool = False) -> Script:
     for builder.round in range(_CRASHES):
         member, other = builder.random.sample(MEMBERS, 2)
         builder.add(rewrites[builder.round % len(rewrites)], member=member)
-        follower: list[Step] = [Lead(other), Restart("power", (member,), under_load=True)]
-        leader: list[Step] = [Lead(member), Restart("power", (member,), under_load=True)]
-        everybody: list[Step] = [Restart("power", MEMBERS, under_load=True)]
-        builder.add((follower, leader, follower, everybody)[builder.round % 4])
+        if leader := (other, member, other, "")[builder.round % 4]:
+            builder.add([Lead(leader), *builder.cut_power([member], under_load=True)])
+        else:
+            builder.add(builder.cut_power(MEMBERS, under_load=True))
         builder.add([call("KV/Range", key=b"load/", range_end=b"load0", keys_only=True)], member=member)
     builder.add([Audit()])
-    return replace(builder.script(len(MEMBERS)), aims_crashes=True)
+    return replace(builder.script(), aims_crashes=True)
 
 
-def requests_alone(seed: int, is_compared: bool) -> Script:
+def requests_alone(seed: int, abilities: Abilities) -> Script:
     """Every change among arbitrary requests, for a member that gets neither flags nor faults."""
-    builder = _Builder(seed, "requests", is_compared)
-    _all_rounds(builder, lambda _round: Interlude([]), with_arbitrary=True)
+    builder = _Builder(seed, "requests", abilities)
+    for dealt, auth in zip(_deal(builder.random), _rounds(builder, with_arbitrary=True), strict=True):
+        _round(builder, dealt, Recovery([]), auth)
     return replace(builder.script(), flags=())
 
 
-def endless(seed: int, is_compared: bool, with_recoveries: bool = True) -> Iterator[Script]:
-    """Yields sequences of every sort in turn, each from a seed of its own."""
+def without_recoveries(seed: int, abilities: Abilities) -> Iterator[Script]:
+    """Yields sequences for a target that takes neither flags nor faults."""
     random = Random(seed)
-    while not with_recoveries:
-        yield requests_alone(random.randrange(2**31), is_compared)
-        yield replace(pairs_of_options(random.randrange(2**31), is_compared), flags=())
     while True:
-        for name in random.sample(list(RECOVERIES), len(RECOVERIES)):
-            yield states(name, random.randrange(2**31), is_compared, with_arbitrary=True)
-        yield pairs_of_options(random.randrange(2**31), is_compared)
-        yield large_store(random.randrange(2**31), is_compared)
-        yield without_a_quorum(random.randrange(2**31), is_compared)
-        yield crashes_during_writes(random.randrange(2**31), is_compared)
+        yield requests_alone(random.randrange(2**31), abilities)
+        yield replace(pairs_of_options(random.randrange(2**31), abilities), flags=())
+
+
+def endless(seed: int, abilities: Abilities) -> Iterator[Script]:
+    """Yields sequences of every sort, each from a seed of its own. Most have drawn recoveries."""
+    random = Random(seed)
+    pairs = Pairs(random)
+    for other in cycle((pairs_of_options, crashes_during_writes, without_a_quorum, large_store)):
+        for _ in range(_BETWEEN_OTHERS):
+            yield any_recoveries(random.randrange(2**31), abilities, pairs)
+        yield _on_any_cluster(other(random.randrange(2**31), abilities), abilities)
+
+
+def beyond_the_simulator(seed: int, abilities: Abilities) -> Iterator[Script]:
+    """Yields sequences for real processes. Each has a transport that the simulator lacks, and each of its
+    rounds has such a fault."""
+    random, simulated = Random(seed), Abilities.of([_SIMULATED_ETCD])
+    pairs = Pairs(random)
+    only_real = [name for name in abilities.all_faults if name not in simulated.all_faults]
+    transports = [transport for transport in abilities.transports if transport not in simulated.transports]
+    abilities = replace(abilities, transports=transports or abilities.transports)
+    while True:
+        yield any_recoveries(random.randrange(2**31), abilities, pairs, only_real)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from random import Random
 from typing import Final
 
-from gauntlet.harness.conformance.sequences.changes import LEASES, LONG_TTL
+from gauntlet.harness.conformance.sequences.names import LONG_TTL
 from gauntlet.harness.conformance.sequences.steps import COMPACTED, NOW, Step, Wait, call, watch
 from gauntlet.workloads.client import compare, put
 
@@ -20,16 +20,16 @@ _BEGIN, _END, _BUSY = b"z/", b"z0", b"z-busy"
 _CATCH_UP_SECONDS: Final = 0.4
 
 
-def fill(random: Random) -> Iterator[list[Step]]:
+def fill(random: Random, lease: int) -> Iterator[list[Step]]:
     """Yields the writes in parts. The keys come in no order, and every tenth has a lease.
     The others alone are more than a batch."""
-    yield [call("Lease/LeaseGrant", ID=LEASES[0], TTL=LONG_TTL), call("KV/Put", key=_BUSY)]
+    yield [call("Lease/LeaseGrant", ID=lease, TTL=LONG_TTL), call("KV/Put", key=_BUSY)]
     yield [call("KV/Compact", revision=NOW)]
     numbers = list(range(RECORDS * 10 // 9 + random.randrange(10, 300)))
     random.shuffle(numbers)
     for start in range(0, len(numbers), _PUTS_IN_A_TXN):
         puts = [
-            put(b"%b%d" % (_BEGIN, number), b"%d" % (number % 7), lease=0 if number % 10 else LEASES[0])
+            put(b"%b%d" % (_BEGIN, number), b"%d" % (number % 7), lease=0 if number % 10 else lease)
             for number in numbers[start : start + _PUTS_IN_A_TXN]
         ]
         yield [call("KV/Txn", success=puts)]
@@ -37,7 +37,7 @@ def fill(random: Random) -> Iterator[list[Step]]:
         yield [call("KV/Put", key=_BUSY, value=b"%d" % random.randrange(10**6)) for _ in range(51)]
 
 
-def read() -> list[Step]:
+def read(lease: int) -> list[Step]:
     """Every live record, and every revision of the busy key. A later write proves an event lost."""
     everything = {"key": _BEGIN, "range_end": _END}
     return [
@@ -45,7 +45,7 @@ def read() -> list[Step]:
         call("KV/Range", **everything, count_only=True),
         call("KV/Range", **everything, limit=3, sort_target="MOD", sort_order="DESCEND"),
         call("KV/Txn", compare=[compare(_BEGIN, "mod", "<", NOW - REVISIONS - 25, _END)]),
-        call("Lease/LeaseTimeToLive", ID=LEASES[0], keys=True),
+        call("Lease/LeaseTimeToLive", ID=lease, keys=True),
         watch(key=_BUSY, start_revision=COMPACTED),
         Wait(_CATCH_UP_SECONDS),
         call("KV/Put", key=_BUSY),
@@ -63,8 +63,8 @@ def crowd() -> list[Step]:
     return [call("KV/Put", key=key), *watchers, Wait(_CATCH_UP_SECONDS), call("KV/Put", key=key)]
 
 
-def discard() -> Iterator[list[Step]]:
+def discard(lease: int) -> Iterator[list[Step]]:
     """Yields two large deletions, and a compaction that is still at work when it has responded."""
-    yield [call("Lease/LeaseRevoke", ID=LEASES[0])]
+    yield [call("Lease/LeaseRevoke", ID=lease)]
     yield [call("KV/DeleteRange", key=b"z", range_end=b"zz")]
     yield [call("KV/Put", key=_BUSY), call("KV/Compact", revision=NOW)]

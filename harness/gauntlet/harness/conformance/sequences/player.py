@@ -5,26 +5,27 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Coroutine, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from itertools import count
 from random import Random
 from typing import Any, Final
 
 from gauntlet.api.errors import Code, RpcError
-from gauntlet.api.messages import services
+from gauntlet.api.messages import services, v3electionpb
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.conformance.sequences import steps
+from gauntlet.harness.conformance.sequences.abilities import changes_state
 from gauntlet.harness.conformance.sequences.callers import Callers
-from gauntlet.harness.conformance.sequences.changes import SHORT_TTL
-from gauntlet.harness.conformance.sequences.steps import LEARNER, VACANT, Step, Values, resolve
+from gauntlet.harness.conformance.sequences.names import SHORT_TTL
+from gauntlet.harness.conformance.sequences.recoveries import takes_away
+from gauntlet.harness.conformance.sequences.steps import LEARNER, VACANT, Script, Step, Values, resolve
 from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.final_checks.space import COMPACTION_SECONDS
 from gauntlet.harness.engine.final_checks.steps import EXPIRY_SECONDS
 from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.faults.fault import Fault, Refused
-from gauntlet.harness.faults.machine import Power
-from gauntlet.harness.faults.network import Isolate
-from gauntlet.harness.faults.process import Kill, Restart
 from gauntlet.harness.faults.registry import FaultSpecError
-from gauntlet.harness.faults.request import request as request_fault
+from gauntlet.harness.faults.request import FaultRequest, allowed_kind
 from gauntlet.harness.faults.roles import wait_for_leader
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.deadlines import deadlines_of
@@ -35,13 +36,26 @@ from gauntlet.workloads.recipes import ByService
 from gauntlet.workloads.requests import NOWHERE
 from gauntlet.workloads.workload import together
 
-FAULTS: Final[dict[str, type[Fault]]] = {"kill": Kill, "power": Power, "restart": Restart, "isolate": Isolate}
 MOST_MISSED: Final = 1000  # entries that are written so that a member needs a snapshot
 _WRITERS: Final = 10  # of those
 _EMPTY_STORE_BYTES: Final = 200 << 10  # at the most; a new one has 16 KiB
 _LOAD_BYTES: Final = 3000  # of a value: several sectors, so that a write can be torn
+_QUICK_WRITES: Final = 100  # of the load under a fault; later ones pause, or the history would be huge
+_RENEWAL_SECONDS: Final = 1.0
+_HINDERED_SECONDS: Final = 5.0  # that requests may spend under a fault, beyond a tenth of a second each
 _LOOK_AGAIN: Final = 0.05
 _INDEFINITE: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED)
+
+
+@dataclass(slots=True)
+class _InForce:
+    """A fault that has begun. `position`: that of its step. `snapshots`: those that its member had before."""
+
+    name: str
+    fault: Fault
+    position: int
+    writers: Sequence[asyncio.Task[None]]
+    snapshots: int
 
 
 class Player:
@@ -52,17 +66,19 @@ class Player:
     `exact` is the number of steps before the first whose effect is uncertain.
     `complaint` says what a step has found that no check of a history can.
     `omissions` says in words what the target did not allow, or what did not happen as planned.
+    `effective` has the positions of the steps whose fault took effect.
     """
 
-    def __init__(self, sequence: Sequence[Step], seed: int) -> None:
-        self._steps, self._random = sequence, Random(seed)
+    def __init__(self, script: Script) -> None:
+        self._script, self._steps, self._random = script, script.steps, Random(script.seed)
         self.outcomes: list[object] = []
         self.began_ns: list[int] = []
-        self.exact = len(sequence)
+        self.exact = len(self._steps)
         self.complaint = ""
-        self.omissions: dict[str, None] = {}
-        self._away: Fault | None = None
-        self._snapshots_before = 0  # that the member which is away had received
+        self.omissions = dict.fromkeys(script.omissions)
+        self.effective: list[int] = []
+        self._in_force: list[_InForce] = []
+        self._hindered = 0.0  # seconds, since the last fault began
         self._revision: int | None = None  # None: others may have written since the last response
         self._compacted = 1
         self._learner = LEARNER
@@ -71,10 +87,17 @@ class Player:
         self._waiting: dict[tuple[str, int], asyncio.Task[None]] = {}
         self._tasks: list[asyncio.Task[None]] = []
 
+    @property
+    def has_acquired(self) -> set[str]:
+        """The names of the locks and elections that some contender has got."""
+        return {contender.name for contender in self._contenders.values() if contender.token}
+
     async def play(self, live: LiveRun, blocks: Blocks) -> None:
         """Ends early if the cluster is found damaged, which the checks then report."""
         self._live, self._blocks, self._target = live, blocks, live.run.target
-        self._callers = Callers(live)
+        self._callers = Callers(live, self._script.transport)
+        self._pids = self._current_pids()
+        self._broken: set[str] = set()  # members to which a fault may have broken the clients' connections
         addresses = self._target.reserved_addresses(len(VACANT)) or NOWHERE
         self._addresses = dict(zip(VACANT, addresses, strict=True))
         try:
@@ -83,9 +106,11 @@ class Player:
                     self.began_ns.append(live.clock.ns())
                     self.outcomes.append(await self._outcome_of(step))
                     self._target.check()
+                    if isinstance(step, steps.Call | steps.Contend):
+                        await self._end_what_hinders((live.clock.ns() - self.began_ns[-1]) / 1e9)
                     if live.audit.found_damage or self.complaint:
                         break
-                await self._return(by_snapshot=False)
+                await self._end_all()
             if len(self.outcomes) < len(self._steps):
                 self._omit(f"the steps after the first {len(self.outcomes)} were not taken")
         finally:
@@ -125,10 +150,15 @@ class Player:
                 await self._send(step.call)
             case steps.Http():
                 member = self._target.members[self._reachable(step.member)]
-                return await http1.request(member.direct, step.method, step.path, step.body)
+                return await http1.request(member.direct, step.method, step.path, step.body, tls=member.tls)
             case steps.Follow():
                 client = await self._callers.connect(self._reachable(step.member))
                 self._start(client.watch(step.key, step.range_end, start_revision=await self._newest() + 1))
+            case steps.Renew():
+                client = await self._callers.connect(self._reachable(step.member))
+                self._start(_keep_renewing(client, step.lease))
+            case steps.Observe():
+                self._start(_observe(await self._callers.connect(self._reachable(step.member)), step.name))
             case steps.Contend():
                 await self._contend(step)
             case steps.AwaitExpiry():
@@ -141,22 +171,24 @@ class Player:
                 await asyncio.sleep(step.seconds)
             case steps.Lead():
                 await self._lead(self._reachable(step.member))
-            case steps.Restart():
-                await self._restart(step)
-            case steps.Leave():
-                await self._leave(step)
-            case steps.Return():
-                await self._return(step.by_snapshot)
+            case steps.Begin():
+                await self._begin(step)
+            case steps.End():
+                if held := next((held for held in self._in_force if held.name == step.fault), None):
+                    await self._end(held, step.by_snapshot)
             case steps.Audit():
-                await self._return(by_snapshot=False)
+                await self._end_all()
                 await self._live.audit.look()
                 await self._live.audit.use(self._reachable(step.member))
         return None
 
     def _reachable(self, member: str) -> str:
         """Returns this member, or another if it is away."""
-        present = [name for name in self._target.members if not (self._away and name in self._away.members)]
-        return member if member in present else present[0]
+        faults = [held.fault for held in self._in_force if takes_away(type(held.fault))]
+        present = [
+            name for name in self._target.members if not any(name in fault.members for fault in faults)
+        ]
+        return member if member in present or not present else present[0]
 
     def _start(self, work: Coroutine[Any, Any, object]) -> asyncio.Task[None]:
         """Runs the calls beside the steps. The history has their errors."""
@@ -277,64 +309,71 @@ class Player:
         if not await wait_for_leader(takes_over, deadlines_of(self._target).restart):
             raise Refused("it did not take over")
 
-    async def _begin(self, kind: type[Fault], members: Sequence[str]) -> Fault:
-        given: dict[str, Any] = {"members": list(members)}
-        if kind is Power and not self._target.spec.features.virtual_time:
-            given["again"] = -1  # no client writes during the second loss
+    async def _begin(self, step: steps.Begin) -> None:
+        members = self._target.members
         try:
-            asked = request_fault(
-                kind, given, list(self._target.members), self._target.capabilities, self._random
-            )
+            kind = allowed_kind(step.fault, {}, list(members), self._target.capabilities)
         except FaultSpecError as error:
             raise Refused(str(error)) from error
-        return await self._blocks.begin(asked)
-
-    async def _end(self, fault: Fault) -> None:
-        await self._blocks.end(fault)
-        if fault.takes_down:
-            await self._callers.reconnect(fault.members)
-
-    async def _restart(self, step: steps.Restart) -> None:
-        await self._return(by_snapshot=False)
-        kind, members = FAULTS[step.fault], list(dict.fromkeys(map(self._reachable, step.members)))
-        if kind is Power and (refusal := kind.refusal(self._target.capabilities, members)):
-            self._omit(f"members were only killed, because {refusal}")
-            kind = Kill
-        # Of a real process only the writes during the fault can be lost, and tracing those takes seconds.
-        is_worth_tracing = step.under_load and len(self._target.members) == 1
-        if kind is Power and not (is_worth_tracing or self._target.spec.features.virtual_time):
-            if step.under_load:
-                self._omit("members were only killed; a simulated target also cuts their power")
-            kind = Kill
+        first = self._reachable(step.params.get("members", [steps.FIRST])[0])
+        snapshots = 0 if self._in_force else await members[first].received_snapshots()
+        if step.under_load or changes_state(kind):
+            self._lose_track()
         writers = []
         if step.under_load:
-            self._lose_track()
-            writers.append(self._start(_keep_writing(await self._callers.connect(members[0]))))
+            writers.append(self._start(_keep_writing(await self._callers.connect(first))))
             await asyncio.sleep(self._random.uniform(0.02, 0.15))
         try:
-            fault = await self._begin(kind, members)
-        finally:
+            fault = await self._blocks.begin(FaultRequest(kind, dict(step.params)))
+        except Refused:
             await ended(*writers)
-        await self._end(fault)
+            raise
+        self._hindered = 0.0
+        self._in_force.append(_InForce(step.fault, fault, len(self.outcomes), writers, snapshots))
 
-    async def _leave(self, step: steps.Leave) -> None:
-        await self._return(by_snapshot=False)
-        if not step.as_leader and (await self._live.members.sample()).member == step.member:
-            await self._lead(next(name for name in self._target.members if name != step.member))
-        member = self._target.members[step.member]
-        self._snapshots_before = 0 if step.fault == "kill" else await member.received_snapshots()
-        self._away = await self._begin(FAULTS[step.fault], [step.member])
-
-    async def _return(self, by_snapshot: bool) -> None:
-        if self._away is None:
-            return
-        member = self._target.members[self._away.members[0]]
-        if by_snapshot and member.log_entries and member.log_entries <= MOST_MISSED:
+    async def _end(self, held: _InForce, by_snapshot: bool = False) -> None:
+        fault = held.fault
+        await ended(*held.writers)
+        member = self._target.members[fault.members[0]] if by_snapshot else None
+        if member and member.log_entries and member.log_entries <= MOST_MISSED:
             await together(self._fill_the_log(member.log_entries // _WRITERS + 2) for _ in range(_WRITERS))
-        fault, self._away = self._away, None
-        await self._end(fault)
-        if by_snapshot and await member.received_snapshots() <= self._snapshots_before:
-            self._omit("a member caught up without a snapshot")
+        self._in_force.remove(held)
+        await self._blocks.end(fault)
+        record = next(record for record in self._live.schedule.records if record["id"] == fault.id)
+        if record["evidence"]["took_effect"]:
+            self.effective.append(held.position)
+        else:
+            self._omit(f"the fault {held.name} took no effect")
+        if Effect.CLIENTS in (fault.causes or ()):
+            self._broken.update(self._target.members)
+        if not self._in_force:
+            restarted = await self._reconnect()
+            if member and await member.received_snapshots() <= (
+                0 if member.name in restarted else held.snapshots
+            ):
+                self._omit("a member caught up without a snapshot")
+
+    async def _end_all(self) -> None:
+        for held in reversed(list(self._in_force)):
+            await self._end(held)
+
+    async def _end_what_hinders(self, seconds: float) -> None:
+        """Ends the faults in force once they have kept requests waiting for long. `seconds`: of the last."""
+        self._hindered += max(0.0, seconds - 2 * _LOOK_AGAIN)
+        if self._in_force and self._hindered > _HINDERED_SECONDS:
+            self._omit(f"{self._in_force[0].name} was ended early, because it kept requests waiting")
+            await self._end_all()
+
+    async def _reconnect(self) -> set[str]:
+        """Replaces the connections that have broken; other streams stay open. Returns who was restarted."""
+        before, self._pids = self._pids, self._current_pids()
+        restarted = {name for name, pid in self._pids.items() if pid != before[name]}
+        broken, self._broken = self._broken, set()
+        await self._callers.reconnect(restarted | broken)
+        return restarted
+
+    def _current_pids(self) -> dict[str, int | None]:
+        return {name: member.pid for name, member in self._target.members.items()}
 
     async def _fill_the_log(self, entries: int) -> None:
         """With entries that take no revision, and that no alarm refuses."""
@@ -348,4 +387,29 @@ async def _keep_writing(client: Client) -> None:
     """Each txn changes two keys, so one that is applied in part or twice shows."""
     for number in count():
         value = (b"%d" % number).ljust(_LOAD_BYTES, b".")
-        await client.txn(success=[put(b"load/1", value), put(b"load/2", value[:8])])
+        try:
+            await client.txn(success=[put(b"load/1", value), put(b"load/2", value[:8])])
+        except RpcError as error:
+            if error.code in _INDEFINITE:  # many writes of unknown outcome would excuse any state
+                raise
+        if number >= _QUICK_WRITES:
+            await asyncio.sleep(2 * _LOOK_AGAIN)
+
+
+async def _keep_renewing(client: Client, lease: int) -> None:
+    """Until the lease is gone."""
+    while True:
+        with suppress(RpcError, TimeoutError):
+            if await client.renew(lease) <= 0:
+                return
+        await asyncio.sleep(_RENEWAL_SECONDS)
+
+
+async def _observe(client: Client, name: str) -> None:
+    request = v3electionpb.LeaderRequest(name=name.encode())
+    stream = await client.open("Election/Observe", request)
+    try:
+        while await stream.receive() is not None:
+            pass
+    finally:
+        await stream.close()

@@ -3,17 +3,23 @@
 from __future__ import annotations
 
 import shlex
+import sys
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from functools import cache, partial
 from typing import Final
 
+from gauntlet.harness.conformance.sequences import draw
+from gauntlet.harness.conformance.sequences.abilities import Abilities
 from gauntlet.harness.conformance.sequences.compare import first_difference, for_any_release
-from gauntlet.harness.conformance.sequences.draw import endless
+from gauntlet.harness.conformance.sequences.pairs import Pair, share_played
 from gauntlet.harness.conformance.sequences.shrink import OutOfTime, shrink
 from gauntlet.harness.conformance.sequences.steps import Entry, Script
 from gauntlet.harness.conformance.sequences.trial import Trial, try_script
 from gauntlet.harness.errors import counted
+from gauntlet.harness.hunt.draw import settable
+from gauntlet.harness.instrumented.coverage import Coverage
 from gauntlet.harness.settings.spec import TargetSpec
 from gauntlet.harness.targets.base import TargetSpecError
 from porcupine.search import Verdict
@@ -47,6 +53,11 @@ class Judgement:
         return list(dict.fromkeys(bug for trial in self.trials for bug in trial.known_bugs))
 
     @property
+    def pairs(self) -> frozenset[Pair]:
+        """The changes that met a fault which took effect."""
+        return frozenset(self.trials[0].pairs)
+
+    @property
     def omissions(self) -> list[str]:
         omitted = [what for trial in self.trials for what in trial.player.omissions]
         return list(dict.fromkeys(filter(None, [*omitted, self.uncompared])))
@@ -64,6 +75,10 @@ class Search:
     versions: dict[str, str] = field(default_factory=dict)
     """By target, once it has run."""
     serve_timeout: float = 0.0
+    coverage: Coverage | None = None
+    """Gets the statements that the members reach, if that is measured."""
+    options: Sequence[str] = ()
+    """The further words of the command that repeats a failure."""
 
     @property
     def is_comparison(self) -> bool:
@@ -81,6 +96,11 @@ class Search:
                 return "sequences need members that take etcd's flags, as a command does with {flags}"
         return ""
 
+    def abilities(self) -> Abilities:
+        """Returns what sequences may draw on these targets."""
+        settings = partial(settable, self.targets[0], _say, coverage=self.coverage is not None)
+        return replace(Abilities.of(self.targets), settings=cache(settings))
+
     def suited(self, script: Script) -> Script:
         return for_any_release(script) if self.is_comparison else script
 
@@ -94,7 +114,7 @@ class Search:
         for target in self.targets:
             # A store that is compared with etcd may copy its bugs.
             trial = await try_script(
-                script, target, self.toxiproxy, as_etcd=self.is_comparison, serve_timeout=self.serve_timeout
+                script, target, self.toxiproxy, self.is_comparison, self.serve_timeout, self.coverage
             )
             trials.append(trial)
             self.versions[target] = trial.version
@@ -138,18 +158,26 @@ class Search:
             entries = entries[: judgement.taken][-MOST_SHOWN // 3 :]
             lines.append("  ... and before the failure:")
         lines += [f"  {entry.step}" for entry in entries]
-        return "\n".join([*lines, f"repeat: {self._command(arguments)}"])
+        return "\n".join([*lines, f"repeat: {self.command(arguments)}"])
 
     def _heading(self, script: Script, steps: int, is_shortest: bool) -> str:
         cluster = counted(script.nodes, "member")
         if script.flags:
-            cluster += f" with {' '.join(script.flags)}"
+            cluster += f" with {' '.join((*script.env, *script.flags))}"
+        if script.transport:
+            cluster += f", by {script.transport}"
         note = "" if is_shortest else " (the time for shrinking ran out)"
         return f"{steps} of {counted(len(script.entries), 'step')}{note}, on {cluster}:"
 
-    def _command(self, arguments: Sequence[str]) -> str:
+    def command(self, arguments: Sequence[str]) -> str:
+        """Returns the command line that tests these targets, with these further arguments."""
         against = ["--against", self.targets[1]] if self.is_comparison else []
-        return shlex.join(["gauntlet", "conformance", "--target", self.targets[0], *against, *arguments])
+        words = ["--target", self.targets[0], *against, *self.options, *arguments]
+        return shlex.join(["gauntlet", "conformance", *words])
+
+
+def _say(line: str) -> None:
+    print(line, file=sys.stderr, flush=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,13 +199,16 @@ async def run_random(search: Search, steps: int, seed: int) -> Found:
     is_unrecovered = False
     obstacle = search.obstacle()
     notes: dict[str, None] = {f"left out: recoveries, because {obstacle}": None} if obstacle else {}
-    for drawn in endless(seed, search.is_comparison, with_recoveries=not obstacle):
+    abilities = search.abilities()
+    played: set[Pair] = set()
+    for drawn in (draw.without_recoveries if obstacle else draw.endless)(seed, abilities):
         script = search.suited(drawn)
         script = replace(script, entries=script.entries[: steps - taken])
         judgement = await search.judge(script)
         if judgement.failure:
             arguments = ["--random", str(steps), "--seed", str(seed)]
             return Found(False, await search.report(script, judgement, arguments))
+        played |= judgement.pairs
         notes |= dict.fromkeys(f"known bug: {bug}" for bug in judgement.known_bugs)
         notes |= dict.fromkeys(f"left out: {what}" for what in judgement.omissions)
         if judgement.undecided:
@@ -194,6 +225,8 @@ async def run_random(search: Search, steps: int, seed: int) -> Found:
     summary = (
         f"{counted(taken, 'step')} in {counted(sequences, 'sequence')} on {names}: {result} (seed {seed})"
     )
+    if not obstacle:
+        summary += f"\n{share_played(played, abilities.all_faults)}"
     return Found(
         True, "\n".join([summary, *notes]), proves_little=is_unrecovered or 2 * undecided > sequences
     )

@@ -9,7 +9,8 @@ Rules:
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from enum import StrEnum
 from typing import Any, Final, Literal
 
 from gauntlet.api.messages import etcdserverpb as pb
@@ -32,6 +33,15 @@ VACANT: Final = tuple(f"vacant-{number}:1" for number in range(8))
 FIRST: Final = "m1"
 _MEMBER_FIELDS: Final = frozenset(("ID", "memberID", "targetID"))
 _LONGEST_TEXT: Final = 300  # characters of a request in a report
+
+
+class Transport(StrEnum):
+    """How the client of a sequence reaches the members."""
+
+    GRPCIO = "grpcio"
+    WIRE = "Gauntlet's own gRPC client"
+    TLS = "gRPC with mutual TLS"
+    JSON = "the JSON gateway"
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +86,28 @@ class Follow:
 
     def __str__(self) -> str:
         return f"{self.member}: watch from {self.key!r} to {self.range_end!r}, and resume when cut off"
+
+
+@dataclass(frozen=True, slots=True)
+class Renew:
+    """Keeps a lease alive until it is gone, on a stream that is opened again when it breaks."""
+
+    lease: int
+    member: str = FIRST
+
+    def __str__(self) -> str:
+        return f"{self.member}: keep lease {self.lease} alive, and resume when cut off"
+
+
+@dataclass(frozen=True, slots=True)
+class Observe:
+    """Observes an election until the stream breaks."""
+
+    name: str
+    member: str = FIRST
+
+    def __str__(self) -> str:
+        return f"{self.member}: observe {self.name!r}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,41 +184,44 @@ class Lead:
 
 
 @dataclass(frozen=True, slots=True)
-class Restart:
-    """Takes members down by a fault, and starts them again. `under_load`: a client writes meanwhile."""
+class Begin:
+    """Starts a fault of the registry, with all its parameters. It lasts until its `End`, or an `Audit`.
 
-    fault: Literal["kill", "power", "restart"]
-    members: tuple[str, ...] = (FIRST,)
-    under_load: bool = False
-
-    def __str__(self) -> str:
-        how = {"kill": "kill", "power": "cut the power of", "restart": "stop"}[self.fault]
-        return f"{how} {', '.join(self.members)}{' during writes' if self.under_load else ''}, and restart"
-
-
-@dataclass(frozen=True, slots=True)
-class Leave:
-    """Takes a member away until `Return`. Requests for it go to another member meanwhile.
-
-    A leader first hands its leadership on, unless it is to leave `as_leader`.
+    Requests for a member that it takes down or cuts off go to another member meanwhile.
+    `under_load`: a client writes from just before the fault until it ends.
+    `prepares`: it comes before the changes of its round, and so meets none of them.
     """
 
-    fault: Literal["isolate", "kill"]
-    member: str
-    as_leader: bool = False
+    fault: str
+    params: Mapping[str, Any]
+    under_load: bool = False
+    prepares: bool = False
 
     def __str__(self) -> str:
-        return f"{self.fault} {self.member}{', even if it leads' if self.as_leader else ''}"
+        words = [f"begin the fault {self.fault}"]
+        if "members" in self.params:
+            words.append(f"at {', '.join(self.params['members'])}")
+        if others := [f"{name}={value}" for name, value in self.params.items() if name != "members"]:
+            words.append(f"({', '.join(others)})")
+        if self.under_load:
+            words.append("during writes")
+        return " ".join(words)
 
 
 @dataclass(frozen=True, slots=True)
-class Return:
-    """Brings that member back. `by_snapshot`: only after the others have dropped the entries it lacks."""
+class End:
+    """Heals a fault, which restarts the members that it has taken down.
 
-    by_snapshot: bool
+    `by_snapshot`: only after the others have dropped the entries that its member lacks.
+    """
+
+    fault: str
+    by_snapshot: bool = False
 
     def __str__(self) -> str:
-        return f"bring it back, to catch up from {'a snapshot' if self.by_snapshot else 'the log'}"
+        if self.by_snapshot:
+            return f"end the fault {self.fault}, once its member needs a snapshot"
+        return f"end the fault {self.fault}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,6 +238,8 @@ Step = (
     Call
     | Send
     | Follow
+    | Renew
+    | Observe
     | Contend
     | AwaitExpiry
     | AwaitSpace
@@ -210,9 +247,8 @@ Step = (
     | SwitchAuth
     | Wait
     | Lead
-    | Restart
-    | Leave
-    | Return
+    | Begin
+    | End
     | Audit
 )
 
@@ -241,6 +277,9 @@ class Script:
     """A sequence, and the cluster that it is for.
 
     `aims_crashes`: a simulated member crashes at a sync or a send, and not at once.
+    `transport`: None is the target's usual one. `changes`: the names of those that each round makes.
+    `omissions`: what the target was spared, in words.
+    `faults_are_drawn`: the sequence does not rely on any one fault, so one without effect is only noted.
     """
 
     entries: Sequence[Entry]
@@ -248,6 +287,11 @@ class Script:
     nodes: int = 1
     flags: tuple[str, ...] = ()
     aims_crashes: bool = False
+    transport: Transport | None = None
+    env: tuple[str, ...] = ()
+    changes: Mapping[int, Sequence[str]] = field(default_factory=dict)
+    omissions: tuple[str, ...] = ()
+    faults_are_drawn: bool = False
 
     @property
     def steps(self) -> list[Step]:
@@ -273,21 +317,21 @@ def resolve(request: Message, values: Values) -> Any:
 
 
 def _resolve(message: Message, values: Values) -> None:
-    for field, value in message.ListFields():
-        if field.message_type is not None:
-            for inner in value if field.is_repeated else [value]:
+    for descriptor, value in message.ListFields():
+        if descriptor.message_type is not None:
+            for inner in value if descriptor.is_repeated else [value]:
                 _resolve(inner, values)
-        elif field.name == "peerURLs":
+        elif descriptor.name == "peerURLs":
             for place, url in enumerate(value):
                 scheme, _, address = url.partition("://")
                 if address in values.addresses:
                     value[place] = f"{scheme}://{values.addresses[address]}"
-        elif field.name in _MEMBER_FIELDS and value == LEARNER:
-            setattr(message, field.name, values.learner)
+        elif descriptor.name in _MEMBER_FIELDS and value == LEARNER:
+            setattr(message, descriptor.name, values.learner)
         elif isinstance(value, int):
             for stand_in, revision in ((NOW, values.revision), (COMPACTED, values.compacted)):
                 if abs(value - stand_in) < _REACH:
-                    setattr(message, field.name, max(1, revision + value - stand_in))
+                    setattr(message, descriptor.name, max(1, revision + value - stand_in))
 
 
 def _name_of(number: int) -> str:

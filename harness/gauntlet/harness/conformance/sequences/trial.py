@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
-import asyncio
 from bisect import bisect_right
+from collections.abc import Collection
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 from gauntlet.checkers.codes import Code
 from gauntlet.harness.analysis.pipeline import judge
 from gauntlet.harness.conformance.arena import NotPossible
+from gauntlet.harness.conformance.sequences.pairs import Pair
 from gauntlet.harness.conformance.sequences.player import Player
-from gauntlet.harness.conformance.sequences.steps import Contend, Leave, Script
+from gauntlet.harness.conformance.sequences.steps import Begin, Contend, End, Script, Transport
+from gauntlet.harness.engine.needs import needs_of_fault
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.engine.recording import recording
+from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.registry import known_faults
+from gauntlet.harness.instrumented.coverage import Coverage, collect
 from gauntlet.harness.plan import NO_WORKLOAD, Plan
 from gauntlet.harness.provision.cluster import lacks, provide
 from gauntlet.harness.provision.needs import Needs
@@ -25,8 +31,7 @@ from gauntlet.harness.run import RunResult
 from gauntlet.harness.runner.soak import Soak
 from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets import Target
-from gauntlet.harness.targets.links import PEER
-from gauntlet.harness.tools.tasks import shielded
+from gauntlet.harness.tools.tasks import in_thread, shielded
 from gauntlet.harness.tools.watchdog import scratch
 from porcupine.search import Verdict
 
@@ -38,7 +43,7 @@ _CALL_SECONDS: Final = 10.0
 class Trial:
     """`why`: what the checks have found, unless the verdict is valid. `taken`: the number of steps up to the
     one during which that showed. `player` has the responses. `is_unrecovered`: a member did not serve again
-    in time, and no known bug explains that."""
+    in time, and no known bug explains that. `pairs`: the changes that met a fault which took effect."""
 
     target: str
     version: str
@@ -48,6 +53,7 @@ class Trial:
     known_bugs: list[str]
     player: Player
     is_unrecovered: bool = False
+    pairs: Collection[Pair] = ()
 
     @property
     def name(self) -> str:
@@ -55,14 +61,18 @@ class Trial:
 
 
 async def try_script(
-    script: Script, target: str, toxiproxy: str = "auto", as_etcd: bool = False, serve_timeout: float = 0.0
+    script: Script,
+    target: str,
+    toxiproxy: str = "auto",
+    as_etcd: bool = False,
+    serve_timeout: float = 0.0,
+    coverage: Coverage | None = None,
 ) -> Trial:
     """NotPossible if the target cannot be made to take the steps; TargetError if it does not start.
 
     `as_etcd`: the store may have the known bugs of the version that it reports, whatever program it is.
+    `coverage`, if given, gets the statements that the members reach.
     """
-    steps = script.steps
-    actions = {step.action for step in steps if isinstance(step, Contend)}
     plan = Plan(
         target,
         nodes=script.nodes,
@@ -74,28 +84,34 @@ async def try_script(
         faults="none",
         scripted=True,
         unattended=True,
-        checks=tuple(
-            check for check, action in (("lock", "lock"), ("election", "campaign")) if action in actions
-        ),
+        checks=_checks_for(script),
+        tls=script.transport is Transport.TLS,
+        env=script.env,
+        coverage=coverage is not None,
     )
-    player = Player(steps, script.seed)
+    player = Player(script)
     with scratch("gauntlet-sequence-") as folder:
         cluster = _cluster_for(script, plan, folder / "run" / "members")
         directory = await _record(plan, cluster, player, folder / "run")
+        if coverage is not None:
+            coverage.add(collect(directory.members))
+        if script.faults_are_drawn:
+            directory.update_plan(faults_are_drawn=True, checks=_checks_for(script, player.has_acquired))
+            directory = RunDirectory.open(directory.path)
         version = next(iter(cluster.versions.values()), "")
         if as_etcd and Version.find(version):
             directory.update_plan(bugs_of=str(Version.find(version)))
         if plan.spec.features.virtual_time:
             results = judge(directory)
         else:  # other sequences go on meanwhile
-            results = await shielded(asyncio.to_thread(judge, directory))
+            results = await in_thread(partial(judge, directory))
         broke_off = members_of(directory).faults_broke_off
     result = RunResult(directory, results)
     verdict, why = result.verdict, _why(result)
     codes = {finding.get("code") for check in result.record.checks for finding in check.findings}
     is_unrecovered = verdict is Verdict.UNKNOWN and Code.MEMBER_NOT_RECOVERED.id in codes
     if is_unrecovered and broke_off:  # the run's own reason has only the short wait that followed
-        why = broke_off
+        why = f"{broke_off}\n{why}"
     if player.complaint and verdict is not Verdict.INVALID:
         verdict, why = Verdict.INVALID, player.complaint
     at_ns = result.diagnosis and result.diagnosis.at_ns
@@ -108,7 +124,32 @@ async def try_script(
         known_bugs=list(dict.fromkeys(bug for check in result.record.checks for bug in check.known_bugs)),
         player=player,
         is_unrecovered=is_unrecovered,
+        pairs=_pairs_played(script, player),
     )
+
+
+def _checks_for(script: Script, acquired: Collection[str] | None = None) -> tuple[str, ...]:
+    """`acquired` leaves out the locks and elections that nobody got, because a fault refused the requests."""
+    contended = [step for step in script.steps if isinstance(step, Contend)]
+    actions = {step.action for step in contended if acquired is None or step.name in acquired}
+    checks = [check for check, action in (("lock", "lock"), ("election", "campaign")) if action in actions]
+    return tuple(dict.fromkeys([*checks, *(check for kind in _faults_of(script) for check in kind.checks)]))
+
+
+def _faults_of(script: Script) -> list[type[Fault]]:
+    names = dict.fromkeys(step.fault for step in script.steps if isinstance(step, Begin))
+    return [known_faults()[name] for name in names]
+
+
+def _pairs_played(script: Script, player: Player) -> set[Pair]:
+    """A fault that only prepares a round, before any of its changes, has met none of them."""
+    pairs: set[Pair] = set()
+    for position in player.effective:
+        entry = script.entries[position]
+        assert isinstance(entry.step, Begin)
+        if not entry.step.prepares:
+            pairs.update((change, entry.step.fault) for change in script.changes.get(entry.round, ()))
+    return pairs
 
 
 def _why(result: RunResult) -> str:
@@ -117,17 +158,16 @@ def _why(result: RunResult) -> str:
         return ""
     if result.verdict is Verdict.UNKNOWN:
         return result.headline
-    return "\n".join([result.explanation or "\n".join(result.reasons), *result.last_words])
+    diagnosis = [f"{label}: {text}" for label, text in result.diagnosis.rows()] if result.diagnosis else []
+    return "\n".join([result.explanation or "\n".join(result.reasons), *diagnosis, *result.last_words])
 
 
 def _cluster_for(script: Script, plan: Plan, folder: Path) -> Target:
     features = plan.spec.features
-    absences = {step.fault for step in script.steps if isinstance(step, Leave)}
-    needs = Needs(
-        flags=script.flags,
-        short_log=bool(absences) and any(flag.startswith("--snapshot-count") for flag in script.flags),
-        links=frozenset([PEER] if "isolate" in absences else []),
-    )
+    needs_snapshots = any(isinstance(step, End) and step.by_snapshot for step in script.steps)
+    needs = Needs(flags=script.flags, short_log=needs_snapshots)
+    for kind in _faults_of(script):
+        needs |= needs_of_fault(kind)
     # In simulated time, `episodes` gives a quick network, quick disks and immediate crashes.
     is_quick = features.virtual_time and not script.aims_crashes
     cluster = provide(plan, needs, folder, episodes=is_quick)

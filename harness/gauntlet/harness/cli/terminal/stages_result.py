@@ -1,0 +1,80 @@
+"""What is printed of `conformance --for`, for people or as JSON. The verdict comes last."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict
+from typing import Any, Final
+
+from gauntlet.harness.conformance.stages import Stage, Stages
+from gauntlet.harness.errors import counted
+from porcupine.search import Verdict
+
+_MOST_UNDECIDED: Final = 3  # that are shown of one stage
+
+
+def stages_as_text(stages: Stages, passed_over: Sequence[str]) -> str:
+    lines = [*_rows(stages.done)]
+    if stages.done[-1].verdict is not Verdict.INVALID:
+        lines += ["", stages.pairs_played]
+    if stages.known_bugs:
+        lines.append(f"known bugs: {', '.join(sorted(stages.known_bugs))}")
+    for stage in stages.done:
+        lines += [f"undecided: {reason}" for reason in stage.undecided[:_MOST_UNDECIDED]]
+    if changed := _changed_lines(stages):
+        lines += ["", *changed]
+    if failure := stages.done[-1].failure:
+        lines += ["", failure]
+    targets = " and ".join(filter(None, (stages.real, stages.simulated)))
+    return "\n".join([*lines, "", f"target: {targets}", *passed_over, _last_line(stages)])
+
+
+def stages_as_json(stages: Stages) -> dict[str, Any]:
+    return {
+        "verdict": stages.verdict,
+        "ok": stages.verdict is Verdict.VALID,
+        "target": stages.real,
+        "simulated": stages.simulated or None,
+        "seed": stages.setup.seed,
+        "seconds": round(stages.seconds, 1),
+        "stages": [{**asdict(stage), "verdict": stage.verdict} for stage in stages.done],
+        "pairs": stages.pairs_played,
+        "known_bugs": sorted(stages.known_bugs),
+        "coverage": _changed_lines(stages),
+    }
+
+
+def _rows(stages: Sequence[Stage]) -> Iterator[str]:
+    width = max(len(stage.name) for stage in stages)
+    for stage in stages:
+        text = f"{counted(stage.judged, stage.unit)} in {stage.seconds:.0f} s"
+        if stage.undecided:
+            text += f", {len(stage.undecided)} more undecided"
+        if stage.failure:
+            text += ": failed"
+        elif stage.is_cut_short:
+            text += ": the time ran out"
+        yield f"{stage.name:<{width}}  {text}"
+
+
+def _changed_lines(stages: Stages) -> list[str]:
+    """Nothing after a failure: the later stages have not run, and a member that panics saves no coverage."""
+    if stages.patch is None or stages.verdict is Verdict.INVALID:
+        return []
+    return list(stages.patch.report(stages.coverage.profile))
+
+
+def _last_line(stages: Stages) -> str:
+    extent = f"{stages.seconds:.0f} s, seed {stages.setup.seed}"
+    if stages.verdict is Verdict.VALID:
+        return f"PASSED: {counted(len(stages.done), 'stage')} in {extent}"
+    stage = next(stage for stage in stages.done if stage.verdict is stages.verdict)
+    if stages.verdict is Verdict.INVALID:
+        return f"FAILED: in the stage `{stage.name}`, after {extent}"
+    if stage.is_unrecovered:
+        why = "a member did not serve again"
+    elif stage.undecided and not stage.is_cut_short:
+        why = "too much was undecided"
+    else:
+        why = "the time ran out, so give a longer --for"
+    return f"UNKNOWN: in the stage `{stage.name}`, {why}; {extent}"
