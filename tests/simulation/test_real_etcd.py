@@ -214,3 +214,13 @@ def test_a_hunt_lists_the_lines_of_a_patch_that_it_missed(checkout, tmp_path, ca
         "s.LeaderChangedNotify()",
     ]
     assert "2 of 4 changed lines" in said
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    "chosen", ["--case kv.put_then_get", "--case *_a_crash_after_a_commit", "--random 200"]
+)
+def test_conformance_lists_the_lines_of_a_patch_that_it_missed(checkout, chosen, capsys):
+    options = f"--since HEAD --seed 1 {chosen}"
+    assert call(["conformance", "--target", f"etcd:{checkout}", *options.split()]) == 0
+    assert "2 of 4 changed lines" in capsys.readouterr().out

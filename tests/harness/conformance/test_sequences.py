@@ -15,7 +15,9 @@ from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import REGISTRY, SEQUENCES
 from gauntlet.harness.conformance.runner import Status, run_suite
 from gauntlet.harness.conformance.sequences import draw, options, search
+from gauntlet.harness.conformance.sequences.abilities import Abilities
 from gauntlet.harness.conformance.sequences.changes import CHANGES
+from gauntlet.harness.conformance.sequences.names import Names
 from gauntlet.harness.conformance.sequences.player import Player
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.shrink import OutOfTime, shrink
@@ -25,9 +27,10 @@ from gauntlet.harness.conformance.sequences.steps import (
     NOW,
     VACANT,
     Audit,
+    Begin,
     Call,
+    End,
     Entry,
-    Restart,
     Script,
     Values,
     Wait,
@@ -50,6 +53,8 @@ from porcupine.search import Verdict
 assert cases.__name__
 
 SEED = 1
+SIMULATED = Abilities.of(["simulated"])
+KILL = [Begin("kill", {"members": ["m1"]}), End("kill")]
 FORGOTTEN = {
     "keys": (backend.KEY, "KV/Put"),
     "leases": (backend.LEASE, "Lease/LeaseGrant"),
@@ -91,35 +96,29 @@ def first_round(script):
 
 @pytest.mark.parametrize("case", REGISTRY.select([SEQUENCES]), ids=lambda case: case.title)
 def test_the_seed_decides_a_sequence(case):
-    assert case.draw(SEED, False) == case.draw(SEED, False) != case.draw(SEED + 1, False)
+    assert case.draw(SEED, SIMULATED) == case.draw(SEED, SIMULATED) != case.draw(SEED + 1, SIMULATED)
 
 
-@pytest.mark.parametrize("recovery", draw.RECOVERIES)
-def test_every_change_meets_every_recovery(recovery, monkeypatch):
-    made = Counter()
-
-    def counted(change):
-        return lambda names: made.update([change]) or change(names)
-
-    every = [change for changes in CHANGES.values() for change in changes]
-    for kind, changes in CHANGES.items():
-        monkeypatch.setitem(CHANGES, kind, list(map(counted, changes)))
-    draw.states(recovery, SEED)
-    assert made == Counter(every)
+@pytest.mark.parametrize("recovery", draw.NAMED)
+def test_every_change_meets_every_recovery(recovery):
+    made = draw.states(recovery, SEED, SIMULATED).changes.values()
+    every = [change.__name__ for changes in CHANGES.values() for change in changes]
+    assert sorted(name for names in made for name in names) == sorted(every)
 
 
 @pytest.mark.parametrize(
     "request_type", [pb.RangeRequest, pb.PutRequest, pb.DeleteRangeRequest, pb.WatchCreateRequest]
 )
 def test_every_two_options_are_set_together(request_type):
-    drawn = [request_type(**fields) for fields in options.pairs(request_type, Random(SEED))]
+    drawn = [request_type(**fields) for fields in options.pairs(request_type, Names(Random(SEED)))]
     found = {frozenset(field.name for field, _ in request.ListFields()) for request in drawn}
     names = [field.name for field in request_type.DESCRIPTOR.fields if field.name != "key"]
     assert found >= set(map(frozenset, combinations(names, 2)))
 
 
 def test_a_comparison_keeps_the_writes_in_which_members_crash():
-    assert draw.crashes_during_writes(SEED, True) == draw.crashes_during_writes(SEED, False)
+    compared = replace(SIMULATED, is_compared=True)
+    assert draw.crashes_during_writes(SEED, compared) == draw.crashes_during_writes(SEED, SIMULATED)
 
 
 @pytest.mark.parametrize(
@@ -132,7 +131,7 @@ def test_a_comparison_keeps_the_writes_in_which_members_crash():
 )
 def test_a_comparison_says_what_it_has_left_out(version, exact, omissions, monkeypatch):
     async def valid(script, target, *_arguments, **_options):
-        player = Player(script.steps, 1)
+        player = Player(script)
         player.exact = exact
         return Trial(target, target.removeprefix("etcd:"), Verdict.VALID, "", 1, [], player)
 
@@ -194,7 +193,7 @@ def test_a_right_store_passes_and_other_cases_are_not_possible(capsys):
 def test_what_a_crash_loses_is_shrunk_to_a_few_steps(monkeypatch):
     forget(monkeypatch, "leases")
     script, search = (
-        first_round(draw.states("a_crash_after_a_commit", SEED)),
+        first_round(draw.states("a_crash_after_a_commit", SEED, SIMULATED)),
         Search(["simulated"], shrink_seconds=600),
     )
 
@@ -206,14 +205,16 @@ def test_what_a_crash_loses_is_shrunk_to_a_few_steps(monkeypatch):
     assert command == "repeat: gauntlet conformance --target simulated --seed 1"
     assert len(steps) <= 6, text
     assert "Lease/LeaseGrant" in steps[0]
-    assert "  kill m1, and restart" in steps
+    assert "  begin the fault kill at m1" in steps
 
 
 @pytest.mark.integration
 def test_what_a_snapshot_loses_is_found(monkeypatch):
     forget(monkeypatch, "roles", only_in_snapshots=True)
-    judgement = judge(first_round(draw.states("a_snapshot", SEED)))
-    assert "m2" in judgement.failure
+    script = first_round(draw.states("a_snapshot", SEED, SIMULATED))
+    [member] = next(step for step in script.steps if isinstance(step, Begin)).params["members"]
+    judgement = judge(script)
+    assert member in judgement.failure
     assert not judgement.omissions
 
 
@@ -224,12 +225,12 @@ def test_what_a_snapshot_loses_is_found(monkeypatch):
 )
 def test_a_member_that_responds_without_the_others_or_its_disk_is_found(sequence, mutant, reason):
     with mutated(mutant):
-        assert reason in judge(sequence(SEED)).failure
+        assert reason in judge(sequence(SEED, SIMULATED)).failure
 
 
 @pytest.mark.integration
 def test_a_comparison_finds_what_the_model_leaves_open(monkeypatch):
-    steps = [call("KV/Put", key=b"a"), Restart("kill"), call("Maintenance/HashKV"), call("KV/Put", key=b"b")]
+    steps = [call("KV/Put", key=b"a"), *KILL, call("Maintenance/HashKV"), call("KV/Put", key=b"b")]
     script = Script([Entry(step, 0, part) for part, step in enumerate(steps)], SEED)
     assert not judge(script, "simulated", "simulated").failure
     clusters, hash_kv, start = [], MaintenanceService.hash_kv, SimulatedTarget.start
@@ -260,9 +261,9 @@ def test_random_steps_need_no_second_target(capsys):
 
 @pytest.mark.integration
 def test_a_target_without_flags_gets_random_requests_without_recoveries(monkeypatch, capsys):
-    for script in islice(draw.endless(1, is_compared=True, with_recoveries=False), 2):
+    for script in islice(draw.without_recoveries(1, SIMULATED), 2):
         assert (script.nodes, script.flags) == (1, ())
-        assert not any(isinstance(step, Restart) for step in script.steps)
+        assert not any(isinstance(step, Begin) for step in script.steps)
     monkeypatch.setattr(Search, "obstacle", lambda _self: "it takes no flags")
     assert cli.call(["conformance", "--target", "simulated", "--random", "80", "--seed", "1"]) == 0
     assert "left out: recoveries, because it takes no flags" in capsys.readouterr().out
@@ -271,7 +272,7 @@ def test_a_target_without_flags_gets_random_requests_without_recoveries(monkeypa
 @pytest.mark.integration
 def test_steps_that_are_undecided_do_not_pass(monkeypatch, capsys):
     async def undecided(script, target, *_arguments, **_options):
-        return Trial(target, "3.7.4", Verdict.UNKNOWN, "out of time", 0, [], Player(script.steps, 1))
+        return Trial(target, "3.7.4", Verdict.UNKNOWN, "out of time", 0, [], Player(script))
 
     monkeypatch.setattr(search, "try_script", undecided)
     assert cli.call(["conformance", "--target", "simulated", "--random", "80", "--seed", "1"]) == 2
@@ -285,7 +286,7 @@ def test_steps_that_are_undecided_do_not_pass(monkeypatch, capsys):
 @pytest.mark.integration
 def test_the_first_failure_is_printed_before_it_is_shrunk(monkeypatch, capsys):
     async def invalid(script, target, *_arguments, **_options):
-        return Trial(target, "3.7.4", Verdict.INVALID, "a lost key\nmore", 1, [], Player(script.steps, 1))
+        return Trial(target, "3.7.4", Verdict.INVALID, "a lost key\nmore", 1, [], Player(script))
 
     printed = []
 
@@ -317,11 +318,11 @@ def test_some_targets_get_no_sequence(target):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("recovery", [name for name in draw.RECOVERIES if name not in FROM_THE_LOG])
+@pytest.mark.parametrize("recovery", [name for name in draw.NAMED if name not in FROM_THE_LOG])
 @pytest.mark.parametrize("kind", FORGOTTEN)
 def test_every_kind_of_state_that_a_recovery_loses_is_found(kind, recovery, monkeypatch):
     forget(monkeypatch, kind, only_in_snapshots=recovery == "a_snapshot")
-    script = draw.states(recovery, SEED)
+    script = draw.states(recovery, SEED, SIMULATED)
     assert any(isinstance(step, Call) and step.rpc == FORGOTTEN[kind][1] for step in script.steps)
     assert judge(script).failure
 
@@ -333,7 +334,7 @@ def test_every_kind_of_state_that_a_recovery_loses_is_found(kind, recovery, monk
 )
 def test_a_request_that_is_lost_when_the_log_is_applied_again_is_found(lost, recovery, monkeypatch):
     applied, apply = Counter(), StateMachine.apply
-    script = draw.states(recovery, SEED)
+    script = draw.states(recovery, SEED, SIMULATED)
 
     def apply_only_once_at_each_member(self, index, term, request, now):
         applied[index] += 1

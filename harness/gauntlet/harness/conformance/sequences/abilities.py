@@ -91,6 +91,8 @@ def _why_no_fault(kind: type[Fault], cluster: Target, is_compared: bool) -> str:
         return "an installed fault runs only where it is named"
     if kind.spares and len(cluster.member_names) == 1:
         return "a single member that crashes after it has removed its last peer may wait for that for ever"
+    if kind.kind == "disaster" and cluster.spec.features.any_program:
+        return "a command need not take etcd's flags for disaster recovery"
     if is_compared and changes_state(kind):
         return "it changes two targets differently, so their responses could not be compared"
     return ""

@@ -44,7 +44,10 @@ class Callers:
         by_gateway = by_gateway and self._live.run.target.gateway is not None
         identity = member, user, by_gateway
         if identity not in self._clients:
-            client = self._live.clients.by_gateway(member) if by_gateway else await self.connect(member)
+            if by_gateway:
+                self._live.load.adopt(client := self._live.clients.by_gateway(member))
+            else:
+                client = await self.connect(member)
             if user != ROOT:
                 client.logout()
             self._clients[identity] = client

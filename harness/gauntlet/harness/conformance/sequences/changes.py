@@ -249,7 +249,8 @@ def _of_contenders(names: Names, name: str, take: Any, give_up: Callable[[int], 
     queue = call("KV/Range", key=f"{name}/".encode(), range_end=f"{name}0".encode())
     probe, use = [queue], [_revoke(second), queue]
     if take == "campaign":
-        prepare.append(Observe(name))
+        if not names.is_compared:  # the audit would try an observer too, with leases that the store chooses
+            prepare.append(Observe(name))
         make.append(Contend("proclaim", name, second))
         probe.append(call("Election/Leader", name=name.encode()))
         return Change(prepare, make, probe, [Contend("proclaim", name, second), *probe, *use])

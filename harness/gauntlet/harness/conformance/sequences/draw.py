@@ -264,6 +264,8 @@ def _on_any_cluster(script: Script, abilities: Abilities) -> Script:
     transport = random.choice(abilities.transports)
     if abilities.is_compared:  # many settings make a member act at moments of its own choosing
         return replace(script, transport=transport)
+    if not (abilities.virtual_time or abilities.settings()):  # nothing is known of the program's flags
+        return replace(script, transport=transport)
     of_workloads = {flag for kind in BUILT_IN if not kind.stress for flag in kind.flags(Swarm(script.seed))}
     settings = [*([flag] for flag in sorted(of_workloads)), *abilities.settings()]
     flags = drawn_flags(random, settings, script.nodes, script.flags)

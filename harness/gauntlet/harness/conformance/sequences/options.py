@@ -19,8 +19,8 @@ from google.protobuf.descriptor import FieldDescriptor
 
 BEGIN, END = b"o/", b"o0"
 _FIRST, _SCRATCH = BEGIN + b"a", BEGIN + b"x"
-_LETTERS: Final = "abcdef"  # of the store's keys; the last is deleted
-_WRITES: Final = 12  # that fill the store
+_LETTERS: Final = "abcdefgh"  # of the store's keys, of which f is deleted
+_WRITES: Final = 14  # that fill the store
 _EDGES: Final = 0.1  # their share among limits and revision filters
 _TRUE: Final = compare(b"absent", "version", "=", 0)
 _FALSE: Final = compare(b"absent", "version", ">", 0)
@@ -43,6 +43,7 @@ def store(names: Names) -> Part:
     """Returns writes in a drawn order, so names, values, versions and revisions all sort differently."""
     random = names.random
     steps: Part = [call("Lease/LeaseGrant", ID=lease, TTL=LONG_TTL) for lease in names.leases[:2]]
+    steps.append(call("KV/DeleteRange", key=BEGIN, range_end=END))
     steps += [call("KV/Put", key=b"absent/before"), call("KV/Compact", revision=NOW)]
     letters = [*_LETTERS, *random.choices(_LETTERS, k=_WRITES - len(_LETTERS))]
     for letter in random.sample(letters, _WRITES):
@@ -72,7 +73,7 @@ def values_of(field: FieldDescriptor, names: Names) -> Sequence[Any]:
         case "revision":
             return [_revision_of_a_write(names)]
         case "count":
-            return [random.randint(1, len(_LETTERS) // 2)]
+            return [random.randint(1, 3)]
         case "range end":
             return [END, BEGIN + random.choice(_LETTERS[2:]).encode()]
         case "lease":
@@ -102,19 +103,19 @@ def _any_value_of(field: FieldDescriptor, names: Names) -> Any:
 
 
 def reads(names: Names) -> Iterator[Part]:
-    """Each place gets every pair with values of its own: most bugs of a pair show only for some values."""
-
-    def options() -> Iterator[Fields]:
-        return pairs(pb.RangeRequest, names, fixed=("key", "range_end"))
-
-    for rpc in ("KV/Range", "KV/RangeStream"):
-        for fields in options():
-            yield [call(rpc, key=_FIRST, range_end=END, **fields)]
-    for fields in options():
+    """Each way to send a read gets a store and values of its own: most bugs of a pair show only for some."""
+    ways: list[Callable[[pb.RequestOp], Call]] = [
+        lambda operation: Call("KV/Range", operation.request_range),
+        lambda operation: Call("KV/RangeStream", operation.request_range),
+        *_PLACES,
+    ]
+    for way in ways:
+        yield store(names)
+        for fields in pairs(pb.RangeRequest, names, fixed=("key", "range_end")):
+            yield [way(get(_FIRST, END, **fields))]
+    yield store(names)
+    for fields in pairs(pb.RangeRequest, names, fixed=("key", "range_end")):
         yield [call("KV/Range", key=BEGIN + names.random.choice(_LETTERS).encode(), **fields)]
-    for place in _PLACES:
-        for fields in options():
-            yield [place(get(_FIRST, END, **fields))]
 
 
 def ways_to_read(key: bytes, names: Names) -> Iterator[Call]:

@@ -49,11 +49,10 @@ class Pairs:
 
 
 def share_played(played: Iterable[Pair], faults: Collection[str]) -> str:
-    """Says how many of the possible pairs were played. `faults` are those that could be drawn."""
+    """Says how many pairs were played, and which of the `faults` that could be drawn are in none."""
     met = {(change, fault) for change, fault in played if fault in faults}
     possible = len(_ALL_CHANGES) * len(faults)
-    took_effect = len({fault for _, fault in met})
-    return (
-        f"{len(met):,} of {possible:,} pairs of a change and a fault played ({len(met) / possible:.0%}),"
-        f" with {took_effect} of {len(faults)} faults"
-    )
+    text = f"{len(met):,} of {possible:,} pairs of a change and a fault played ({len(met) / possible:.0%})"
+    if unplayed := sorted(set(faults) - {fault for _, fault in met}):
+        text += f"\n{len(unplayed)} of {len(faults)} faults not played: {', '.join(unplayed)}"
+    return text

@@ -1,0 +1,155 @@
+"""`conformance --for`: the order of its stages, its verdict, and what it says of them."""
+
+import asyncio
+import json
+from types import SimpleNamespace
+
+import pytest
+from gauntlet.harness import cli
+from gauntlet.harness.conformance import stage_jobs, stages
+from gauntlet.harness.conformance.case import REGISTRY
+from gauntlet.harness.conformance.sequences import search
+from gauntlet.harness.conformance.stage_jobs import Done
+from gauntlet.harness.hunt.findings import Findings
+from gauntlet.harness.instrumented.coverage import Profile
+
+NAMES = ["cases", "named sequences", "run", "drawn sequences", "hunt"]
+
+
+@pytest.fixture
+def work(monkeypatch, tmp_path):
+    """Replaces the jobs and the hunt. `results` has what a job returns, by the start of its name.
+
+    The clock stands still, apart from 20 s for each drawn sequence.
+    """
+    seen = SimpleNamespace(jobs=[], results={}, now=0.0, hunts=[])
+
+    async def call(_workers, _seconds, _attempt, job, _setup, target, *arguments):
+        name = arguments[0].title if job is stage_jobs.play_sequence else job.__name__
+        seen.jobs.append((name, target, arguments))
+        if name.startswith("drawn"):
+            seen.now += 20
+            if seen.now > 100:
+                raise TimeoutError
+        await asyncio.sleep(0)
+        default = Done(judged=len(arguments[0]) if job is stage_jobs.run_cases else 1)
+        result = next((done for start, done in seen.results.items() if name.startswith(start)), default)
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    def hunt_for(seconds, _out, given, *_arguments, **_options):
+        seen.hunts.append((seconds, given))
+        directory = SimpleNamespace(coverage=Profile({}), path=tmp_path / "hunt")
+        return directory, SimpleNamespace(findings=Findings(runs=7)), False
+
+    monkeypatch.setattr(stages.Workers, "__init__", lambda workers, size: None)
+    monkeypatch.setattr(stages.Workers, "__aenter__", lambda workers: asyncio.sleep(0))
+    monkeypatch.setattr(stages.Workers, "__aexit__", lambda workers, *_why: asyncio.sleep(0))
+    monkeypatch.setattr(stages.Workers, "call", call)
+    monkeypatch.setattr(stages, "hunt_for", hunt_for)
+    monkeypatch.setattr(search, "settable", lambda *_arguments, **_options: [])
+    monkeypatch.setattr(stages, "warm_up", lambda: None)
+    monkeypatch.setattr(stages, "time", SimpleNamespace(monotonic=lambda: seen.now))
+    return seen
+
+
+def conformance(capsys, *words):
+    code = cli.call(["conformance", "--for", "10m", "--seed", "3", *words])
+    return code, capsys.readouterr().out
+
+
+@pytest.mark.parametrize(
+    ("target", "expected"),
+    [
+        ("reference", ("reference", "simulated")),
+        ("simulated", ("reference", "simulated")),
+        ("etcd:3.7.4", ("etcd:3.7.4", "simulated:etcd:3.7.4")),
+        ("simulated:etcd:3.7.4", ("etcd:3.7.4", "simulated:etcd:3.7.4")),
+        ("etcd:./", ("etcd:./", "simulated:etcd:./")),
+        ("etcd:3.4.23", ("etcd:3.4.23", "")),
+        ("etcd:/usr/bin/true", ("etcd:/usr/bin/true", "")),
+    ],
+)
+def test_one_spelling_of_the_target_gives_both_builds(target, expected):
+    assert stages.real_and_simulated(target) == expected
+
+
+def test_the_stages_run_in_order_and_each_target_gets_its_work(work, capsys):
+    code, printed = conformance(capsys, "--json")
+    result = json.loads(printed)
+    assert (code, result["verdict"]) == (0, "valid")
+    assert [stage["name"] for stage in result["stages"]] == NAMES
+    cases = [name for job, _, arguments in work.jobs if job == "run_cases" for name in arguments[0]]
+    assert sorted(cases) == sorted(case.name for case in REGISTRY.all() if not case.draw)
+    targets = {name: target for name, target, _ in work.jobs}
+    assert targets["options_in_pairs"] == targets["drawn_1"] == "simulated"
+    assert targets["run_cases"] == targets["make_run"] == targets["drawn_for_processes_1"] == "reference"
+    [(seconds, given)] = work.hunts
+    assert work.now + seconds <= 600
+    assert given == {"target": "simulated", "first": 3}
+
+
+def test_the_first_failure_is_shrunk_and_ends_the_command(work, capsys):
+    work.results["options_in_pairs"] = Done(judged=1, failure="a key is missing")
+    code, printed = conformance(capsys)
+    assert code == 1
+    assert "a key is missing" in printed
+    assert printed.splitlines()[-1].startswith("FAILED: in the stage `named sequences`")
+    assert work.jobs[-1][0] == "options_in_pairs"
+    assert work.jobs[-1][2][-1] == stages.SHRINK_SECONDS
+
+
+@pytest.mark.parametrize(
+    ("job", "result", "words"),
+    [
+        ("make_run", Done(undecided=["no leader"]), "`run`, too much was undecided"),
+        ("make_run", TimeoutError(), "`run`, the time ran out"),
+        ("drawn", Done(undecided=["no leader"]), "`drawn sequences`, too much was undecided"),
+        ("crashes", Done(undecided=["m1"], is_unrecovered=True), "a member did not serve again"),
+    ],
+)
+def test_missing_evidence_is_no_pass(work, capsys, job, result, words):
+    work.results[job] = result
+    code, printed = conformance(capsys)
+    assert code == 2
+    assert words in printed.splitlines()[-1]
+
+
+def test_a_pass_names_what_was_undecided_and_the_pairs_played(work, capsys):
+    work.results["drawn_1"] = Done(undecided=["the checks ran out of time"])
+    work.results["drawn_2"] = Done(judged=1, pairs=frozenset([("create_key", "kill")]))
+    code, printed = conformance(capsys)
+    assert code == 0
+    assert "undecided: the checks ran out of time" in printed
+    assert "\n1 of " in printed
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        *((f"--for 1m {option}", "--for tests all") for option in ("--random 5", "--area kv", "--jobs 2")),
+        ("--for 1m --against etcd:3.7.4", "leave --against out"),
+        ("--for 1m --profile kubernetes", "leave --profile out"),
+        ("--for 1m --target endpoints:127.0.0.1:1", "give a target that we start"),
+        ("--for inf", "--for"),
+        ("--since main", "a git checkout of etcd"),
+        ("--since main --for 1m --target etcd:3.7.4", "a git checkout of etcd"),
+    ],
+)
+def test_what_does_not_go_together_is_refused(words, error, capsys):
+    assert cli.call(["conformance", *words.split()]) not in (0, 1, 2)
+    assert error in capsys.readouterr().err
+
+
+@pytest.mark.integration
+def test_a_time_that_is_too_short_ends_the_work_and_does_not_pass(capsys):
+    assert cli.call(["conformance", "--for", "1s"]) == 2
+    assert "UNKNOWN: in the stage `cases`, the time ran out" in capsys.readouterr().out
+
+
+@pytest.mark.nightly
+def test_the_node_passes_every_stage(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    assert cli.call(["conformance", "--for", "8m", "--seed", "1"]) == 0, capsys.readouterr().out
+    assert not list(tmp_path.iterdir())
