@@ -78,10 +78,8 @@ INSTEAD: dict[str, tuple[str, str]] = {
     **{
         command: (f"{command} --help", "needs a checkout of etcd; tox -e nightly")
         for command in (
-            "gauntlet conformance --target simulated:etcd:./etcd",
-            "gauntlet run --target etcd:./etcd",
-            "gauntlet conformance --target etcd:./etcd",
-            "gauntlet hunt --target simulated:etcd:./etcd --since main --for 5m --fail-fast --out hunt",
+            "gauntlet conformance --target etcd:./etcd --since main --for 10m",
+            "gauntlet hunt --target simulated:etcd:./etcd --since main --for 1h --fail-fast --out hunt",
             "gauntlet replay hunt/runs/NAME --dump-at 3.25s",
             "gauntlet bisect hunt/findings/NAME --checkout ./etcd",
         )
