@@ -10,8 +10,8 @@ import support
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import cli
-from gauntlet.harness.bench.activities import ACTIVITIES, OLD_VERSIONS, Scene, Writes
-from gauntlet.harness.bench.beside import run_activities
+from gauntlet.harness.bench.activities import ACTIVITIES, OLD_VERSIONS, Scene
+from gauntlet.harness.bench.beside import NAMED_LOADS, run_activities
 from gauntlet.harness.bench.cells import SIZES, Cell, parts_of, why_unused
 from gauntlet.harness.bench.channel import Dialer, User
 from gauntlet.harness.bench.loads import LOADS, RANGE, Sizes
@@ -24,13 +24,13 @@ from gauntlet.harness.faults.registry import BUILT_IN, known_faults
 from support.one_member import alone, run_member
 
 SMALL = Sizes(keys=20, value_size=10, watchers=3, leases=4)
-REVISIONS = {"catch-up": OLD_VERSIONS, "compaction": OLD_VERSIONS, "expiry": 2 * SMALL.leases, "writes": 30}
+REVISIONS = {"catch-up": OLD_VERSIONS, "compaction": OLD_VERSIONS, "expiry": 2 * SMALL.leases}
+CLASS = "gauntlet.workloads.register:Register"
 SHORT = "--keys 20 --watchers 3 --leases 4 --in-flight 3 --rounds 1 --save saved"
 
 
 @pytest.mark.parametrize("name", ACTIVITIES)
-def test_an_activity_on_a_member(name, tmp_path, monkeypatch):
-    monkeypatch.setattr(Writes, "PUTS", REVISIONS["writes"])
+def test_an_activity_on_a_member(name, tmp_path):
     client, peer = support.free_ports(2)
     member = SimpleNamespace(direct=f"127.0.0.1:{client}", tls=None)
 
@@ -87,16 +87,20 @@ def test_a_load_logs_in_again_when_its_token_is_revoked(tmp_path):
 
 
 def test_no_activity_hides_a_fault():
-    assert not ACTIVITIES.keys() & known_faults().keys()
+    names = [*ACTIVITIES, *LOADS, *NAMED_LOADS, *known_faults()]
+    assert len(set(names)) == len(names)
 
 
 @pytest.mark.parametrize("size", SIZES)
 def test_a_size_makes_cells_or_is_named_as_unused(size):
-    pairs = [(load, beside) for load in (*LOADS, "mine:Mine") for beside in ("none", "kill", *ACTIVITIES)]
+    besides = ("none", "kill", *ACTIVITIES, *NAMED_LOADS, *LOADS, CLASS)
+    pairs = [(load, beside) for load in (*LOADS, "mine:Mine") for beside in besides]
     for load, beside in pairs + [(load, "none") for load in TIMED]:
         plan = BenchPlan(loads=(load,), beside=(beside,), **{size: (20, 30)})
         cells = {part.cell() for part in parts_of(plan)}
-        assert len(cells) == (1 if why_unused(plan, size) else 2), (load, beside)
+        why = why_unused(plan, size)
+        assert ("no keys are written" in why) is (size == "keys" and ":" in load + beside)
+        assert len(cells) == (1 if why.startswith("no load") else 2), (load, beside)
         assert {
             Cell.from_json(json.loads(json.dumps(cell.to_json(), sort_keys=True))) for cell in cells
         } == cells
@@ -135,9 +139,8 @@ def test_a_load_with_a_login_beside_a_crash(folder, capsys):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("load", [*LOADS, "gauntlet.workloads.register:Register"])
-def test_a_load_beside_every_activity(load, folder, monkeypatch):
-    monkeypatch.setattr(Writes, "PUTS", 500)
+@pytest.mark.parametrize("load", [*LOADS, CLASS])
+def test_a_load_beside_every_activity(load, folder):
     together = "+".join(name for name in ACTIVITIES if name != "compaction")  # which would end the catch-up
     options = f"--target etcd:3.7.4 --auth --tls --load {load} --beside compaction,{together}"
     samples = measured(f"{options} --rates none --seconds 0.2", folder)

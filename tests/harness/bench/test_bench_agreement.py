@@ -119,9 +119,6 @@ def test_it_agrees(
     tool = find(tmp_path)
     theirs, ours = [], []
 
-    async def ready() -> None:
-        """There is nothing to prepare."""
-
     async def spent(target):
         """The members' CPU seconds, and their puts."""
         member = target.members["m1"]
@@ -151,7 +148,8 @@ def test_it_agrees(
             turns, seconds = (TURNS // LONGER + 1, SECONDS * LONGER) if find is etcds else (TURNS, SECONDS)
             for _ in range(turns):
                 before = await spent(target)
-                rate = (await generators.measure(job, seconds, ready)).rate
+                await generators.connect(job)
+                rate = (await generators.run(seconds))[0].rate
                 between = await spent(target)
                 other = tool(address, callers, int(rate * seconds))
                 ours.append(rate * cost(before, between))

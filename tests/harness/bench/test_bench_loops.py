@@ -2,38 +2,15 @@
 
 from __future__ import annotations
 
-import heapq
-import itertools
 from collections.abc import Callable
 
 import pytest
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.harness.bench.loops import MOST, NEVER, NOT_SENT, Answer, Loop, Operation, Tally, Window
+from support.moved_time import Time
 
 WINDOW = Window(start=0.0, begin=1.0, end=5.0)
 QUICK = 0.001  # seconds of an answer
-
-
-class Time:
-    """The part of an event loop that the loops need."""
-
-    def __init__(self) -> None:
-        self.now = 0.0
-        self._order = itertools.count()
-        self._due: list[tuple[float, int, Callable[[], object]]] = []
-
-    def time(self) -> float:
-        return self.now
-
-    def call_at(self, when: float, callback: Callable[[], object]) -> None:
-        heapq.heappush(self._due, (when, next(self._order), callback))
-
-    def pass_until(self, end: float) -> None:
-        while self._due and self._due[0][0] <= end:
-            when, _, callback = heapq.heappop(self._due)
-            self.now = max(self.now, when)
-            callback()
-        self.now = end
 
 
 class Server:
@@ -88,8 +65,7 @@ def test_requests_leave_when_planned_though_none_is_answered() -> None:
     tally = played(server, rate=100.0)
     assert server.asked == pytest.approx([number / 100 for number in range(500)])
     assert tally.errors == {"no answer": 500}
-    assert len(tally.latencies) == 400  # each with the time that it has waited, and longer
-    assert min(tally.latencies) == pytest.approx(10.0 - 4.99)
+    assert tally.latencies == [NEVER] * 400
     assert tally.within == 0
 
 

@@ -168,7 +168,7 @@ def test_a_strict_gate_does_not_pass_what_it_could_not_compare(tmp_path, capsys)
 
 
 def test_a_target_that_answers_nothing_is_slower():
-    assert as_text(results({"a": rates(9, 9, 9), "b": rates(0, 0, 0)}), None).startswith("b is slower")
+    assert "\nb is slower" in as_text(results({"a": rates(9, 9, 9), "b": rates(0, 0, 0)}), None)
 
 
 def test_few_latencies_are_compared_by_their_median():
@@ -310,7 +310,12 @@ def test_a_plan_repeats_itself() -> None:
         ("--beside kill+pause", "one fault at a time"),
         ("--beside pause --load restart", "restart happens once"),
         ("--beside compaction --target endpoints:127.0.0.1:1", "needs --disposable"),
-        ("--turns short --delay 5", "cannot be suspended"),
+        ("--turns short --target docker:etcd", "cannot meter all processes"),
+        ("--load put+range", "--load put --beside range"),
+        ("--beside nowhere:Mine", "no load or fault"),
+        ("--beside gauntlet.workloads.api:Api --target endpoints:127.0.0.1:1", "needs --disposable"),
+        ("--in-flight none", "needs rates for put"),
+        ("--in-flight none --rates 5 --rates-for put", "needs rates for range"),
         ("--key-size 3", "--key-size must be at least 15"),
         ("--fail-undecided", "needs --baseline"),
         ("--time-budget soon", "soon"),
@@ -416,7 +421,7 @@ def test_it_says_why_nothing_was_measured(
 
 @pytest.mark.parametrize("processes", [1, 4, 5])
 def test_members_get_even_shares_of_connections(processes: int) -> None:
-    parts = shares(Job("put", Sizes(), ("a", "b", "c"), None, 10, 10), processes)
+    [parts] = shares([Job("put", Sizes(), ("a", "b", "c"), None, 10, 10)], processes)
     asked = [part.endpoints[each % len(part.endpoints)] for part in parts for each in range(part.connections)]
     assert "".join(sorted(asked)) == "aaaabbbccc"
 
@@ -494,3 +499,30 @@ def test_a_saved_timeline_keeps_its_peak_and_is_drawn_with_its_activity(tmp_path
     assert found.samples == [sample]
     for text in ("a, round 1: &lt;b&gt;, 40.00 s", ">refused<", ">1,000 ms<"):
         assert text in as_html(found)
+
+
+@pytest.mark.parametrize(("idle", "estimate"), [("a", 10), ("b", 0.1)])
+def test_a_round_in_which_a_target_served_nothing_counts_against_it(idle, estimate):
+    found = results({name: rates(100, 0 if name == idle else 100, 100) for name in "ab"})
+    assert found.speed(CLOSED, "b").middle == pytest.approx(estimate)
+    assert as_text(found, None).startswith(f"WARNING: {idle} served nothing in 1 of 3 rounds")
+
+
+def test_a_first_target_that_serves_nothing_is_slower():
+    assert "b is faster than a" in as_text(results({"a": rates(0, 0, 0), "b": rates(9, 9, 9)}), None)
+
+
+@pytest.mark.parametrize(
+    ("keys", "callers", "maps"), [((1,), (1,), 0), ((1, 2), (1,), 3), ((1,), (1, 9), 3), ((1, 2), (1, 9), 6)]
+)
+def test_a_sweep_over_two_sizes_is_a_heat_map(keys, callers, maps):
+    cells = [
+        Cell("put", 1, (("keys", count), ("value_size", size)), callers=number)
+        for count in keys
+        for size in (10, 20)
+        for number in callers
+    ]
+    sides = {"a": (1000, 1000, 1000), "b": (500, 501, 499)}
+    page = as_html(results({name: {cell: {"rate": rate} for cell in cells} for name, rate in sides.items()}))
+    assert page.count("<caption>") == maps
+    assert page.count('var(--card))">0.50</td>') == maps // 3 * 4

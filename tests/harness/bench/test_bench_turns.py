@@ -9,7 +9,7 @@ from gauntlet.harness import cli
 from gauntlet.harness.bench import clock
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.results import Results
-from gauntlet.harness.bench.turns import SHORTEST_TURN, Participant, alternating, turn_seconds
+from gauntlet.harness.bench.suspension import SHORTEST_TURN, Participant, alternating, turn_seconds
 
 
 def test_a_generator_does_not_see_the_time_of_a_pause(tmp_path, monkeypatch):
@@ -18,7 +18,7 @@ def test_a_generator_does_not_see_the_time_of_a_pause(tmp_path, monkeypatch):
     wall.monotonic.return_value = 10.0
     harness.pause()
     wall.monotonic.return_value = 15.0
-    assert harness.time() == 10
+    assert harness.time() == generator.time() == 10
     harness.resume()
     wall.monotonic.return_value = 16.0
     assert harness.time() == generator.time() == 11
@@ -61,7 +61,7 @@ def test_slow_responses_get_longer_turns():
     [
         ("etcd:3.7.4 --snapshot-count=5", {}, True),
         ("reference", {"turns": "long"}, False),
-        ("reference", {"delay": 5}, False),
+        ("reference", {"delay": 5}, True),
         ("endpoints:127.0.0.1:1", {}, False),
         ("proxy:reference", {}, False),
         ("docker:etcd", {}, False),
@@ -69,7 +69,7 @@ def test_slow_responses_get_longer_turns():
         ("command:store {port}", {"turns": "short"}, True),
     ],
 )
-def test_only_targets_that_can_be_suspended_whole_alternate(other, options, alternates):
+def test_only_targets_that_can_be_metered_whole_alternate(other, options, alternates):
     assert BenchPlan(targets=("reference", other), **options).alternates is alternates
 
 

@@ -209,6 +209,7 @@ class Workload:
         self.swarm: Swarm = place.shared.setdefault("swarm", Swarm(settings.seed))
         self._written = 0
         self._gauntlet_has_begun = False
+        self._gauntlet_last_step = ""
         self._gauntlet_step_lock = asyncio.Lock()
         self._elsewhere: Client | None = None
         self._everywhere: list[Client] = []
@@ -367,6 +368,7 @@ class Workload:
         self.swarm.advance(asyncio.get_running_loop().time())
         for _ in range(NOTHING):
             (method,) = self.random.choices(self._steps, self._weights)
+            self._gauntlet_last_step = method.__name__
             try:
                 async with self._gauntlet_step_lock:
                     await _attempt(method, self)
@@ -398,6 +400,11 @@ def declared_needs(kind: type[Workload]) -> tuple[str, ...]:
 
 def has_begun(workload: Workload) -> bool:
     return workload._gauntlet_has_begun
+
+
+def last_step(workload: Workload) -> str:
+    """Returns the name of the step that the client has drawn last, or an empty text before the first."""
+    return workload._gauntlet_last_step
 
 
 async def take_step(workload: Workload, method: Step | None = None) -> bool:

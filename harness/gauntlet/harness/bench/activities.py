@@ -10,7 +10,6 @@ import asyncio
 from abc import ABC, abstractmethod
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from random import Random
 from typing import ClassVar, Final
 
 from gauntlet.api.errors import Code, RpcError
@@ -24,7 +23,6 @@ from gauntlet.harness.bench.requests import (
     LONGEST,
     concurrently,
     current_revision,
-    send_all,
     snapshot,
     write_keys,
 )
@@ -188,18 +186,6 @@ class Hash(Activity):
         await self.channel.unary(HASH_KV, b"", LONGEST)
 
 
-class Lists(Activity):
-    """A client reads all keys with their values in one request, again and again."""
-
-    repeats = True
-    is_confinable = True
-
-    async def run(self) -> None:
-        sizes = self.scene.sizes
-        request = pb.RangeRequest(key=sizes.prefix, range_end=sizes.end)
-        await self.channel.unary(RANGE, request.SerializeToString(), LONGEST)
-
-
 class Expiry(Activity):
     """--leases leases with a key each are granted for two seconds, and expire."""
 
@@ -226,21 +212,9 @@ class Expiry(Activity):
                 await asyncio.sleep(EXPIRY_POLL_SECONDS)
 
 
-class Writes(Activity):
-    """Another client makes 12,000 puts, eight at a time."""
-
-    PUTS: Final = 12_000
-
-    async def run(self) -> None:
-        sizes = self.scene.sizes
-        random, value = Random(sizes.seed), bytes(sizes.value_size)
-        keys = (sizes.key(random.randrange(sizes.keys)) for _ in range(self.PUTS))
-        await send_all(self.channel, PUT, (pb.PutRequest(key=key, value=value) for key in keys))
-
-
 ACTIVITIES: Final[dict[str, type[Activity]]] = {
     activity.name(): activity
-    for activity in (Watchers, CatchUp, Compaction, Defragmentation, Backup, Hash, Lists, Expiry, Writes)
+    for activity in (Watchers, CatchUp, Compaction, Defragmentation, Backup, Hash, Expiry)
 }
 
 

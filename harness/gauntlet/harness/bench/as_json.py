@@ -6,13 +6,14 @@ from typing import Any
 
 from gauntlet.harness.bench.conclusion import MARGIN, SAME, conclusions, costs, ratios
 from gauntlet.harness.bench.intervals import ERROR_RATE
+from gauntlet.harness.bench.rates import given_rates
 from gauntlet.harness.bench.results import FIGURES, Results
 from gauntlet.harness.bench.text import warnings
 from gauntlet.harness.records.formats import OUTPUT_FORMAT
 
 
-def as_json(results: Results) -> dict[str, Any]:
-    comparisons = [
+def _comparisons(results: Results) -> list[dict[str, Any]]:
+    return [
         {
             "target": target,
             "cell": ratio.cell.to_json(),
@@ -31,7 +32,10 @@ def as_json(results: Results) -> dict[str, Any]:
         for target, its in ratios(results).items()
         for ratio in its
     ]
-    measurements = [
+
+
+def _measurements(results: Results) -> list[dict[str, Any]]:
+    return [
         {
             "target": target,
             "cell": cell.to_json(),
@@ -44,6 +48,9 @@ def as_json(results: Results) -> dict[str, Any]:
         for target in results.targets
         if (samples := results.of(cell, target))
     ]
+
+
+def as_json(results: Results) -> dict[str, Any]:
     return OUTPUT_FORMAT.stamped(
         {
             "targets": list(results.targets),
@@ -51,8 +58,13 @@ def as_json(results: Results) -> dict[str, Any]:
             "warnings": warnings(results),
             "confidence": 1 - ERROR_RATE,
             "margin": MARGIN,
-            "comparisons": comparisons,
-            "measurements": measurements,
+            "comparisons": _comparisons(results),
+            "measurements": _measurements(results),
+            "by_kind": {
+                "comparisons": _comparisons(results.by_kind),
+                "measurements": _measurements(results.by_kind),
+            },
+            "given_rates": [rate.to_json() for rate in given_rates(results)],
             "about": dict(results.about),
         }
     )

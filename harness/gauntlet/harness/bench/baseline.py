@@ -17,6 +17,7 @@ from itertools import pairwise, product
 from statistics import median
 from typing import Any, Final, NamedTuple
 
+from gauntlet.harness.bench.beside import NAMED_LOADS
 from gauntlet.harness.bench.cells import Cell, parts_of
 from gauntlet.harness.bench.intervals import (
     LEAST_ROUNDS,
@@ -28,7 +29,8 @@ from gauntlet.harness.bench.intervals import (
     without_stalls,
 )
 from gauntlet.harness.bench.loads import writes
-from gauntlet.harness.bench.plan import LONG, BenchPlan, option
+from gauntlet.harness.bench.loops import NO_RESPONSE
+from gauntlet.harness.bench.plan import LONG, SHORT, BenchPlan, option
 from gauntlet.harness.bench.results import FIGURES, PERCENTILES, Results
 
 WORSE, NOT_WORSE, UNDECIDED = "worse", "not worse", "undecided"
@@ -111,6 +113,37 @@ def is_old(results: Results) -> bool:
     return "turns" not in results.about
 
 
+def _is_of_an_earlier_release(results: Results) -> bool:
+    """Returns whether a release up to 0.4.0 saved these results."""
+    return "suspends" not in results.about
+
+
+def suspended(results: Results) -> bool:
+    """Returns whether targets were suspended between short turns (suspension.py)."""
+    return turns_of(results) == SHORT and bool(results.about.get("suspends", True))
+
+
+def had_long_turns(results: Results, series: Cell) -> bool:
+    """Returns whether short turns distorted this load, so that it was measured in long ones."""
+    listed = results.about.get("long_turns")
+    return isinstance(listed, list) and series.to_json() in listed
+
+
+def notes_on_methods(before: Results, now: Results) -> Iterator[str]:
+    """Yields sentences on how the two were measured, where that limits their comparison."""
+    if turns_of(before) != turns_of(now):
+        yield f"the baseline had {turns_of(before)} turns, and this {turns_of(now)} ones"
+    if suspended(before):
+        yield (
+            "the baseline's targets were suspended between their turns, which makes stalls look shorter and"
+            " can slow a leader down: save a new one, without --baseline"
+        )
+    if _is_of_an_earlier_release(before) and not _is_of_an_earlier_release(now):
+        for name in NAMED_LOADS:
+            if any(name in cell.beside.split("+") for cell in before.cells):
+                yield f"--beside {name} had a slower client in the baseline: save a new one"
+
+
 def _judged_figures(cell: Cell) -> tuple[str, ...]:
     """Returns the figures that every release has gated."""
     return "p99" if cell.rate else "rate", "cpu", "seconds"
@@ -134,6 +167,10 @@ def _series(before: Results, now: Results) -> Iterator[_Series]:
             gated = {"seconds": True}
         if is_old(before) and not is_old(now) and any(before.values(cell, target, "errors")):
             gated["p99"] = False
+        lacked_responses = any(NO_RESPONSE in sample.errors for sample in before.of(cell, target))
+        if lacked_responses and _is_of_an_earlier_release(before) and not _is_of_an_earlier_release(now):
+            # Those counted with their wait, and not as never served.
+            gated |= dict.fromkeys(gated.keys() & PERCENTILES.keys(), False)
         for name, is_gated in gated.items():
             values = look(before, cell, target, name)
             if values and median(values) and not before.is_never_served(cell, target, name):
@@ -191,6 +228,13 @@ def changes(before: Results, now: Results, threshold: float, early: bool = False
 
     With `early`, the intervals are the wider ones that may end a cell's rounds.
     """
+    return [
+        *_changes(before, now, threshold, early),
+        *_changes(before.by_kind, now.by_kind, threshold, early),
+    ]
+
+
+def _changes(before: Results, now: Results, threshold: float, early: bool) -> list[Change]:
     if is_old(before):
         now = _without_deferred_cpu(now)
     found = []

@@ -1,4 +1,4 @@
-"""The values of --beside: which activities they name, and how those run during a measurement."""
+"""The values of --beside: which loads and activities they name, and how those activities run."""
 
 from __future__ import annotations
 
@@ -7,15 +7,34 @@ import time
 from collections.abc import Sequence
 from functools import cache
 from statistics import median
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.activities import ACTIVITIES, Activity
 from gauntlet.harness.bench.fault_activity import FaultActivity, as_activity
+from gauntlet.harness.bench.loads import LOADS, Lists
 from gauntlet.harness.bench.plan import BenchPlanError
 from gauntlet.harness.bench.requests import concurrently
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.faults.registry import known_faults, parse_faults
+from gauntlet.workloads.workload import Workload
+from porcupine.names import imported
+
+
+class Companion(NamedTuple):
+    """A load that runs beside the measured one, in processes of its own."""
+
+    name: str
+    load: str  # a built-in one, or a workload class
+    callers: int = 0  # 0: it has the callers or the rate of the measured load
+    limit: int = 0  # operations after which it ends; 0: it ends with the measured load
+    about: str = ""
+
+
+NAMED_LOADS: Final = {
+    "lists": Companion("lists", Lists.name(), callers=1, about=Lists.about()),
+    "writes": Companion("writes", "put", 8, 12_000, "Another client makes 12,000 puts, eight at a time."),
+}
 
 
 class Span(NamedTuple):
@@ -31,19 +50,40 @@ class Progress(NamedTuple):
     """The usual duration of the slowest activity among those whose duration is a figure."""
 
 
+def _names_in(beside: str) -> list[str]:
+    return list(dict.fromkeys(beside.split("+"))) if beside else []
+
+
+def _is_load(name: str) -> bool:
+    if ":" not in name:
+        return name in LOADS or name in NAMED_LOADS
+    try:
+        return issubclass(imported("load or fault", name, object), Workload)
+    except ValueError as error:
+        raise BenchPlanError(str(error)) from error
+
+
+@cache
+def companions_of(beside: str) -> tuple[Companion, ...]:
+    """Returns the loads of a value such as `range+compaction`."""
+    return tuple(
+        NAMED_LOADS.get(name) or Companion(name, name) for name in _names_in(beside) if _is_load(name)
+    )
+
+
 @cache
 def activities_of(beside: str) -> tuple[type[Activity], ...]:
     """Returns the activities of a value such as `watchers+compaction`, and none for an empty one."""
-    if not beside:
-        return ()
     found = []
-    for name in dict.fromkeys(beside.split("+")):
+    for name in _names_in(beside):
+        if _is_load(name):
+            continue
         if name in ACTIVITIES:
             found.append(ACTIVITIES[name])
         elif name in known_faults() or ":" in name:
             found.append(as_activity(parse_faults(name)[0]))
         else:
-            names = [*ACTIVITIES, *known_faults()]
+            names = [*ACTIVITIES, *NAMED_LOADS, *LOADS, *known_faults()]
             raise BenchPlanError(
                 unknown("activity", name, names, "gauntlet bench --list", {"partition": "isolate"})
             )

@@ -10,9 +10,9 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, NamedTuple, Self
 
 from gauntlet.harness.bench.activities import ACTIVITIES
-from gauntlet.harness.bench.beside import activities_of
+from gauntlet.harness.bench.beside import NAMED_LOADS, activities_of, companions_of
 from gauntlet.harness.bench.fault_activity import FaultActivity
-from gauntlet.harness.bench.loads import LOADS, Sizes
+from gauntlet.harness.bench.loads import BUILT_IN, LOADS, Sizes, writes
 from gauntlet.harness.bench.plan import AUTO, NONE, SHORT, BenchPlan, BenchPlanError, Usual
 from gauntlet.harness.bench.timed import TIMED
 from gauntlet.harness.errors import unknown
@@ -44,6 +44,12 @@ class Cell:
     callers: int = 0  # in flight
     rate: float = 0.0  # a second
     beside: str = ""  # the activities, as in --beside
+    kind: str = ""  # of request, where it stands for only those
+
+    @property
+    def units(self) -> int:
+        """What one operation counts for in the figure `rate`."""
+        return units_of(self.load, Sizes(watchers=dict(self.sizes).get("watchers", 1)))
 
     @property
     def once(self) -> bool:
@@ -55,10 +61,11 @@ class Cell:
         rate = f" at {self.rate:,.10g} a second" if self.rate else ""
         callers = [f"{self.callers:,} in flight"] if self.callers else []
         beside = f" beside {self.beside}" if self.beside else ""
-        return ", ".join([self.load + rate + beside, *sizes, *callers])
+        kind = f": {self.kind}" if self.kind else ""
+        return ", ".join([self.load + rate + beside, *sizes, *callers]) + kind
 
     def to_json(self) -> dict[str, Any]:
-        how = {"in_flight": self.callers, "rate": self.rate, "beside": self.beside}
+        how = {"in_flight": self.callers, "rate": self.rate, "beside": self.beside, "kind": self.kind}
         return {"load": self.load, "nodes": self.nodes, "sizes": dict(self.sizes)} | {
             name: value for name, value in how.items() if value
         }
@@ -66,7 +73,7 @@ class Cell:
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> Self:
         beside = value.get("beside", "")
-        names = size_names(value["load"], beside)
+        names = _built_in_sizes(value["load"], beside)
         place = {name: index for index, name in enumerate(names)}  # JSON keeps no order
         sizes = tuple(sorted(value["sizes"].items(), key=lambda size: (place.get(size[0], len(place)), size)))
         return cls(
@@ -94,9 +101,28 @@ class Part(NamedTuple):
         return cell.series == self.cell()
 
     @property
-    def is_filled(self) -> bool:
-        """Whether the keys are written before the first measurement. A workload class writes its own."""
-        return "key_size" in size_names(self.load, self.beside)
+    def loads(self) -> list[str]:
+        return _loads_of(self.load, self.beside)
+
+    @property
+    def writes(self) -> bool:
+        return any(map(writes, self.loads))
+
+    @property
+    def can_take_turns(self) -> bool:
+        """Whether its closed loops consist only of loads that can be paused and last equally long."""
+        return not activities_of(self.beside) and not any(load.limit for load in companions_of(self.beside))
+
+    def is_filled(self, plan: BenchPlan) -> bool:
+        """Whether the keys of the built-in loads are written before the first measurement."""
+        if not plan.in_flight and self.load == "put" and not self.beside:
+            return False  # It needs none, and the target is to get nothing but the given rates.
+        return "key_size" in _built_in_sizes(self.load, self.beside)
+
+    @property
+    def filled_classes(self) -> list[str]:
+        """The workload classes whose keys are written before the first measurement."""
+        return [load for load in dict.fromkeys(self.loads) if ":" in load and self.sizes.fills_classes]
 
     def closed_loops(self, plan: BenchPlan) -> list[Cell]:
         if self.load in TIMED:
@@ -140,14 +166,23 @@ def varied(plan: BenchPlan) -> frozenset[str]:
 
 
 def check_loads(plan: BenchPlan) -> None:
+    is_confined = any(map(plan.terms.confine, plan.targets))
     for load in plan.loads:
+        if "+" in load:
+            first, _, others = load.partition("+")
+            raise BenchPlanError(f"to run loads at the same time, give --load {first} --beside {others}")
         if ":" not in load and load not in LOADS and load not in TIMED:
             raise BenchPlanError(unknown("load", load, [*LOADS, *TIMED], "gauntlet bench --list"))
-        if any(map(plan.terms.confine, plan.targets)) and _needs_whole_cluster(load):
+        if is_confined and _needs_whole_cluster(load):
             raise BenchPlanError(f"--load {load} cannot be confined to a key prefix: it needs --disposable")
+        if not plan.in_flight and load not in TIMED and not (plan.given_rates and plan.has_rates(load)):
+            raise BenchPlanError(f"--in-flight none needs rates for {load}, as in --rates 150")
     for beside in filter(None, _besides(plan)):
+        for companion in companions_of(beside):
+            if _needs_whole_cluster(companion.load) and is_confined:
+                raise BenchPlanError(f"--beside {companion.name} is not confined: it needs --disposable")
         for activity in activities_of(beside):
-            if any(map(plan.terms.confine, plan.targets)) and not activity.is_confinable:
+            if is_confined and not activity.is_confinable:
                 raise BenchPlanError(f"--beside {activity.name()} is not confined: it needs --disposable")
             once = [load for load in plan.loads if load in TIMED]
             if once and issubclass(activity, FaultActivity):
@@ -159,17 +194,23 @@ def check_loads(plan: BenchPlan) -> None:
 def why_unused(plan: BenchPlan, name: str) -> str:
     """Returns why a field of the plan, or one of its values, makes no difference; or an empty text."""
     parts = parts_of(plan)
-    if name in SIZES and not any(name in size_names(part.load, part.beside) for part in parts):
+    classes = [load for part in parts for load in part.loads if ":" in load]
+    if name == "keys" and classes and not plan.fills_classes:
+        advice = "give --value-size" if isinstance(plan.value_size, Usual) else "give only classes to --load"
+        return f"no keys are written for {classes[0]}, which only draws from so many; for that, {advice}"
+    if name in SIZES and not any(
+        name in size_names(part.load, part.beside, plan.fills_classes) for part in parts
+    ):
         users = [activity.name() for activity in ACTIVITIES.values() if name in activity.sizes]
         advice = f"; --beside {users[0]} does" if len(users) == 1 else ""
         return f"no load or activity of this benchmark uses it{advice}"
     of_requests = ("in_flight", "rates", "rates_for", "connections", "to", "processes", "seconds")
     if name in of_requests and all(load in TIMED for load in plan.loads):
         return "these loads happen once"
-    if name == "connections" and not any(load in LOADS for load in plan.loads):
+    if name == "connections" and not any(load in BUILT_IN for part in parts for load in part.loads):
         return "each caller of a workload class has a connection of its own"
-    if name == "connections" and plan.connections > max(plan.in_flight):
-        return f"there are no more connections than callers, and --in-flight has {max(plan.in_flight):,}"
+    if name == "connections" and plan.connections > plan.most_callers:
+        return f"there are no more connections than callers, and --in-flight has {plan.most_callers:,}"
     if name == "in_flight":
         for part in parts:
             if left_out := set(plan.in_flight) - set(callers_of(part.load, plan, part.sizes)):
@@ -177,8 +218,8 @@ def why_unused(plan: BenchPlan, name: str) -> str:
     if name == "turns" and plan.turns == SHORT:
         if len(plan.targets) < 2:
             return "there is only one target"
-        if all(part.beside or part.load in TIMED for part in parts):
-            return "activities and what happens once need long turns"
+        if not any(part.can_take_turns and part.closed_loops(plan) for part in parts):
+            return "fixed rates, activities and what happens once need long turns"
     if name == "auth" and not any(plan.cluster(target, 1).auth for target in plan.targets):
         return "it is for members that Gauntlet starts; give a running cluster's user with --credentials"
     return ""
@@ -193,34 +234,47 @@ def _needs_whole_cluster(load: str) -> bool:
 def version_of(load: str) -> str:
     """Differs when the load asks for something else. That of a workload class is a checksum of its source."""
     if ":" not in load:
-        return str((LOADS.get(load) or TIMED[load]).version)
+        return str((BUILT_IN.get(load) or TIMED[load]).version)
     try:
         return f"{zlib.crc32(''.join(map(inspect.getsource, find(load))).encode()):08x}"
     except (OSError, TypeError):  # it has no source
         return "1"
 
 
-def size_names(load: str, beside: str = "") -> tuple[str, ...]:
-    """Returns the sizes that matter to a load and its activities. It imports no class of a user's."""
+def _loads_of(load: str, beside: str) -> list[str]:
+    return [load, *(companion.load for companion in companions_of(beside))]
+
+
+def _built_in_sizes(load: str, beside: str) -> list[str]:
+    """Returns the sizes that matter to the built-in loads and activities. It imports no class of a user's."""
     built_in = LOADS.get(load) or TIMED.get(load)
     names = list(built_in.sizes) if built_in else []
-    for activity in beside.split("+"):
-        if activity in ACTIVITIES:
-            names += ACTIVITIES[activity].sizes
+    for name in beside.split("+"):
+        if other := ACTIVITIES.get(name) or BUILT_IN.get(
+            NAMED_LOADS[name].load if name in NAMED_LOADS else name
+        ):
+            names += other.sizes
     if "keys" in names:
         names.append("key_size")
-    if built_in is None:
-        names.append("keys")
+    return list(dict.fromkeys(names))
+
+
+def size_names(load: str, beside: str = "", fills_classes: bool = False) -> tuple[str, ...]:
+    """Returns the sizes that matter to a load and to what runs beside it."""
+    names = _built_in_sizes(load, beside)
+    if any(":" in name for name in _loads_of(load, beside)):
+        names += ["keys", "value_size"] if fills_classes else ["keys"]
     return tuple(dict.fromkeys(names))
 
 
 def sizes_of(load: str, plan: BenchPlan, beside: str = "") -> Iterator[Sizes]:
     """Every combination of the sizes that matter to the load, small ones first."""
-    names = [name for name in size_names(load, beside) if getattr(plan, name)]
+    names = [name for name in size_names(load, beside, plan.fills_classes) if getattr(plan, name)]
+    fills_classes = plan.fills_classes
     if load in LOADS and LOADS[load].usual_value_size and isinstance(plan.value_size, Usual):
         plan = replace(plan, value_size=(LOADS[load].usual_value_size,))
     for values in itertools.product(*(sorted(getattr(plan, name)) for name in names)):
-        yield Sizes(**dict(zip(names, values, strict=True)), seed=plan.seed)
+        yield Sizes(**dict(zip(names, values, strict=True)), seed=plan.seed, fills_classes=fills_classes)
 
 
 def in_order(plan: BenchPlan, beside: str = "") -> list[tuple[str, Sizes]]:
@@ -232,11 +286,14 @@ def in_order(plan: BenchPlan, beside: str = "") -> list[tuple[str, Sizes]]:
 def cell_of(
     load: str, nodes: int, sizes: Sizes, callers: int = 0, rate: float = 0.0, beside: str = ""
 ) -> Cell:
-    used = tuple((name, value) for name in size_names(load, beside) if (value := getattr(sizes, name)))
+    names = size_names(load, beside, sizes.fills_classes)
+    used = tuple((name, value) for name in names if (value := getattr(sizes, name)))
     return Cell(load, nodes, used, callers, rate, beside)
 
 
 def callers_of(load: str, plan: BenchPlan, sizes: Sizes) -> Sequence[int]:
+    if not plan.in_flight:
+        return []
     units = units_of(load, sizes)
     return [count for count in sorted(set(plan.in_flight)) if count * units <= MOST_UNITS] or [1]
 

@@ -10,19 +10,17 @@ from pathlib import Path
 from typing import Any, Final
 
 # The places of the numbers that the processes share.
-_SKIPPED, _LOAD_IS_OVER = 0, 1
-_BYTES: Final = 16
+_SKIPPED, _PAUSED_AT, _LOAD_IS_OVER = 0, 1, 2
+_BYTES: Final = 24
 
 
 class Clock:
     """The monotonic clock, in seconds, without the time for which it was paused.
 
-    The harness and its load generators share a clock by opening the same file. Only the harness changes it,
-    and it keeps the generators suspended from before `pause` until after `resume`.
+    The harness and its load generators share a clock by opening the same file. Only the harness changes it.
     """
 
     def __init__(self, path: Path | None = None) -> None:
-        self._paused_at: float | None = None
         if path is None:
             memory = mmap.mmap(-1, _BYTES)
         else:
@@ -32,21 +30,21 @@ class Clock:
         self._shared = memoryview(memory).cast("d")
 
     def time(self) -> float:
-        if self._paused_at is not None:
-            return self._paused_at
         while True:
+            if paused_at := self._shared[_PAUSED_AT]:
+                return paused_at
             skipped = self._shared[_SKIPPED]
             now = time.monotonic()
             if skipped == self._shared[_SKIPPED]:  # Otherwise this process was suspended in between.
                 return now - skipped
 
     def pause(self) -> None:
-        self._paused_at = self.time()
+        self._shared[_PAUSED_AT] = self.time()
 
     def resume(self) -> None:
-        if self._paused_at is not None:
-            self._shared[_SKIPPED] = time.monotonic() - self._paused_at
-            self._paused_at = None
+        if paused_at := self._shared[_PAUSED_AT]:
+            self._shared[_SKIPPED] = time.monotonic() - paused_at
+            self._shared[_PAUSED_AT] = 0.0
 
     @property
     def load_is_over(self) -> bool:

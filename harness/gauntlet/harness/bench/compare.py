@@ -1,8 +1,9 @@
 """The rounds: each load on every target in turn, and each time on a new cluster with the same keys.
 
-Where they can, the targets run at the same time and take short turns (turns.py). Otherwise each has the
-machine for one long turn. The order is reversed from round to round. After the planned rounds, the cells that
-are undecided get more, while the time budget lasts.
+Where they can, the targets run at the same time and take short turns (turns.py). Otherwise, or
+where that turns out to distort the comparison, each is alone on the machine for one long turn. The order
+is reversed from round to round. After the planned rounds, the cells that are undecided get more, while the
+time budget lasts.
 Members and clients talk directly; Toxiproxy stands between them only for a delay or a fault.
 """
 
@@ -17,11 +18,14 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
+from gauntlet.harness.bench.baseline import had_long_turns, suspended
+from gauntlet.harness.bench.beside import activities_of
 from gauntlet.harness.bench.cells import (
     Cell,
     Part,
     members,
     parts_of,
+    varied,
     version_of,
 )
 from gauntlet.harness.bench.conclusion import undecided
@@ -30,7 +34,8 @@ from gauntlet.harness.bench.meter import busy_share, fdatasync_ms
 from gauntlet.harness.bench.plan import LONG, SHORT, BenchPlan, split_target
 from gauntlet.harness.bench.requests import concurrently
 from gauntlet.harness.bench.results import Results, Sample
-from gauntlet.harness.bench.turns import alternating, turn_seconds
+from gauntlet.harness.bench.suspension import alternating, turn_seconds
+from gauntlet.harness.bench.turns import distortion
 from gauntlet.harness.bench.visit import Say, Visit, fill_mib, provide_for
 from gauntlet.harness.confinement.room import affordable
 from gauntlet.harness.records.versions import commit, versions
@@ -54,9 +59,11 @@ class Comparison:
         say: Say,
         undecided: Callable[[Results], set[Cell]] = undecided,
         required: Collection[Cell] = (),
+        baseline: Results | None = None,
     ) -> None:
         """directory: where members have their disks while they run. undecided: what needs further rounds.
-        required: open loops that `--rates auto` measures even if it would not climb to them."""
+        required: open loops that `--rates auto` measures even if it would not climb to them.
+        baseline: results whose method is to be repeated."""
         require_posix()
         self._plan = plan
         self._directory = directory
@@ -71,6 +78,13 @@ class Comparison:
         self._caveats: list[str] = []
         self._parts = parts_of(plan)
         self._alternates = plan.alternates
+        self._suspends = baseline is not None and suspended(baseline) and not plan.delay
+        self._long_parts = {  # those that take long turns although others alternate
+            part
+            for part in self._parts
+            if baseline is not None and plan.turns != SHORT and had_long_turns(baseline, part.cell())
+        }
+        self._distorted_parts: set[Part] = set()  # by --turns short
         self._took: dict[Part, float] = {}  # seconds, the last time
 
     async def run(self) -> Results:
@@ -82,7 +96,7 @@ class Comparison:
         most = plan.budget(60 * planned) / 60 * (len(plan.targets) > 1 or self._undecided is not undecided)
         further = f", and up to {most:.1f} while cells are undecided" * (most > planned)
         self._say(f"about {planned:.1f} minutes{further}")
-        if any(part.beside for part in self._parts):
+        if any(activities_of(part.beside) for part in self._parts):
             self._say("an activity adds the time for its preparation, and may outlast --seconds")
         self._plans = {name: await _within_room(plan, target) for name, target in plan.names.items()}
         busy = await asyncio.to_thread(busy_share)
@@ -94,8 +108,10 @@ class Comparison:
             "rounds": plan.rounds,
             "seconds": plan.seconds,
             "turns": LONG,  # until a cell has had short ones
+            "suspends": self._suspends,
             "given_rates": bool(plan.given_rates),
-            "loads": {load: version_of(load) for load in plan.loads},
+            "only_rates": not plan.in_flight,
+            "loads": {load: version_of(load) for part in self._parts for load in part.loads},
         }
         async with AsyncExitStack() as stack:
             generators = [
@@ -117,6 +133,7 @@ class Comparison:
             "versions": {**self._about.get("versions", {}), "targets": self._versions},
             "machine": {**self._about.get("machine", {}), "end": machine()},
             "members": self._sizes,
+            "long_turns": [part.cell().to_json() for part in self._parts if part in self._long_parts],
             "failures": [*failures, *dict.fromkeys(self._failures)],
             "caveats": list(dict.fromkeys(self._caveats)),
         }
@@ -148,19 +165,25 @@ class Comparison:
             directory = self._directory / (f"members-{place}" if place else "members")
             return Visit(self._plans[name], part, name, number, generators[place], directory, self._say)
 
-        needs_long_turns = not closed or bool(part.beside)
-        if self._alternates and not needs_long_turns:
+        if closed and self._alternates_in(part):
             self._say(f"round {which}: all targets, {members(part.nodes)}")
             visits = [visit(name, place) for place, name in enumerate(names)]
-            await self._visit(visits, closed, only)
-        if needs_long_turns or not self._alternates:  # which the visits above may just have found out
+            await self._visit(part, visits, closed, only)
+        if not (closed and self._alternates_in(part)):  # which the visits above may just have found out
             for name in names:
                 alone = visit(name, 0)
                 self._say(f"round {which}: {alone.words}")
-                await self._visit([alone], closed, only)
+                await self._visit(part, [alone], closed, only)
         self._took[part] = now() - began
 
-    async def _visit(self, visits: Sequence[Visit], closed: Sequence[Cell], only: Sequence[Cell]) -> None:
+    def _alternates_in(self, part: Part) -> bool:
+        if self._suspends and part.beside:
+            return False
+        return self._alternates and part.can_take_turns and part not in self._long_parts
+
+    async def _visit(
+        self, part: Part, visits: Sequence[Visit], closed: Sequence[Cell], only: Sequence[Cell]
+    ) -> None:
         """Runs these clusters at the same time, and keeps what was measured, also after an interrupt."""
         try:
             await _on_all(visits, lambda visit: visit.start(quietly=visit.name in self._sizes))
@@ -170,26 +193,52 @@ class Comparison:
                 for visit in visits:
                     visit.failure = ""  # It counts if it happens to the target alone.
                 return
-            await self._closed_loops(visits, closed)
+            if len(visits) == 1:
+                await _long_turns(visits, closed)
+            elif self._suspends:
+                await self._suspended_turns(visits, closed)
+            elif not await self._short_turns(part, visits, closed):
+                self._long_parts.add(part)
+                for visit in visits:
+                    visit.samples.clear()
+                return
             for visit in visits:
                 await _on_all([visit], partial(Visit.measure_the_rest, only=only, required=self._required))
         finally:
             await shielded(self._finish(visits))
 
-    async def _closed_loops(self, visits: Sequence[Visit], cells: Sequence[Cell]) -> None:
-        seconds = None
-        if len(visits) > 1:
-            for visit in visits:
-                await _on_all([visit], Visit.time_a_response)
-            seconds = turn_seconds([visit.response_seconds for visit in visits])
-            if seconds is None:
-                self._caveats.append("In some rounds the targets were too slow or too many for short turns.")
+    async def _short_turns(self, part: Part, visits: Sequence[Visit], cells: Sequence[Cell]) -> bool:
+        """Measures closed loops. Returns False if they have to be measured again, in long turns."""
         for cell in cells:
-            if seconds is None:
-                for visit in visits:
-                    await _on_all([visit], partial(Visit.measure, cell=cell))
-                continue
-            self._about["turns"] = SHORT
+            await _on_all(visits, partial(Visit.prepare_load, cell=cell, takes_turns=True))
+            for visit in visits:
+                if visit.goes_on:
+                    visit.begin_turns()
+            while waiting := [visit for visit in visits if visit.goes_on and not visit.turns.are_over]:
+                await min(waiting, key=lambda visit: visit.turns.place).attempt(Visit.take_turn)
+            why = distortion({visit.name: visit.turns for visit in visits if visit.goes_on})
+            await _on_all(visits, Visit.end_turns)
+            where = f"{part.cell().words(varied(self._plan))}, {members(part.nodes)}"
+            if why and self._plan.turns != SHORT:
+                self._say(f"  {why}, so the targets take long turns")
+                self._caveats.append(f"{where}: measured in long turns, because {why}.")
+                return False
+            if why and part not in self._distorted_parts:
+                self._distorted_parts.add(part)
+                self._caveats.append(f"{where}: --turns short distorts the figures, because {why}.")
+            await _on_all(visits, Visit.record_load)
+        self._about["turns"] = SHORT
+        return True
+
+    async def _suspended_turns(self, visits: Sequence[Visit], cells: Sequence[Cell]) -> None:
+        for visit in visits:
+            await _on_all([visit], Visit.time_a_response)
+        if (seconds := turn_seconds([visit.response_seconds for visit in visits])) is None:
+            self._caveats.append("In some rounds the targets were too slow or too many for short turns.")
+            await _long_turns(visits, cells)
+            return
+        self._about["turns"] = SHORT
+        for cell in cells:
             await _on_all(visits, partial(Visit.prepare_load, cell=cell))
             async with alternating([visit.participant() for visit in visits if visit.goes_on], seconds):
                 await _on_all(visits, Visit.run_load)
@@ -205,6 +254,12 @@ class Comparison:
             self._samples += visit.samples
             self._caveats += visit.caveats
             self._versions[visit.name] = visit.version or self._versions.get(visit.name, "")
+
+
+async def _long_turns(visits: Sequence[Visit], cells: Sequence[Cell]) -> None:
+    for cell in cells:
+        for visit in visits:
+            await _on_all([visit], partial(Visit.measure, cell=cell))
 
 
 async def _on_all(visits: Sequence[Visit], step: Callable[[Visit], Awaitable[object]]) -> None:

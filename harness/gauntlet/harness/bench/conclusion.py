@@ -99,7 +99,7 @@ def ratios(results: Results, early: bool = False) -> dict[str, list[Ratio]]:
         )
         for target in results.targets[1:]:
             if speed := results.speed(cell, target, early):
-                rounds = len(results.ratios(cell, target, figure))
+                rounds = len(results.bounded_ratios(cell, target, figure))
                 found.setdefault(target, []).append(Ratio(cell, name, speed, rounds))
     return found
 

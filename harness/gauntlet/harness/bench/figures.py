@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from typing import Final
 
 from gauntlet.harness.bench.generators import Load
-from gauntlet.harness.bench.histogram import Histogram
+from gauntlet.harness.bench.histogram import LONGEST_US, Histogram
 from gauntlet.harness.bench.loops import SLOT
 from gauntlet.harness.bench.meter import Cost
-from gauntlet.harness.bench.results import NEVER_MS, PERCENTILES, Timeline
+from gauntlet.harness.bench.results import NEVER_MS, PERCENTILES, Kind, Timeline
 
 TIMELINE_POINTS: Final = 150
 
@@ -23,6 +23,22 @@ def load_figures(load: Load, units: int) -> dict[str, float]:
         "busy": load.busy * 100,
         "errors": float(load.errors.total()),
     }
+
+
+def kinds_of(load: Load, units: int, name: str = "") -> dict[str, Kind]:
+    """Returns the load's kinds of request, if it has several. A load beside the measured one has a `name`,
+    and is a kind itself."""
+    kinds = {}
+    if name:
+        figures = latency_figures(load.latencies) | {"rate": load.rate * units, "errors": load.errors.total()}
+        kinds[name] = Kind(figures, load.latencies.encode())
+    if len(load.kinds) > 1:
+        served = {kind: latencies.count_below(LONGEST_US) for kind, latencies in load.kinds.items()}
+        for kind, latencies in load.kinds.items():
+            rate = load.rate * served[kind] / max(sum(served.values()), 1)
+            figures = latency_figures(latencies) | {"rate": rate}
+            kinds[f"{name}.{kind}" if name else kind] = Kind(figures, latencies.encode())
+    return kinds
 
 
 def latency_figures(latencies: Histogram) -> dict[str, float]:

@@ -3,7 +3,10 @@
 It speaks through api.wire. What it is told comes over a pipe:
 
     we get a Job; we connect, prepare, and say None; we get a Window; we give a Measured; and so on, until
-    the pipe ends. What goes wrong is said in a sentence, in place of None or of the Measured.
+    the pipe ends. What goes wrong is said in a sentence, in place of what we would have said.
+
+For a job that takes turns, the Window is followed by the time at which each turn ends, to which we respond
+with a Turn, and then by None.
 """
 
 from __future__ import annotations
@@ -23,11 +26,11 @@ from typing import Final
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.channel import Dialer
 from gauntlet.harness.bench.clock import Clock
-from gauntlet.harness.bench.job import Job, Measured, measured, wait_for_load
-from gauntlet.harness.bench.loads import LOADS
+from gauntlet.harness.bench.job import Job, Measured, measured, run_callers
+from gauntlet.harness.bench.loads import BUILT_IN
 from gauntlet.harness.bench.loops import Loop, Window
 from gauntlet.harness.confinement.guard import Refused
-from gauntlet.harness.tools.tasks import ended
+from gauntlet.harness.engine.blame import in_a_line, in_an_extension
 
 FEW: Final = 500  # connections that `select` can wait for, which measures in microseconds; epoll does not
 
@@ -50,7 +53,7 @@ class _Scheduler:
 
 def _event_loop(job: Job) -> asyncio.AbstractEventLoop:
     """uvloop leaves the server most of the machine. But requests that are planned need finer timers."""
-    if job.load in LOADS and not job.rate:
+    if job.load in BUILT_IN and not job.rate:
         with suppress(ImportError):  # it does not exist for every platform
             import uvloop
 
@@ -63,7 +66,7 @@ async def measure(job: Job, pipe: Connection, clock: Clock) -> Measured:
         dialer = Dialer(job.guard, job.user)
         endpoints = (job.endpoints[number % len(job.endpoints)] for number in range(job.connections))
         channels = await asyncio.gather(*(dialer.connect(stack, endpoint, job.tls) for endpoint in endpoints))
-        load = LOADS[job.load](job.sizes)
+        load = BUILT_IN[job.load](job.sizes)
         calls = await load.begin(channels)
         pipe.send(None)
         window: Window = pipe.recv()
@@ -76,11 +79,11 @@ async def measure(job: Job, pipe: Connection, clock: Clock) -> Measured:
             over.set,
             callers=0 if job.rate else job.callers,
             rate=job.rate,
+            takes_turns=job.takes_turns,
+            kind=lambda: load.kind,
         )
         cpu = time.process_time()
-        finished = asyncio.create_task(over.wait())
-        stack.push_async_callback(ended, finished)
-        await wait_for_load([finished], loop.tally, clock, loop.stop)
+        await run_callers(job, loop, over, pipe, clock)
         loop.give_up()
         return measured(loop.tally, time.process_time() - cpu, clock.time())
 
@@ -92,14 +95,16 @@ def work(job: Job, pipe: Connection, clock: Clock) -> Measured | str:
     try:
         with asyncio.Runner(loop_factory=lambda: _event_loop(job)) as runner:
             return replace(runner.run(_of(job, pipe, clock)), guard=job.guard)
-    except (RpcError, OSError, Refused) as error:
-        return f"{job.load}: {type(error).__name__ if not str(error) else error}"
+    except Exception as error:
+        if isinstance(error, (RpcError, OSError, Refused)) and not in_an_extension(error):
+            return f"{job.load}: {type(error).__name__ if not str(error) else error}"
+        return f"{job.load}: {in_a_line(error)}"
     finally:
         gc.enable()
 
 
 def _of(job: Job, pipe: Connection, clock: Clock) -> Coroutine[None, None, Measured]:
-    if job.load in LOADS:
+    if job.load in BUILT_IN:
         return measure(job, pipe, clock)
     from gauntlet.harness.bench.steps import measure_steps  # grpcio, and all workloads
 

@@ -1,13 +1,13 @@
 """The processes that put load on a cluster, and what they measured together.
 
-They are started once and stay. Each is told when to begin and when to end, by a clock that it shares with
-the harness.
+They stay from one measurement to the next, unless one fails. Each is told when to begin and when to end, by a
+clock that it shares with the harness. Several loads can run at once, each in processes of its own.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, replace
@@ -18,7 +18,7 @@ from typing import Any, Final, Self
 import psutil
 from gauntlet.harness.bench.clock import Clock
 from gauntlet.harness.bench.histogram import Histogram
-from gauntlet.harness.bench.job import GRACE, Job, Measured, histogram
+from gauntlet.harness.bench.job import GRACE, Job, Measured, Turn, histogram
 from gauntlet.harness.bench.loads import SETUP_SECONDS, writes
 from gauntlet.harness.bench.loops import Window
 from gauntlet.harness.errors import HarnessError
@@ -38,7 +38,7 @@ class BenchError(HarnessError):
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """What all processes measured."""
+    """What all processes of one job measured."""
 
     latencies: Histogram  # us
     operations: int
@@ -47,155 +47,185 @@ class Load:
     cpu: float  # seconds of the processes
     busy: float  # the busiest one: at 1.0 it is the client that is measured
     slowest: Mapping[int, float]  # as in `Tally`
+    kinds: Mapping[str, Histogram]  # the latencies again, by kind of request
     cut_short: float | None = None  # seconds after which the write budget ended it
 
 
 class Generators:
-    """Use it as an async context manager."""
+    """Use it as an async context manager. Its methods raise BenchError if a load fails.
+
+    After `connect` comes either `run`, or `begin_turns`, `take_turn` several times, and `end_turns`. They
+    return one result for each job.
+    """
 
     def __init__(self, processes: int, directory: Path) -> None:
+        """processes: for each job."""
         self._count = processes
         self._directory = directory
         self._processes: list[_Process] = []
-        self._connected: list[_Process] = []  # those that wait for their window
+        self._teams: list[list[_Process]] = []  # by job
+        self.jobs: Sequence[Job] = ()
 
     async def __aenter__(self) -> Self:
         self._directory.mkdir(parents=True, exist_ok=True)
-        shared = self._directory / "clock"
-        self.clock = Clock(shared)
-        self._processes = [
-            _Process(self._directory / f"client-{number + 1}.log", shared) for number in range(self._count)
-        ]
+        self.clock = Clock(self._directory / "clock")
+        self._start_processes(self._count)
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await asyncio.gather(*(process.stop() for process in self._processes))
+        processes, self._processes = self._processes, []
+        await asyncio.gather(*(process.stop() for process in processes))
 
     @property
     def processes(self) -> list[psutil.Process]:
         return [process.handle for process in self._processes]
 
-    async def measure(
-        self, job: Job, seconds: float, ready: Callable[[], Awaitable[object]], lag: float = 0.0
-    ) -> Load:
-        """Connects, awaits `ready`, and runs the load."""
-        await self.connect(job)
-        await ready()
-        return await self.run(seconds, lag)
-
-    async def connect(self, job: Job) -> None:
-        """Returns when all clients are ready for `run`, which has to follow. Raises BenchError otherwise."""
-        self._job = job
-        parts = list(zip(self._processes, shares(job, self._count), strict=False))
-        self._connected = []
-        problems = []
-        async with self._stopped_if_cancelled():
-            for process, part in parts:
+    async def connect(self, *jobs: Job) -> None:
+        """Returns when all clients are ready. The jobs have one guard and one budget, which they share."""
+        self.jobs = jobs
+        divided = shares(jobs, self._count)
+        self._start_processes(sum(map(len, divided)))
+        free = iter(self._processes)
+        self._teams = [[next(free) for _ in parts] for parts in divided]
+        for team, parts in zip(self._teams, divided, strict=True):
+            for process, part in zip(team, parts, strict=True):
                 process.tell(part)
-            for process, _ in parts:
-                if problem := await process.hear(self.clock, SETUP_SECONDS * 2):
-                    problems.append(problem)
-                else:
-                    self._connected.append(process)
-            if problems:
-                self._start(0.0, 0.0)  # An empty window frees the others for the next job.
-                await self._collect(0.0)
-                raise BenchError(problems[0])
+        await self._hear_all(SETUP_SECONDS)
 
     async def run(
         self, seconds: float, lag: float = 0.0, during: Callable[[], Awaitable[object]] | None = None
-    ) -> Load:
-        """Runs the load for so many seconds after its warm-up. Raises BenchError if that fails.
+    ) -> list[Load]:
+        """Runs the loads for so many seconds after their warm-up.
 
         The warm-up is longer by `lag`, the seconds that a response takes. `during` is awaited after the
-        warm-up, and then the load lasts until it returns.
+        warm-up, and then the loads last until it returns.
         """
-        job = self._job
         warm_up = WARM_UP * seconds + lag
-        if job.guard and writes(job.load):  # A warm-up could take all of the budget.
+        if any(job.guard and writes(job.load) for job in self.jobs):  # A warm-up could take all the budget.
             warm_up = 0.0
-        async with self._stopped_if_cancelled():
-            if during is None:
-                self._start(warm_up, seconds)
-                parts = await self._collect(warm_up + seconds)
-            else:
-                self._start(warm_up, seconds + OPEN_END)
-                try:
-                    await asyncio.sleep(SOON + warm_up)
-                    await during()
-                finally:
-                    self.clock.load_is_over = True
-                    parts = await self._collect(0.0)
-        if job.guard is not None:
-            job.guard.join([part.guard for part in parts if part.guard])
-        return _together(parts, seconds)
+        if during is None:
+            self._tell_window(SOON, warm_up, seconds)
+            return await self._collect(warm_up + seconds)
+        self._tell_window(SOON, warm_up, seconds + OPEN_END)
+        async with self._stopped_on_failure():
+            await asyncio.sleep(SOON + warm_up)
+            await during()
+        self.clock.load_is_over = True
+        return await self._collect(0.0)
 
-    def _start(self, warm_up: float, seconds: float) -> None:
+    def begin_turns(self, seconds: float) -> Window:
+        """Stops the clock, and returns the window that the turns have to fill."""
+        self.clock.pause()
+        self._window = self._tell_window(0.0, WARM_UP * seconds, seconds)
+        return self._window
+
+    async def take_turn(self, until: float) -> list[Turn]:
+        """Has callers begin operations until the clock says `until`, and runs it until all have ended."""
+        self.clock.resume()
+        self._tell_all(until)
+        reports = await self._hear_all(self._window.end - self.clock.time())
+        self.clock.pause()
+        return [
+            Turn(sum(turn.operations for turn in team), sum(turn.overtime for turn in team))
+            for team in reports
+        ]
+
+    async def end_turns(self) -> list[Load]:
+        self.clock.resume()
+        self._tell_all(None)
+        return await self._collect(0.0)
+
+    def _start_processes(self, count: int) -> None:
+        for number in range(len(self._processes), count):
+            log = self._directory / f"client-{number + 1}.log"
+            self._processes.append(_Process(log, self._directory / "clock"))
+
+    def _tell_all(self, what: Window | float | None) -> None:
+        for team in self._teams:
+            for process in team:
+                process.tell(what)
+
+    def _tell_window(self, delay: float, warm_up: float, seconds: float) -> Window:
         self.clock.load_is_over = False
-        start = self.clock.time() + SOON
-        for process in self._connected:
-            process.tell(Window(start, start + warm_up, start + warm_up + seconds))
+        start = self.clock.time() + delay
+        window = Window(start, start + warm_up, start + warm_up + seconds)
+        self._tell_all(window)
+        return window
 
-    async def _collect(self, seconds: float) -> list[Measured]:
-        """Returns the reports on a load that ends in so many seconds."""
+    async def _collect(self, seconds: float) -> list[Load]:
+        """Returns the results of loads that end in so many seconds."""
+        reports: list[list[Measured]] = await self._hear_all(seconds)
+        if (guard := self.jobs[0].guard) is not None:
+            guard.join([part.guard for team in reports for part in team if part.guard])
+        return list(map(_together, reports))
+
+    async def _hear_all(self, seconds: float) -> list[list[Any]]:
+        """Returns what each process says next, by job. That is due in so many seconds."""
         timeout = 2 * seconds + GRACE + SETUP_SECONDS
-        reports = [await process.hear(self.clock, timeout) for process in self._connected]
-        for report in reports:
-            if isinstance(report, str):
-                raise BenchError(report)
-        return reports
+        async with self._stopped_on_failure():
+            return [[await process.hear(self.clock, timeout) for process in team] for team in self._teams]
 
     @asynccontextmanager
-    async def _stopped_if_cancelled(self) -> AsyncIterator[None]:
+    async def _stopped_on_failure(self) -> AsyncIterator[None]:
+        """Otherwise the other processes would write on, while their keys are removed."""
         try:
             yield
-        except asyncio.CancelledError:
-            await shielded(self.__aexit__())  # or they would write on while their keys are removed
+        except BaseException:
+            self.clock.resume()
+            await shielded(self.__aexit__())
             raise
 
 
-def shares(job: Job, processes: int) -> list[Job]:
-    """What each process does; fewer than there are where there is not enough to share. Watchers are not
-    shared: each process writes a key of its own, which has them all."""
-    count = min(processes, job.connections, job.callers)
-    guards = job.guard and job.guard.split(count, job.budget)
+def shares(jobs: Sequence[Job], processes: int) -> list[list[Job]]:
+    """Returns what each process does, by job. A job gets fewer processes if it has not enough to share.
 
-    def share(whole: int, number: int) -> int:
-        return len(range(number, whole, count))
+    Watchers are not shared: each process writes a key of its own, which has them all.
+    """
+    counts = [min(processes, job.connections, job.callers) for job in jobs]
+    total, guard = sum(counts), jobs[0].guard
+    guards = guard.split(total, jobs[0].budget) if guard else []
 
-    def endpoints(number: int) -> tuple[str, ...]:
-        """Each goes on where the connections of those before have ended."""
-        first = sum(share(job.connections, each) for each in range(number)) % len(job.endpoints)
-        return job.endpoints[first:] + job.endpoints[:first]
+    def share(job: Job, count: int, number: int, part: int) -> Job:
+        """Returns the job's share `number` of `count`. Among those of all jobs, it is number `part`."""
 
-    return [
-        replace(
+        def of(whole: int, number: int = number) -> int:
+            return len(range(number, whole, count))
+
+        # Each goes on where the connections of those before have ended.
+        first = sum(of(job.connections, before) for before in range(number)) % len(job.endpoints)
+        return replace(
             job,
-            endpoints=endpoints(number),
-            connections=share(job.connections, number),
-            callers=share(job.callers, number),
+            endpoints=job.endpoints[first:] + job.endpoints[:first],
+            connections=of(job.connections),
+            callers=of(job.callers),
             rate=job.rate / count,
-            guard=guards[number] if guards else None,
+            limit=of(job.limit),
+            guard=guards[part] if guards else None,
             sizes=replace(
                 job.sizes,
-                part=number,
-                lease_ids=job.guard.leases[number::count] if job.guard else None,
-                leases=max(1, share(job.sizes.leases, number)),
+                part=part,
+                lease_ids=guard.leases[part::total] if guard else None,
+                leases=max(1, of(job.sizes.leases)),
             ),
         )
-        for number in range(count)
+
+    return [
+        [share(job, count, number, sum(counts[:index]) + number) for number in range(count)]
+        for index, (job, count) in enumerate(zip(jobs, counts, strict=True))
     ]
 
 
-def _together(parts: Sequence[Measured], seconds: float) -> Load:
+def _together(parts: Sequence[Measured]) -> Load:
     latencies = histogram()
+    kinds: defaultdict[str, Histogram] = defaultdict(histogram)
     slowest: dict[int, float] = {}
     for part in parts:
         latencies.decode_and_add(part.latencies)
+        for kind, encoded in part.kinds.items():
+            kinds[kind].decode_and_add(encoded)
         for slot, latency in part.slowest.items():
             slowest[slot] = max(latency, slowest.get(slot, 0.0))
-    lasted = max(part.window.end - part.window.begin if part.window else seconds for part in parts)
-    lasted = max(lasted, 1e-6)
+    lasted = max(1e-6, *(part.window.end - part.window.begin for part in parts))
     is_over_budget = any(part.guard and part.guard.refusals for part in parts)
     return Load(
         latencies=latencies,
@@ -205,6 +235,7 @@ def _together(parts: Sequence[Measured], seconds: float) -> Load:
         cpu=sum(part.cpu for part in parts),
         busy=max(part.busy for part in parts),
         slowest=slowest,
+        kinds=dict(kinds),
         cut_short=lasted if is_over_budget else None,
     )
 
@@ -218,7 +249,7 @@ class _Process:
         self.handle = psutil.Process(self._child.pid)
         theirs.close()
 
-    def tell(self, what: Job | Window) -> None:
+    def tell(self, what: Job | Window | float | None) -> None:
         with suppress(OSError):  # `hear` says that it has gone
             self._pipe.send(what)
 
@@ -227,12 +258,15 @@ class _Process:
         try:
             if not await clock.wait([spoken], timeout):
                 raise TimeoutError
-            return self._pipe.recv()
+            message = self._pipe.recv()
         except (EOFError, OSError) as error:  # a time-out is one of them
             why = f"silent for {timeout:.0f} s" if isinstance(error, TimeoutError) else "gone"
             raise BenchError(f"a process that puts load on is {why}", "\n".join(tail(self._log))) from error
         finally:
             await ended(spoken)
+        if isinstance(message, str):
+            raise BenchError(message)
+        return message
 
     async def stop(self) -> None:
         self._pipe.close()

@@ -32,8 +32,10 @@ class Histogram:
         self._counts: Counter[int] = Counter()  # by bucket
 
     def record_value(self, value: int, count: int = 1) -> None:
-        shift = max(value.bit_length() - _BITS - 1, 0)
-        self._counts[(shift << _BITS) + (value >> shift)] += count
+        self._counts[_bucket_of(value)] += count
+
+    def count_below(self, value: int) -> int:
+        return sum(count for bucket, count in self._counts.items() if bucket < _bucket_of(value))
 
     def get_total_count(self) -> int:
         return self._counts.total()
@@ -68,6 +70,11 @@ class Histogram:
             if count > 0:
                 self._counts[bucket] += count
             bucket += max(-count, 1)
+
+
+def _bucket_of(value: int) -> int:
+    shift = max(value.bit_length() - _BITS - 1, 0)
+    return (shift << _BITS) + (value >> shift)
 
 
 def _zigzag(number: int) -> Iterator[int]:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Any, Final
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from multiprocessing.connection import Connection
+from typing import Final, NamedTuple, Protocol
 
 from gauntlet.harness.bench.channel import User
 from gauntlet.harness.bench.clock import Clock
@@ -14,6 +16,7 @@ from gauntlet.harness.bench.histogram import LONGEST_US, Histogram
 from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.loops import Tally, Window
 from gauntlet.harness.confinement.guard import Guard
+from gauntlet.harness.tools.tasks import ended, readable
 from gauntlet.harness.transport.tls import Tls
 
 GRACE: Final = 5.0  # seconds that answers may still come after the end
@@ -34,6 +37,15 @@ class Job:
     guard: Guard | None = None  # on an external cluster
     budget: int = 0  # bytes of the guard's that all processes may write
     user: User | None = None  # who logs in if the cluster asks for a token
+    takes_turns: bool = False
+    limit: int = 0  # operations in the window, after which it ends; 0: any number
+
+
+class Turn(NamedTuple):
+    """What came of one turn, as in `Tally`."""
+
+    operations: int
+    overtime: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,9 +56,19 @@ class Measured:
     errors: Counter[str]
     cpu: float  # seconds of this process
     busy: float  # of the time: 1.0 when it had no time left
-    window: Window | None = None  # as it ended
+    window: Window  # as it ended
+    slowest: Mapping[int, float]  # as in `Tally`
+    kinds: Mapping[str, bytes]  # as in `Tally`, in the form of `latencies`
     guard: Guard | None = None  # that of the job, afterwards
-    slowest: Mapping[int, float] = field(default_factory=dict)  # as in `Tally`
+
+
+class Callers(Protocol):
+    """Those of a load that is running, such as a `Loop`."""
+
+    tally: Tally
+
+    def begin_turn(self, until: float) -> None: ...
+    def stop(self) -> None: ...
 
 
 def histogram(encoded: bytes | None = None) -> Histogram:
@@ -65,13 +87,34 @@ def encoded(latencies: Sequence[float]) -> bytes:
     return found.encode()
 
 
-async def wait_for_load(
-    callers: Sequence[asyncio.Future[Any]], tally: Tally, clock: Clock, stop: Callable[[], None]
+async def run_callers(
+    job: Job, callers: Callers, idle: asyncio.Event, pipe: Connection, clock: Clock
 ) -> None:
-    """Returns when the callers are done or their grace is over. Calls `stop` if the harness ends the load."""
-    while clock.time() < tally.window.end + GRACE and not await clock.wait(callers, POLL_SECONDS):
-        if clock.load_is_over:
-            stop()
+    """Returns when the load is over. The callers set `idle` when they are done, for a turn or for good."""
+    tally = callers.tally
+
+    async def until_idle() -> None:
+        waiting = asyncio.create_task(idle.wait())
+        try:
+            while clock.time() < tally.window.end + GRACE and not await clock.wait([waiting], POLL_SECONDS):
+                if clock.load_is_over or 0 < job.limit <= tally.within:
+                    callers.stop()
+        finally:
+            await ended(waiting)
+
+    if not job.takes_turns:
+        await until_idle()
+        return
+    while True:
+        await readable(pipe)
+        os.set_blocking(pipe.fileno(), True)  # which uvloop has undone
+        if (until := pipe.recv()) is None:
+            return
+        operations, overtime = tally.operations, tally.overtime
+        idle.clear()
+        callers.begin_turn(until)
+        await until_idle()
+        pipe.send(Turn(tally.operations - operations, tally.overtime - overtime))
 
 
 def measured(tally: Tally, cpu: float, now: float) -> Measured:
@@ -85,5 +128,6 @@ def measured(tally: Tally, cpu: float, now: float) -> Measured:
         cpu,
         busy,
         tally.window,
-        slowest=tally.slowest,
+        tally.slowest,
+        {kind: encoded(latencies) for kind, latencies in tally.kinds.items()},
     )

@@ -57,6 +57,7 @@ class Sizes:
     prefix: bytes = b"/bench/"
     lease_ids: range | None = None  # that this process may grant; None: any
     key_size: int = 0  # bytes to which shorter keys are padded
+    fills_classes: bool = False  # whether the keys of workload classes are written beforehand
 
     def key(self, number: int) -> bytes:
         return (b"%s%08d" % (self.prefix, number)).ljust(self.key_size, b".")
@@ -94,6 +95,8 @@ class Load(Described):
         self.of = sizes
         self.random = Random(f"{sizes.seed}/{sizes.part}/{self.name()}")
         self.value = self.random.randbytes(sizes.value_size)
+        self.kind = ""
+        """That of the operation which has begun last, if the load has several kinds."""
 
     @classmethod
     def units(cls, sizes: Sizes) -> int:
@@ -184,6 +187,15 @@ class Pages(Load):
             self._lists.append((answer.kvs[-1].key + b"\0", revision or answer.header.revision))
 
 
+class Lists(Load):
+    """A client reads all keys with their values in one request, again and again."""
+
+    writes = False
+
+    def operation(self) -> Operation:
+        yield RANGE, pb.RangeRequest(key=self.of.prefix, range_end=self.of.end).SerializeToString()
+
+
 class Txn(Load):
     """One key is written if it is unchanged since this client saw it: compare-and-swap. After a conflict it
     is tried again, and counts when it has succeeded."""
@@ -248,16 +260,20 @@ class Kubernetes(Txn):
     def operation(self) -> Operation:
         drawn, key = self.random.randrange(100), self.a_key()
         if drawn < 28:
+            self.kind = "read"
             yield RANGE, pb.RangeRequest(key=key, limit=1).SerializeToString()
         elif drawn < 73:
+            self.kind = "update"
             yield from self.swap(key, pb.RequestOp(request_put=pb.PutRequest(key=key, value=self.value)))
         elif drawn < 96:
+            self.kind = "create"
             self._created += 1
             key = b"%s-%d-%d" % (key, self.of.part, self._created)
             absent = pb.Compare(key=key, target=pb.Compare.MOD, result=pb.Compare.EQUAL, mod_revision=0)
             put = pb.RequestOp(request_put=pb.PutRequest(key=key, value=self.value))
             yield TXN, pb.TxnRequest(compare=[absent], success=[put]).SerializeToString()
         else:
+            self.kind = "delete"
             yield from self.swap(key, pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key)))
 
 
@@ -325,7 +341,8 @@ class Watch(Load):
             while (message := await stream.receive()) is not None:
                 for event in pb.WatchResponse.FromString(message).events:
                     value = event.kv.value
-                    self._heard(_NUMBER.unpack_from(value, len(value) - _NUMBER.size)[0])
+                    if len(value) >= _NUMBER.size:  # A load beside this one may change the key too.
+                        self._heard(_NUMBER.unpack_from(value, len(value) - _NUMBER.size)[0])
 
 
 class _Told:
@@ -393,6 +410,16 @@ class _Renewals:
             self._waiting.popleft()(ending)
 
 
+class Grant(Load):
+    """A new lease is granted, for an hour."""
+
+    unit = "grants"
+    sizes = ()
+
+    def operation(self) -> Operation:
+        yield GRANT, pb.LeaseGrantRequest(TTL=TTL).SerializeToString()
+
+
 class Lock(Load):
     """A lock that nobody else wants is taken and given back."""
 
@@ -419,13 +446,15 @@ class Lock(Load):
 
 LOADS: Final[dict[str, type[Load]]] = {
     load.name(): load
-    for load in (Put, Range, Serializable, Range100, Pages, Kubernetes, Txn, Watch, Lease, Lock)
+    for load in (Put, Range, Serializable, Range100, Pages, Kubernetes, Txn, Watch, Lease, Grant, Lock)
 }
+BUILT_IN: Final = LOADS | {Lists.name(): Lists}
+"""With the one that runs only beside another load: many callers of it would exhaust a member's memory."""
 
 
 def writes(load: str) -> bool:
     """May the load of this name write? Workload classes may."""
-    return load not in LOADS or LOADS[load].writes
+    return load not in BUILT_IN or BUILT_IN[load].writes
 
 
 async def open_watches(channel: Http2Channel, creates: Sequence[pb.WatchCreateRequest]) -> ClientStream:

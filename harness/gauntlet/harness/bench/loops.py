@@ -9,11 +9,11 @@ Rules:
    wait.
 3. An operation is one request, or several of which the next may follow from the last answer.
 4. What ends within the window makes the rate. What was planned for the window makes the latencies of an open
-   loop, and what was under way in it those of a closed one, whenever it ends. An operation that never ends
-   counts with the time it has waited.
-5. A refused operation was never served: its latency is NEVER. Its caller rests for REST seconds, or a server
-   that is down would see more callers than any other.
+   loop, and what was under way in it those of a closed one, whenever it ends.
+5. An operation that is refused or gets no response was never served: its latency is NEVER. After a refusal
+   the caller rests for REST seconds, or a server that is down would see more callers than any other.
 6. When the write budget is spent, the window ends.
+7. If a closed loop takes turns, a caller whose operation ends after the turn waits for the next turn.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ MOST: Final = 20_000
 """Operations under way in an open loop, at which it sends no more: the server does not keep up."""
 
 NOT_SENT: Final = "not sent: too many under way"
+NO_RESPONSE: Final = "no answer"
 
 Answer = bytes | RpcError
 Operation = Generator[tuple[str, bytes], bytes, None]
@@ -77,25 +78,31 @@ class Tally:
     errors: Counter[str] = field(default_factory=Counter)
     slowest: dict[int, float] = field(default_factory=dict)
     """The longest latency of the operations that started in each SLOT, counted from the window's `begin`."""
+    kinds: dict[str, list[float]] = field(default_factory=dict)
+    """The latencies again, by kind, for a load that has several kinds of operation."""
+    overtime: float = 0.0
+    """The seconds for which operations were still under way after their turn, added up."""
 
-    def ended(self, planned: float, now: float, error: str = "") -> None:
+    def ended(self, planned: float, now: float, error: str = "", kind: str = "") -> None:
         if error:
             self.errors[error] += 1
-            self.refused(planned, now)
+            self.refused(planned, now, kind)
             return
         self.operations += 1
         if self.window.begin <= now < self.window.end:
             self.within += 1
-        self._record(planned, now, now - planned)
+        self._record(planned, now, now - planned, kind)
 
-    def refused(self, planned: float, now: float) -> None:
+    def refused(self, planned: float, now: float, kind: str = "") -> None:
         """Records an operation whose errors have been counted already."""
-        self._record(planned, now, NEVER)
+        self._record(planned, now, NEVER, kind)
 
-    def _record(self, planned: float, now: float, latency: float) -> None:
+    def _record(self, planned: float, now: float, latency: float, kind: str) -> None:
         window = self.window
         if window.begin <= (planned if self.planned else now) and planned < window.end:
             self.latencies.append(latency)
+            if kind:
+                self.kinds.setdefault(kind, []).append(latency)
         slot = int((planned - window.begin) // SLOT)
         if latency > self.slowest.get(slot, 0.0):
             self.slowest[slot] = latency
@@ -103,10 +110,6 @@ class Tally:
     def cut_short(self, now: float) -> None:
         window = self.window
         self.window = Window(window.start, min(window.begin, now), min(window.end, now))
-
-    def unanswered(self, planned: float, now: float) -> None:
-        self.errors["no answer"] += 1
-        self._record(planned, now, now - planned)
 
 
 class Loop:
@@ -122,14 +125,22 @@ class Loop:
         *,
         callers: int = 0,
         rate: float = 0.0,
+        takes_turns: bool = False,
+        kind: Callable[[], str] = str,
     ) -> None:
         """callers: of a closed loop, spread over `calls`. rate: operations a second of an open one, on
-        `calls` in turn. `over` is called when nothing is under way and nothing more will be."""
+        `calls` in turn. `over` is called when nothing is under way and nothing more will be, in this turn.
+        `kind` returns that of the operation which has just begun."""
         self.tally = Tally(window, bool(rate))
         self.operation = operation
+        self.kind = kind
         self.scheduler = scheduler
         self.under_way: set[_Caller] = set()
-        self.again_until = -inf if rate else window.end  # when callers make no next operation any more
+        self.again_until = window.end  # when callers make no next operation any more
+        if rate or takes_turns:
+            self.again_until = -inf
+        self._turn_end = inf
+        self._waiting: list[Calls] = []  # those of the callers that wait for the next turn
         self._calls = calls
         self._over = over
         self._rate = rate
@@ -141,11 +152,25 @@ class Loop:
             scheduler.call_at(window.start, partial(self.add_caller, calls[number % len(calls)]))
         scheduler.call_at(window.end, self.check)
 
+    def begin_turn(self, until: float) -> None:
+        """Lets the callers begin operations until that time."""
+        self.again_until = self._turn_end = until
+        waiting, self._waiting = self._waiting, []
+        for calls in waiting:
+            self.add_caller(calls)
+        self.scheduler.call_at(until, self.check)
+
+    def wait_for_turn(self, calls: Calls, now: float) -> None:
+        """Keeps a caller whose operation has ended after the turn."""
+        if self._turn_end < inf:
+            self.tally.overtime += now - self._turn_end
+            self._waiting.append(calls)
+
     def give_up(self) -> None:
         """Nobody waits any longer for what is under way."""
         now = self.scheduler.time()
         for caller in self.under_way:
-            self.tally.unanswered(caller.planned, now)
+            self.tally.ended(caller.planned, now, NO_RESPONSE, caller.kind)
         self.under_way.clear()
 
     def cut_short(self, caller: _Caller) -> None:
@@ -162,9 +187,12 @@ class Loop:
     def add_caller(self, calls: Calls) -> None:
         if (now := self.scheduler.time()) < self.again_until:
             _Caller(self, calls, now)
+        else:
+            self._waiting.append(calls)
 
     def check(self) -> None:
-        if not (self.under_way or self._planning) and self.scheduler.time() >= self.tally.window.end:
+        end = min(self._turn_end, self.tally.window.end)
+        if not (self.under_way or self._planning) and self.scheduler.time() >= end:
             self._over()
 
     def _due(self) -> None:
@@ -184,15 +212,19 @@ class Loop:
 class _Caller:
     """Makes an operation, whose time counts from `planned`; in a closed loop more, until one fails."""
 
-    __slots__ = ("_calls", "_loop", "_steps", "planned")
+    __slots__ = ("_calls", "_loop", "_steps", "kind", "planned")
 
     def __init__(self, loop: Loop, calls: Calls, planned: float) -> None:
-        self.planned = planned
         self._loop = loop
         self._calls = calls
-        self._steps = loop.operation()
         loop.under_way.add(self)
-        self._send(next(self._steps))
+        self._begin(planned)
+
+    def _begin(self, planned: float) -> None:
+        self.planned, self._steps = planned, self._loop.operation()
+        first = next(self._steps)
+        self.kind = self._loop.kind()
+        self._send(first)
 
     def _send(self, step: tuple[str, bytes]) -> None:
         try:
@@ -213,14 +245,16 @@ class _Caller:
                 self._send(self._steps.send(answer))
                 return
             except StopIteration:
-                loop.tally.ended(self.planned, now)
+                loop.tally.ended(self.planned, now, "", self.kind)
             if now < loop.again_until:
-                self.planned, self._steps = now, loop.operation()
-                self._send(next(self._steps))
+                self._begin(now)
                 return
+            loop.wait_for_turn(self._calls, now)
         else:
-            loop.tally.ended(self.planned, now, f"{answer.code.name}: {answer.message}")
+            loop.tally.ended(self.planned, now, f"{answer.code.name}: {answer.message}", self.kind)
             if now < loop.again_until:
                 loop.scheduler.call_at(now + REST, partial(loop.add_caller, self._calls))
+            else:
+                loop.wait_for_turn(self._calls, now)
         loop.under_way.remove(self)
         loop.check()

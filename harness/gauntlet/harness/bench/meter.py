@@ -66,24 +66,25 @@ async def cost(members: Iterable[Member], *, before: bool) -> Cost:
     return Cost.sum(_one(process, page) for process, page in zip(processes, pages, strict=True))
 
 
+def cpu_seconds(members: Iterable[Member]) -> float:
+    """Returns the CPU time that the members on this machine have used so far."""
+    return sum(found.cpu or 0.0 for member in members if (found := process_cost(member.host_pid)))
+
+
 async def settle(members: Iterable[Member]) -> tuple[float, bool]:
     """Waits after a load until the members on this machine are quiet, for at most SETTLE_SECONDS.
 
     Returns the seconds of CPU that they used meanwhile, and whether they became quiet.
     """
-    pids = [member.host_pid for member in members if member.host_pid is not None]
-    if not pids:
+    local = [member for member in members if member.host_pid is not None]
+    if not local:
         return 0.0, True
-
-    def cpu() -> float:
-        return sum(found.cpu or 0.0 for pid in pids if (found := process_cost(pid)))
-
     deadline = time.monotonic() + SETTLE_SECONDS
-    first = latest = cpu()
+    first = latest = cpu_seconds(local)
     while time.monotonic() < deadline:
         await asyncio.sleep(_QUIET_SECONDS)
-        previous, latest = latest, cpu()
-        if latest - previous < _QUIET_SHARE * _QUIET_SECONDS * len(pids):
+        previous, latest = latest, cpu_seconds(local)
+        if latest - previous < _QUIET_SHARE * _QUIET_SECONDS * len(local):
             return latest - first, True
     return latest - first, False
 

@@ -9,6 +9,8 @@ from typing import Final
 
 from gauntlet.harness.bench.cells import SIZES, Cell
 from gauntlet.harness.bench.conclusion import Ratio, conclusions, ratios, svg_chart
+from gauntlet.harness.bench.heat_maps import heat_maps
+from gauntlet.harness.bench.rates import given_rates
 from gauntlet.harness.bench.results import NEVER_MS, Results
 from gauntlet.harness.bench.text import (
     COLUMNS,
@@ -40,9 +42,11 @@ def as_html(results: Results) -> str:
     ]
     for table in tables(results):
         body.append(f"<h2>{table.title}</h2>")
-        if not table.once:
+        if not (table.once or table.is_by_kind):
             body += _curves(results, table.nodes)
         body.append(_table(table, COLUMNS))
+    if maps := list(heat_maps(results)):
+        body += ["<h2>Heat maps</h2>", *maps]
     body += _over_time(results)
     if panels := growth(results):
         body.append("<h2>As it grows</h2>")
@@ -70,6 +74,8 @@ def _opening(results: Results) -> str:
         f" estimate and its confidence interval.</p>{svg_chart(its)}{_costs(results, target, its)}</section>"
         for target, its in ratios(results).items()
     )
+    if rates := "".join(f"<li>{html.escape(rate.sentence)}.</li>" for rate in given_rates(results)):
+        parts.append(f"<section><h2>The given rates</h2><ul>{rates}</ul></section>")
     return "".join(parts)
 
 

@@ -19,6 +19,7 @@ AUTO, NONE, ALL = "auto", "none", "all"
 LEADER, SPREAD = "leader", "spread"
 SHORT, LONG = "short", "long"
 ROUNDS = 5
+CALLERS_AT_A_RATE = 100  # where nothing else says how many there may be
 SHORTEST_KEY = len("/bench/00000000")
 
 
@@ -40,7 +41,7 @@ class BenchPlan:
     rounds: int = ROUNDS
     seconds: float = 2.0  # of one measurement, after its warm-up
     nodes: tuple[int, ...] = (1,)  # members of the cluster
-    in_flight: tuple[int, ...] = (1, 100, 1000)
+    in_flight: tuple[int, ...] = (1, 100, 1000)  # without any, only the given rates are measured
     rates: str = AUTO  # of open loops: up to saturation, none, or a list
     rates_for: str = ALL  # the loads that have open loops, with commas
     connections: int = 10
@@ -76,13 +77,22 @@ class BenchPlan:
         return self.turns == SHORT or not has_command
 
     def _why_no_short_turns(self) -> str:
-        if self.delay:
-            return "a delayed link cannot be suspended"
         for target in self.targets:
             features = TargetSpec.parse(target).features
             if not features.local_processes or features.behind_proxy:
-                return f"Gauntlet cannot suspend all processes of {target}"
+                return f"Gauntlet cannot meter all processes of {target}"
         return ""
+
+    @property
+    def most_callers(self) -> int:
+        return max(self.in_flight, default=CALLERS_AT_A_RATE)
+
+    @property
+    def fills_classes(self) -> bool:
+        """Whether the keys of workload classes are written beforehand. A class may expect an empty store,
+        so that takes a --value-size which is not there for a built-in load in the same list."""
+        is_mixed = len({":" in load for load in self.loads}) > 1
+        return not (is_mixed or isinstance(self.value_size, Usual))
 
     @property
     def names(self) -> dict[str, str]:
@@ -186,7 +196,7 @@ class BenchPlan:
                 said = (
                     ",".join(map(str, value)) if isinstance(value, tuple) else f"{value}".removesuffix(".0")
                 )
-                words += [option(field.name), said]
+                words += [option(field.name), said if value != () else NONE]
         return shlex.join(words)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from statistics import median
@@ -50,18 +50,22 @@ async def send_all(to: Http2Channel, path: str, requests: Iterator[Message]) -> 
     await concurrently(send() for _ in range(CALLERS))
 
 
-async def write_keys(to: Http2Channel, sizes: Sizes) -> None:
-    """Writes every key once: in large transactions, or key by key for stores that serve only API servers."""
+async def write_keys(to: Http2Channel, sizes: Sizes, key_of: Callable[[int], bytes] | None = None) -> None:
+    """Writes every key once: in large transactions, or key by key for stores that serve only API servers.
+
+    `key_of` returns the key with a number, if they are not those of the built-in loads.
+    """
+    key = key_of or sizes.key
     value = bytes(sizes.value_size)
     many = max(1, min(FILL, FILL_BYTES // max(sizes.value_size + sizes.key_size, 1)))
     numbers = iter(range(sizes.keys))
 
     def put(number: int) -> pb.RequestOp:
-        return pb.RequestOp(request_put=pb.PutRequest(key=sizes.key(number), value=value))
+        return pb.RequestOp(request_put=pb.PutRequest(key=key(number), value=value))
 
     async def key_by_key() -> None:
         for number in numbers:
-            read = pb.RangeRequest(key=sizes.key(number))
+            read = pb.RangeRequest(key=key(number))
             found = pb.RangeResponse.FromString(
                 await to.unary(RANGE, read.SerializeToString(), SETUP_SECONDS)
             )

@@ -21,11 +21,10 @@ from typing import Annotated, Any, Final, NamedTuple, Self
 
 import msgspec
 from gauntlet.harness.bench.beside import Span
-from gauntlet.harness.bench.cells import KEEPS_UP, Cell, members, units_of
+from gauntlet.harness.bench.cells import KEEPS_UP, Cell, members
 from gauntlet.harness.bench.histogram import supports
 from gauntlet.harness.bench.intervals import WIDEST, Spread, cost_error_rate, error_rate, paired
 from gauntlet.harness.bench.job import histogram
-from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.loops import NEVER
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.formats import BASELINE_FORMAT, FIELD
@@ -36,7 +35,9 @@ from porcupine.history import HistoryError
 FORMAT: Final = BASELINE_FORMAT.version
 PERCENTILES: Final = {"p50": 50.0, "p99": 99.0, "p99.9": 99.9, "max": 100.0}
 WORST: Final = ("max", "errors")
-NEVER_MS: Final = NEVER * 1000  # the latency of a request that was refused
+NEVER_MS: Final = NEVER * 1000  # the latency of a request that was never served
+CUT_SHORT: Final = "cut_short"  # a figure of a sample that the write budget ended: after how many seconds
+CLIENT_BOUND: Final = 85  # per cent of a client's time
 
 Timeline = tuple[tuple[float, float], ...]
 """Seconds since the end of the warm-up, each with the longest latency in ms of the requests begun then."""
@@ -54,6 +55,11 @@ class _SavedCell(msgspec.Struct):
     beside: str = ""
 
 
+class _SavedKind(msgspec.Struct):
+    figures: dict[str, _Finite]
+    latencies: str = ""
+
+
 class _SavedSample(msgspec.Struct):
     cell: _SavedCell
     target: str
@@ -63,6 +69,7 @@ class _SavedSample(msgspec.Struct):
     errors: dict[str, int] = msgspec.field(default_factory=dict)
     timeline: list[tuple[_Finite, _Finite]] = []
     activities: list[tuple[str, _Finite]] = []
+    kinds: dict[str, _SavedKind] = {}
 
 
 class _Moment(msgspec.Struct):
@@ -109,6 +116,13 @@ class _SavedResults(msgspec.Struct):
             raise ValueError(f"a sample has the target {min(strays)!r}, which is not in `targets`")
 
 
+class Kind(NamedTuple):
+    """What a sample has on one kind of request: a step of its load, or a load beside it."""
+
+    figures: Mapping[str, float]
+    latencies: bytes
+
+
 @dataclass(frozen=True)
 class Sample:
     cell: Cell
@@ -119,6 +133,7 @@ class Sample:
     errors: Mapping[str, int] = field(default_factory=dict)
     timeline: Timeline = ()
     activities: tuple[Span, ...] = ()
+    kinds: Mapping[str, Kind] = field(default_factory=dict)
 
     @cached_property
     def count(self) -> int:
@@ -133,7 +148,7 @@ class Sample:
             "cell": self.cell.to_json(),
             "target": self.target,
             "round": self.round,
-            "figures": {name: float(f"{value:.6g}") for name, value in self.figures.items()},
+            "figures": _rounded(self.figures),
         }
         if self.latencies:
             found["latencies"] = self.latencies.decode()
@@ -143,6 +158,11 @@ class Sample:
             found["timeline"] = self.timeline
         if self.activities:
             found["activities"] = self.activities
+        if self.kinds:
+            found["kinds"] = {
+                name: {"figures": _rounded(kind.figures), "latencies": kind.latencies.decode()}
+                for name, kind in self.kinds.items()
+            }
         return found
 
     @classmethod
@@ -156,7 +176,15 @@ class Sample:
             value.get("errors", {}),
             tuple((seconds, ms) for seconds, ms in value.get("timeline", ())),
             tuple(Span(*span) for span in value.get("activities", ())),
+            {
+                name: Kind(kind["figures"], kind["latencies"].encode())
+                for name, kind in value.get("kinds", {}).items()
+            },
         )
+
+
+def _rounded(figures: Mapping[str, float]) -> dict[str, float]:
+    return {name: float(f"{value:.6g}") for name, value in figures.items()}
 
 
 class Figure(NamedTuple):
@@ -219,6 +247,7 @@ class Results:
                 cell.sizes,
                 cell.rate,
                 cell.callers,
+                cell.kind,
             ),
         )
 
@@ -243,6 +272,23 @@ class Results:
                 seen.setdefault((cell.load, name), set()).add(value)
         return {name for (_, name), values in seen.items() if len(values) > 1}
 
+    @cached_property
+    def by_kind(self) -> Results:
+        """The compared cells again, with a cell for each kind of request, and intervals of their own."""
+        samples = [
+            Sample(replace(sample.cell, kind=name), sample.target, sample.round, *kind)
+            for sample in self.samples
+            if sample.kinds and sample.cell in self.compared
+            for name, kind in sample.kinds.items()
+        ]
+        return Results({**self.about, "given_rates": True}, self.targets, samples)
+
+    def name_of(self, cell: Cell) -> str:
+        """Returns words that tell the cell from the others."""
+        if len({other.nodes for other in self.cells}) > 1:
+            return f"{cell.words(self.varied)}, {members(cell.nodes)}"
+        return cell.words(self.varied)
+
     def _half(self, cells: Sequence[Cell]) -> Cell:
         """Of the rates that were measured most often, the nearest to half of the highest saturation."""
         half = max(self.saturation(cells[0], target) for target in self.targets) / 2
@@ -255,12 +301,11 @@ class Results:
 
     def saturation(self, like: Cell, target: str) -> float:
         """The highest planned rate of this load that the target kept up with: the median of the rounds."""
-        units = units_of(like.load, Sizes(watchers=dict(like.sizes).get("watchers", 1)))
         highest: dict[int, float] = {}
         for sample in self._planned():
             rate = sample.cell.rate
             if sample.target == target and rate and sample.cell == replace(like, rate=rate):
-                kept_up = sample.figures.get("rate", 0) >= KEEPS_UP * rate * units
+                kept_up = sample.figures.get("rate", 0) >= KEEPS_UP * rate * like.units
                 highest[sample.round] = max(highest.get(sample.round, 0.0), rate * kept_up)
         return median_low(highest.values() or [0.0])
 
@@ -293,9 +338,21 @@ class Results:
             if name in sample.figures and (base := first.get(sample.round))
         ]
 
+    def bounded_ratios(self, cell: Cell, target: str, name: str) -> list[float]:
+        """Returns `ratios`, where a round in which only one side served anything has the widest ratio."""
+        ratios = [max(ratio, 1 / WIDEST) for ratio in self.ratios(cell, target, name)]
+        if name == "rate":
+            served = {sample.round for sample in self.of(cell, target) if sample.figures.get(name)}
+            ratios += [WIDEST] * len(served & self.idle_rounds(cell, self.targets[0]))
+        return ratios
+
+    def idle_rounds(self, cell: Cell, target: str) -> set[int]:
+        """Returns the rounds in which the target served nothing."""
+        return {sample.round for sample in self.of(cell, target) if sample.figures.get("rate") == 0}
+
     def ratio(self, cell: Cell, target: str, name: str, early: bool = False) -> Spread | None:
         """With its interval. early: the wider one that may end the cell's rounds."""
-        if not (ratios := [max(ratio, 1 / WIDEST) for ratio in self.ratios(cell, target, name)]):
+        if not (ratios := self.bounded_ratios(cell, target, name)):
             return None
         others = len(self.targets) - 1
         if name == self.speed_figure(cell):
@@ -318,6 +375,8 @@ class Results:
     def speed_figure(self, cell: Cell) -> str:
         """In an open loop it is p99, or p50 where that has too few latencies. If the first target refuses too
         many requests to have a p99, it is the rate of those that were served."""
+        if cell.kind:  # Its rate only follows its share of the load.
+            return "p50"
         if not cell.rate:
             return "seconds" if cell.once else "rate"
         p99 = self.shown(cell, self.targets[0], "p99")

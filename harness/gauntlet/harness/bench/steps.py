@@ -9,26 +9,28 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
+from functools import partial
+from math import inf
 from multiprocessing.connection import Connection
 from typing import Any
 
 from gauntlet.harness.bench.channel import Dialer
 from gauntlet.harness.bench.clock import Clock
-from gauntlet.harness.bench.job import Job, Measured, measured, wait_for_load
+from gauntlet.harness.bench.job import Job, Measured, measured, run_callers
 from gauntlet.harness.bench.loads import SETUP_SECONDS
-from gauntlet.harness.bench.loops import Tally, Window
+from gauntlet.harness.bench.loops import NO_RESPONSE, NOT_SENT, Tally, Window
 from gauntlet.harness.bench.no_records import NoRecords
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
-from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.settings.terms import PREFIX, probe_key
+from gauntlet.harness.tools.tasks import ended, until_one_fails
 from gauntlet.harness.transport.channel import wire_channel
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.logins import Logins
 from gauntlet.workloads.registry import find
-from gauntlet.workloads.workload import Place, Settings
+from gauntlet.workloads.workload import Place, Settings, Workload, last_step
 
 TIMEOUT = 5.0  # seconds of a call
 
@@ -80,50 +82,86 @@ async def measure_steps(job: Job, pipe: Connection, clock: Clock | None = None) 
         window: Window = pipe.recv()
         tally = history.tally = Tally(window, bool(job.rate))
         cpu = time.process_time()
-        turns = _Turns(tally, job.rate, history.failed, guard, clock)
-        living = [asyncio.create_task(client.live(turns.turn)) for client in clients]
-        await wait_for_load(living, tally, clock, lambda: tally.cut_short(clock.time()))
-        for task in living:
-            if not task.cancel():
-                task.result()  # a workload that raises is no measurement
-        for planned in turns.under_way.values():
-            tally.unanswered(planned, clock.time())
-        await asyncio.gather(*living, return_exceptions=True)
+        callers = _Callers(job, tally, history.failed, clock)
+        living = asyncio.create_task(callers.live(clients))
+        running = asyncio.create_task(run_callers(job, callers, callers.idle, pipe, clock))
+        try:
+            for finished in asyncio.as_completed([living, running]):
+                await finished  # a workload that raises is no measurement
+                if running.done():
+                    break
+            callers.give_up()
+        finally:
+            await ended(living, running)
         if guard is not None and guard.trespass is not None:
             raise guard.trespass
         return measured(tally, time.process_time() - cpu, clock.time())
 
 
-class _Turns:
+class _Callers:
     """Says when a client takes its next step, which is also when its last one has ended."""
 
-    def __init__(
-        self, tally: Tally, rate: float, failed: set[object], guard: Guard | None, clock: Clock
-    ) -> None:
-        self._clock = clock
-        self._guard = guard
-        self.under_way: dict[object, float] = {}  # by task: when its step was planned
-        self._failed = failed
-        self._tally = tally
-        self._rate = rate
+    def __init__(self, job: Job, tally: Tally, failed: set[object], clock: Clock) -> None:
+        self.tally = tally
+        self.idle = asyncio.Event()
+        self._job, self._failed, self._clock = job, failed, clock
+        self._under_way: dict[Workload, float] = {}  # when its step was planned
         self._planned = itertools.count()
+        self._turn_end = -inf if job.takes_turns else inf
+        self._next_turn = asyncio.Event()
 
-    async def turn(self) -> bool:
-        now, window, task = self._clock.time(), self._tally.window, asyncio.current_task()
-        last = self.under_way.pop(task, None)
-        if self._guard is not None and self._guard.refusals:
-            self._tally.cut_short(now)
+    async def live(self, clients: Sequence[Workload]) -> None:
+        await until_one_fails(*(client.live(partial(self._next_step, client)) for client in clients))
+        self.idle.set()
+
+    def begin_turn(self, until: float) -> None:
+        self._turn_end = until
+        self._next_turn.set()
+        self._next_turn = asyncio.Event()
+
+    def stop(self) -> None:
+        self.tally.cut_short(self._clock.time())
+
+    def give_up(self) -> None:
+        """Counts the steps that are under way, and those of an open loop that found no free client."""
+        now, window, rate = self._clock.time(), self.tally.window, self._job.rate
+        for client, planned in self._under_way.items():
+            self.tally.ended(planned, now, NO_RESPONSE, last_step(client))
+        while (
+            rate and self._under_way and (planned := window.start + next(self._planned) / rate) < window.end
+        ):
+            self.tally.ended(planned, now, NOT_SENT)
+
+    async def _next_step(self, client: Workload) -> bool:
+        """Waits until the client's next step is due. Returns False if there is none."""
+        now, guard = self._clock.time(), self._job.guard
+        last = self._under_way.pop(client, None)
+        if guard is not None and guard.refusals:
+            self.stop()
             return False
-        if last is not None and task in self._failed:
-            self._tally.refused(last, now)
-        elif last is not None:
-            self._tally.ended(last, now)
-        self._failed.discard(task)
-        planned = window.start + next(self._planned) / self._rate if self._rate else max(now, window.start)
+        if last is not None:
+            self._record(client, last, now)
+        while now >= self._turn_end:
+            if not self._under_way:
+                self.idle.set()
+            if now >= self.tally.window.end:
+                return False
+            await self._next_turn.wait()
+            now = self._clock.time()
+        window, rate = self.tally.window, self._job.rate
+        planned = window.start + next(self._planned) / rate if rate else max(now, window.start)
         if planned >= window.end:
             return False
         while planned > now:  # The clock may stand still during a sleep.
             await asyncio.sleep(planned - now)
             now = self._clock.time()
-        self.under_way[task] = planned
+        self._under_way[client] = planned
         return True
+
+    def _record(self, client: Workload, planned: float, now: float) -> None:
+        if (task := asyncio.current_task()) in self._failed:
+            self._failed.discard(task)
+            self.tally.refused(planned, now, last_step(client))
+        else:
+            self.tally.ended(planned, now, kind=last_step(client))
+        self.tally.overtime += max(0.0, now - self._turn_end)

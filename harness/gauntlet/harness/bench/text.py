@@ -7,12 +7,14 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Final, NamedTuple
 
+from gauntlet.harness.bench.baseline import suspended
 from gauntlet.harness.bench.cells import Cell, members
 from gauntlet.harness.bench.conclusion import MARGIN, Ratio, conclusions, costs, ratios, text_chart, word_for
 from gauntlet.harness.bench.histogram import BEYOND
 from gauntlet.harness.bench.intervals import ERROR_RATE
 from gauntlet.harness.bench.plan import SHORT
-from gauntlet.harness.bench.results import FIGURES, NEVER_MS, PERCENTILES, Results
+from gauntlet.harness.bench.rates import given_rates
+from gauntlet.harness.bench.results import CLIENT_BOUND, FIGURES, NEVER_MS, PERCENTILES, Results
 from gauntlet.harness.errors import counted
 from gauntlet.harness.plan import describe_target
 from gauntlet.harness.report import markdown
@@ -37,8 +39,6 @@ MORE: Final = ("busy", "client", "written", "syncs", "deferred")
 DISPENSABLE: Final = ("p99", "cpu", "p50", "errors", "rounds", "memory", "p99.9", "max", "saturation", *MORE)
 """What goes where there is no room, from the last one on."""
 
-BOUND: Final = 85  # per cent of a client's time
-
 SCREEN: Final = 24  # lines
 SPEED, CONCLUSION, ROUNDS = "speed", "conclusion", "rounds"
 BUSY: Final = 0.25  # of all cores, before the first round
@@ -62,7 +62,14 @@ class Table(NamedTuple):
 
     @property
     def title(self) -> str:
-        return (self.size or members(self.nodes)) + (": what happens once" if self.once else "")
+        size = self.size or members(self.nodes)
+        if self.is_by_kind:
+            return f"{size}: by kind of request"
+        return size + (": what happens once" if self.once else "")
+
+    @property
+    def is_by_kind(self) -> bool:
+        return any(row.cell.kind for row in self.rows)
 
     def columns(self, wanted: Sequence[str]) -> list[str]:
         """Those that say something."""
@@ -104,9 +111,14 @@ def how_to_read(results: Results) -> list[str]:
             " that members deferred until after the load."
         )
     if results.about.get("turns") == SHORT:
+        between = "were suspended" if suspended(results) else "had no load"
         said.append(
-            "With callers in flight and no activity, the targets took short turns, and were suspended"
-            " in between."
+            f"With callers in flight and no activity, the targets took short turns, and {between} in between."
+        )
+    if results.by_kind.samples:
+        said.append(
+            "A kind of request is a step of the load, or a load beside it. Its speed compares p50, and its"
+            " intervals hold apart from the others."
         )
     if any(cell.beside for cell in results.cells):
         said.append(
@@ -151,11 +163,25 @@ def warnings(results: Results) -> list[str]:
     said = f"WARNING: other work kept the machine {busy:.0%} busy. Speeds are unreliable: compare only CPU."
     found = [said] if busy > BUSY else []
     for target in results.targets:
-        failing = [cell for cell in results.compared if any(results.values(cell, target, "errors"))]
+        failing = [
+            cell
+            for part in (results, results.by_kind)
+            for cell in part.compared
+            if any(part.values(cell, target, "errors"))
+        ]
         if failing:
             more = f", and in {counted(len(failing) - 1, 'more cell')}" if len(failing) > 1 else ""
             found.append(f"WARNING: {target} did not serve every request in {failing[0].words()}{more}.")
+        for cell in results.compared:
+            if idle := results.idle_rounds(cell, target):
+                rounds = f"{len(idle)} of {counted(len(results.of(cell, target)), 'round')}"
+                found.append(f"WARNING: {target} served nothing in {rounds} of {results.name_of(cell)}.")
     return found
+
+
+def summary(results: Results) -> list[str]:
+    """Returns the conclusion on each target, and on each rate that was asked for."""
+    return [*conclusions(results).values(), *(rate.sentence for rate in given_rates(results))]
 
 
 def cost_table(results: Results, target: str, its: Sequence[Ratio]) -> list[list[str]]:
@@ -194,6 +220,8 @@ def tables(results: Results) -> Iterator[Table]:
         for once in (False, True):
             if chosen := [cell for cell in cells if cell.once == once]:
                 yield Table(nodes, once, rows(results, chosen), results.size(nodes))
+        if kinds := [cell for cell in results.by_kind.cells if cell.nodes == nodes]:
+            yield Table(nodes, False, rows(results.by_kind, kinds), results.size(nodes))
 
 
 def rows(results: Results, cells: Sequence[Cell]) -> list[Row]:
@@ -214,11 +242,11 @@ def _figures(results: Results, cell: Cell, target: str) -> dict[str, str]:
         for name in FIGURES
         if (value := results.shown(cell, target, name)) is not None
     }
-    if cell.rate:
+    if cell.rate and not cell.kind:
         found["saturation"] = _figure("rate", results.saturation(cell, target))
     if target != results.targets[0] and (speed := results.speed(cell, target)):
         found[SPEED] = f"{speed}{_bound(results, cell, target)}"
-        found[ROUNDS] = str(len(results.ratios(cell, target, results.speed_figure(cell))))
+        found[ROUNDS] = str(len(results.bounded_ratios(cell, target, results.speed_figure(cell))))
         if cell in results.compared:
             found[CONCLUSION] = word_for(speed)
     return found
@@ -227,7 +255,7 @@ def _figures(results: Results, cell: Cell, target: str) -> dict[str, str]:
 def _bound(results: Results, cell: Cell, target: str) -> str:
     """What a speed beside the first target's must not stand without."""
     clients = (results.figure(cell, each, "busy") for each in (results.targets[0], target))
-    return ", client-bound" * any(each.middle > BOUND for each in clients if each)
+    return ", client-bound" * any(each.middle > CLIENT_BOUND for each in clients if each)
 
 
 def as_text(results: Results, width: int | None) -> str:
@@ -236,7 +264,7 @@ def as_text(results: Results, width: int | None) -> str:
     def fill(text: str) -> str:
         return textwrap.fill(text, width, subsequent_indent="  ") if width else text
 
-    said = [*warnings(results), *conclusions(results).values()]
+    said = [*warnings(results), *summary(results)]
     opening = "\n".join(map(fill, said))
     parts = [opening] * bool(said)
     for target, its in ratios(results).items():
@@ -290,7 +318,7 @@ def as_markdown(results: Results) -> str:
     parts = [
         f"# Benchmarks: {markdown.as_text(title(results))}",
         *(f"**{markdown.as_text(each)}**" for each in warnings(results)),
-        *(f"{markdown.as_text(each)}." for each in conclusions(results).values()),
+        *(f"{markdown.as_text(each)}." for each in summary(results)),
         f"Made by {markdown.as_code(results.about['command'] + ' --markdown FILE')}.",
         markdown.as_text(machine_of(results)) + ".",
     ]

@@ -8,6 +8,7 @@ import shutil
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
+from random import Random
 from typing import ClassVar, Final, cast
 
 from gauntlet.api.errors import RpcError
@@ -17,7 +18,7 @@ from gauntlet.harness.bench import activities
 from gauntlet.harness.bench.activities import Activity, Scene
 from gauntlet.harness.bench.loads import PUT, Described
 from gauntlet.harness.bench.meter import Cost, forget_peak, process_cost
-from gauntlet.harness.bench.requests import LONGEST, snapshot
+from gauntlet.harness.bench.requests import LONGEST, send_all, snapshot
 from gauntlet.harness.targets import PROCESS, Target, TargetError
 from gauntlet.harness.targets.base import LOCAL_FILES
 from gauntlet.harness.targets.deadlines import deadlines_of
@@ -171,12 +172,20 @@ class Hash(_OneActivity):
     activity = activities.Hash
 
 
+class _Puts(Activity):
+    async def run(self) -> None:
+        sizes = self.scene.sizes
+        random, value = Random(sizes.seed), bytes(sizes.value_size)
+        keys = (sizes.key(random.randrange(sizes.keys)) for _ in range(Commit.requests))
+        await send_all(self.channel, PUT, (pb.PutRequest(key=key, value=value) for key in keys))
+
+
 class Commit(_OneActivity):
     """12,000 puts, eight at a time: many commits of the database, and a snapshot that cuts the log.
     Latencies are a bystander's."""
 
-    activity = activities.Writes
-    requests = activities.Writes.PUTS
+    activity = _Puts
+    requests = 12_000
 
 
 class Join(Timed):

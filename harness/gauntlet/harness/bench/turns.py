@@ -1,85 +1,97 @@
-"""Short turns: several measurements share the machine, so that its drift meets them all alike.
+"""Short turns: several running clusters share the machine, so that its drift meets them all alike.
 
 Rules:
-1. A measurement runs without a break in its own time. Outside its turns, its members and its load generators
-   are suspended and its clock stands still. Requests stay in flight, so a turn has no ramp and no drain.
-2. A suspended member does no work. What it has deferred, such as a commit or a garbage collection, goes on in
-   its own next turn.
-3. The members' timers and disks are not suspended, so a wait at the end of a turn costs nothing. A turn lasts
-   many responses to keep that gain small. Whatever is mostly waiting needs long turns: fixed rates, delayed
-   links, activities, and what happens once.
+1. One target at a time has load. The members of the others go on running, and are not touched.
+2. A turn ends when its last request has returned. So a stall is never cut short, and counts in full.
+3. A target's clock runs only in its own turns. On that clock, they add up to one measurement.
+4. A turn lasts many responses, because its callers finish one by one, and the early ones wait.
+5. Short turns can still distort a comparison, in two ways that are measured: a target may work in the turns
+   of others, or its callers may wait too long for the last one. Then `distortion` says so.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import AsyncIterator, Collection, Sequence
-from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass
-from itertools import cycle
+from collections.abc import Callable, Mapping
 from typing import Final
 
-import psutil
-from gauntlet.harness.bench.clock import Clock
-from gauntlet.harness.tools.tasks import ended, raise_errors
+from gauntlet.harness.bench.generators import Generators
 
-SHORTEST_TURN: Final = 0.2  # seconds; etcd commits its database every 0.1
-RESPONSES_PER_TURN: Final = 20
-LONGEST_SUSPENSION: Final = 0.8  # seconds; less than the default election timeout
-
-
-@dataclass(frozen=True)
-class Participant:
-    """The members and load generators of one measurement, and its clock."""
-
-    processes: Collection[psutil.Process]
-    clock: Clock
-
-    def suspend(self) -> None:
-        for process in self.processes:
-            with suppress(psutil.NoSuchProcess):
-                process.suspend()
-        self.clock.pause()
-
-    def resume(self) -> None:
-        self.clock.resume()
-        for process in self.processes:
-            with suppress(psutil.NoSuchProcess):
-                process.resume()
+SHORTEST_TURN: Final = 0.4  # seconds; etcd commits its database every 0.1
+RESPONSES_PER_TURN: Final = 40  # for each caller
+MOST_OUTSIDE: Final = 0.05  # CPU time outside a target's turns, as a share of that inside
+MOST_WAITING: Final = 0.03  # of its callers' time
+_LEAST_CPU: Final = 0.03  # seconds; less is chance, in a measurement however short
 
 
-def turn_seconds(response_seconds: Sequence[float]) -> float | None:
-    """Returns the length of a turn for targets that take so long for a request without load.
+class Turns:
+    """The turns of one target in one measurement. `cpu` returns its members' CPU seconds so far."""
 
-    Returns None if they cannot alternate, because each would be suspended for too long.
+    def __init__(self, generators: Generators, seconds: float, cpu: Callable[[], float]) -> None:
+        self._generators, self._cpu = generators, cpu
+        self._window = generators.begin_turns(seconds)
+        self._cpu_before = cpu()
+        self._operations = [0] * len(generators.jobs)
+        self._waited = [0.0] * len(generators.jobs)
+        self.cpu_inside = 0.0
+
+    @property
+    def seconds(self) -> float:
+        """The length of its turns so far."""
+        return self._generators.clock.time() - self._window.start
+
+    @property
+    def are_over(self) -> bool:
+        return self._generators.clock.time() >= self._window.end
+
+    @property
+    def place(self) -> int:
+        """Of several targets, the first with the lowest place has the next turn."""
+        return int(self.seconds / SHORTEST_TURN)
+
+    @property
+    def cpu_outside(self) -> float:
+        return self._cpu() - self._cpu_before - self.cpu_inside
+
+    @property
+    def waiting_share(self) -> float:
+        """The share of its time for which an average caller has waited for the end of a turn."""
+        return max(self._waited) / (self._window.end - self._window.start)
+
+    async def take(self) -> None:
+        """Puts load on the target for one turn. Raises BenchError if that fails."""
+        clock, cpu = self._generators.clock, self._cpu()
+        until = min(clock.time() + self._length(), self._window.end)
+        reports = await self._generators.take_turn(until)
+        self.cpu_inside += self._cpu() - cpu
+        overtime = min(clock.time(), self._window.end) - until
+        for number, (job, report) in enumerate(zip(self._generators.jobs, reports, strict=True)):
+            self._operations[number] += report.operations
+            if clock.time() > self._window.begin:
+                self._waited[number] += max(0.0, overtime - report.overtime / job.callers)
+
+    def _length(self) -> float:
+        if not self.seconds:  # The first turn shows how long a response takes, and ends within the warm-up.
+            return (self._window.begin - self._window.start) / 2
+        response_seconds = max(
+            self.seconds * job.callers / max(operations, 1)
+            for job, operations in zip(self._generators.jobs, self._operations, strict=True)
+        )
+        return max(SHORTEST_TURN, RESPONSES_PER_TURN * response_seconds)
+
+
+def distortion(turns: Mapping[str, Turns]) -> str:
+    """Returns why these finished turns, by target, do not compare the targets fairly; or an empty text.
+
+    Work outside its own turns is free for a target, and slows the others down. That cancels out if all have
+    the same share of it.
     """
-    seconds = max(SHORTEST_TURN, RESPONSES_PER_TURN * max(response_seconds, default=0.0))
-    if seconds * (len(response_seconds) - 1) > LONGEST_SUSPENSION:
-        return None
-    return seconds
-
-
-@asynccontextmanager
-async def alternating(participants: Sequence[Participant], seconds: float) -> AsyncIterator[None]:
-    """Lets one participant run at a time, for so many seconds. However the block ends, all run afterwards."""
-
-    async def rotate() -> None:
-        for participant in cycle(participants):
-            participant.resume()
-            await asyncio.sleep(seconds)
-            participant.suspend()
-
-    if len(participants) < 2:
-        yield
-        return
-    rotation = asyncio.create_task(rotate())
-    try:
-        for participant in participants:
-            participant.suspend()
-        yield
-        raise_errors([rotation])
-    finally:
-        rotation.cancel()
-        for participant in participants:
-            participant.resume()
-        await ended(rotation)
+    outside = {name: its.cpu_outside for name, its in turns.items()}
+    shares = {name: outside[name] / its.cpu_inside for name, its in turns.items() if its.cpu_inside}
+    for name, share in shares.items():
+        excess = share - min(shares.values())
+        if excess > MOST_OUTSIDE and excess * turns[name].cpu_inside > _LEAST_CPU:
+            return f"{name} used {share / (1 + share):.0%} of its CPU time outside its turns"
+    for name, its in turns.items():
+        if its.waiting_share > MOST_WAITING:
+            return f"the callers of {name} waited for each other for {its.waiting_share:.0%} of the time"
+    return ""

@@ -8,14 +8,23 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.activities import Scene
-from gauntlet.harness.bench.beside import Progress, Span, activities_of, run_activities
+from gauntlet.harness.bench.beside import (
+    Companion,
+    Progress,
+    Span,
+    activities_of,
+    companions_of,
+    run_activities,
+)
 from gauntlet.harness.bench.cells import (
     KEEPS_UP,
+    MOST_UNITS,
     Cell,
     Part,
     climb,
@@ -26,20 +35,22 @@ from gauntlet.harness.bench.cells import (
 )
 from gauntlet.harness.bench.channel import Dialer, User
 from gauntlet.harness.bench.fault_activity import FaultActivity
-from gauntlet.harness.bench.figures import cost_figures, latency_figures, load_figures, timeline_of
+from gauntlet.harness.bench.figures import cost_figures, kinds_of, latency_figures, load_figures, timeline_of
 from gauntlet.harness.bench.generators import OPEN_END, BenchError, Generators, Load
 from gauntlet.harness.bench.job import Job
-from gauntlet.harness.bench.loads import writes
+from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.meter import (
     SETTLE_SECONDS,
     cost,
+    cpu_seconds,
     settle,
 )
 from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan
 from gauntlet.harness.bench.requests import find_leader, response_seconds, write_keys
-from gauntlet.harness.bench.results import Sample
+from gauntlet.harness.bench.results import CUT_SHORT, Kind, Sample
+from gauntlet.harness.bench.suspension import Participant
 from gauntlet.harness.bench.timed import TIMED, Timed
-from gauntlet.harness.bench.turns import Participant
+from gauntlet.harness.bench.turns import Turns
 from gauntlet.harness.confinement.claim import Claim, claim_cluster
 from gauntlet.harness.confinement.guard import put_cost
 from gauntlet.harness.engine.connecting.clients import turn_auth_on_unrecorded
@@ -58,9 +69,11 @@ from gauntlet.harness.targets.proc import process_tree
 from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 from gauntlet.harness.transport.credentials import Credentials
+from gauntlet.workloads.registry import find
 
 HOPS: Final = 4  # of a write and its response
 BYSTANDER_RATE: Final = 350.0  # reads a second
+CALLERS_BESIDE_ONCE: Final = 8  # of a load beside what happens once
 
 Say = Callable[[str], None]
 
@@ -98,16 +111,26 @@ def provide_for(plan: BenchPlan, given: str, part: Part, **manner: Any) -> Targe
 
 def fill_mib(plan: BenchPlan, part: Part) -> float:
     """Returns what the part's keys take of a write budget."""
-    if not part.is_filled:
-        return 0.0
-    key = replace(part.sizes, prefix=_keys_of(new_run_prefix(plan.prefix))).key(0)
-    return part.sizes.keys * put_cost(len(key), part.sizes.value_size) / MIB
+    prefix, sizes = new_run_prefix(plan.prefix), part.sizes
+    key_sets = _key_sets(plan, part, replace(sizes, prefix=_keys_of(prefix)), prefix)
+    return sum(sizes.keys * put_cost(len(key(sizes.keys)), sizes.value_size) for key in key_sets) / MIB
+
+
+def _key_sets(plan: BenchPlan, part: Part, sizes: Sizes, run_prefix: str) -> list[Callable[[int], bytes]]:
+    """Returns a function from numbers to keys for each set of keys that is written beforehand."""
+
+    def of_class(name: str, number: int) -> bytes:
+        return f"{run_prefix}/{name}/{number}".encode()  # as in `Workload.keys`
+
+    found: list[Callable[[int], bytes]] = [sizes.key] if part.is_filled(plan) else []
+    return found + [partial(of_class, kind.name()) for load in part.filled_classes for kind in find(load)]
 
 
 class Visit:
     """Its steps are `start`, the closed loops, `measure_the_rest` and `stop`, each taken through `attempt`.
 
-    A closed loop is one call of `measure`, or of the three steps that it is made of.
+    A closed loop is one call of `measure`, or of the three steps that it is made of. In short turns,
+    `begin_turns`, `take_turn` and `end_turns` take the place of `run_load`.
     """
 
     def __init__(
@@ -131,6 +154,7 @@ class Visit:
         self._plan = plan
         self._part = part
         self._sizes = part.sizes
+        self._companions = companions_of(part.beside)
         self._round = number
         self._generators = generators
         self._directory = directory
@@ -187,8 +211,7 @@ class Visit:
         self.caveats += (f"{target.name}: {in_a_line([problem.cause])}." for problem in warnings)
         await self._claim_cluster()
         await self._set_up_user()
-        if part.is_filled:
-            await self._fill()
+        await self._fill()
 
     async def stop(self) -> None:
         async with self._cluster_stack:
@@ -221,10 +244,9 @@ class Visit:
         spare = plan.write_budget / plan.rounds - sum(fill_mib(plan, part) for part in parts)
         shares = sum(_writing_cells(plan, part) or 1 for part in parts)
         budget = fill_mib(plan, self._part) + spare * (self._writing or 1) / shares
-        load = f"{self._part.cell().words()} as fast as it responds, up to {max(plan.in_flight):,} in flight"
         terms = replace(plan.terms, prefix=new_run_prefix(plan.prefix), write_budget=budget)
         claim = await self._cluster_stack.enter_async_context(
-            claim_cluster(self._target, terms, load, self._say)
+            claim_cluster(self._target, terms, self._load_in_words(), self._say)
         )
         if claim is None:
             return
@@ -236,6 +258,24 @@ class Visit:
             self.caveats.append(
                 f"With the prefix, keys on {self.name} have {length} bytes: more than --key-size."
             )
+
+    def _load_in_words(self) -> str:
+        plan, part = self._plan, self._part
+        words = part.cell().words()
+        if part.is_filled(plan) or part.filled_classes:
+            words = f"{counted(part.sizes.keys, 'key')} are written, then {words}"
+        if part.load in TIMED:
+            return words
+        if not plan.in_flight:
+            return f"{words} at up to {max(plan.given_rates):,.10g} a second"
+        return (
+            f"{words} as fast as it responds, up to {plan.most_callers:,} in flight"
+            " (for fixed rates alone: --in-flight none --rates N)"
+        )
+
+    @property
+    def _run_prefix(self) -> str:
+        return self._dialer.guard.prefix if self._dialer.guard else PREFIX
 
     async def _set_up_user(self) -> None:
         if not self._target.spec.features.managed:
@@ -252,15 +292,15 @@ class Visit:
         """Writes the keys that loads read and change."""
         member = self._members[0]
         try:
-            async with AsyncExitStack() as stack:
-                await write_keys(await self._dialer.connect(stack, member.direct, member.tls), self._sizes)
+            for key in _key_sets(self._plan, self._part, self._sizes, self._run_prefix):
+                async with AsyncExitStack() as stack:
+                    channel = await self._dialer.connect(stack, member.direct, member.tls)
+                    await write_keys(channel, self._sizes, key)
         except (RpcError, TimeoutError) as error:
             raise BenchError(f"{self.name} does not take the keys of the load: {error}") from error
 
     async def _scene(self) -> Scene:
-        prefix, guard = self._sizes.prefix, self._dialer.guard
-        if ":" in self._part.load:
-            prefix = f"{guard.prefix if guard else PREFIX}/".encode()
+        prefix = f"{self._run_prefix}/".encode() if ":" in self._part.load else self._sizes.prefix
         leader = await find_leader(self._members, self._dialer)
         return Scene(
             self._target, leader, self._dialer, self._sizes, prefix, self._plan.seconds, self._cell_stack
@@ -286,12 +326,13 @@ class Visit:
         await self.run_load(lag)
         await self.record_load()
 
-    async def prepare_load(self, cell: Cell) -> None:
+    async def prepare_load(self, cell: Cell, takes_turns: bool = False) -> None:
         scene = await self._scene()
-        self._cell = cell
+        self._cell, self._takes_turns = cell, takes_turns
         self._progress = Progress()
         await self._prepare_activities(scene)
-        await self._generators.connect(self._job(cell, scene.leader))
+        job = replace(self._job(cell, scene.leader), takes_turns=takes_turns)
+        await self._generators.connect(job, *self._jobs_beside(job))
         self._pids = [member.pid for member in self._members]
         self._cost_before = await cost(self._members, before=True)
 
@@ -306,7 +347,17 @@ class Visit:
         async def beside() -> None:
             self._progress = await run_activities(self._activities, self._plan.seconds)
 
-        self._load = await self._generators.run(self._plan.seconds, lag, beside if self._activities else None)
+        during = beside if self._activities else None
+        self._load, *self._loads_beside = await self._generators.run(self._plan.seconds, lag, during)
+
+    def begin_turns(self) -> None:
+        self.turns = Turns(self._generators, self._plan.seconds, partial(cpu_seconds, self._members))
+
+    async def take_turn(self) -> None:
+        await self.turns.take()
+
+    async def end_turns(self) -> None:
+        self._load, *self._loads_beside = await self._generators.end_turns()
 
     async def record_load(self) -> None:
         """Waits for the work that the members have deferred, and adds the sample."""
@@ -323,22 +374,27 @@ class Visit:
             self._add_caveat("members were restarted, so their CPU and memory are unknown")
         if self._has_skipped_cells():
             figures.pop("memory", None)
-        if self._progress.seconds is not None:
-            figures["seconds"] = self._progress.seconds
+        if self._takes_turns:  # Then it is done in the turns of others, and not after the load.
+            figures.pop("deferred", None)
+        durations = [self._progress.seconds, *map(_duration, self._companions, self._loads_beside)]
+        if seconds := max(filter(None, durations), default=None):
+            figures["seconds"] = seconds
         if not is_quiet:
             self._add_caveat(
                 f"members were still busy {SETTLE_SECONDS:g} s after the load, so CPU is too low"
             )
         self._note_remarks()
-        if load.cut_short is not None:
-            self._say(f"  {cell.words()}: the write budget ended it after {load.cut_short:.2f} s")
+        if ends := [one.cut_short for one in (load, *self._loads_beside) if one.cut_short is not None]:
+            figures[CUT_SHORT] = min(ends)
+            self._say(f"  {cell.words()}: the write budget ended it after {min(ends):.2f} s")
             self.caveats.append(
                 f"The write budget cut {cell.load} on {self.name} short, so those figures are rough: use a"
                 " larger --write-budget, fewer measurements, or --disposable."
             )
         if not (load.rate or load.errors):
             self._say(f"  {cell.words()}: nothing ended within {self._plan.seconds:g} s; give more --seconds")
-        self._add_sample(cell, figures, load, self._progress.spans)
+        kinds = kinds_of(load, units) | self._kinds_beside(self._loads_beside)
+        self._add_sample(cell, figures, load, self._progress.spans, kinds)
         result = f"{figures['rate']:,.0f} a second"
         if len(self._plan.targets) > 1:
             result += f" on {self.name}"
@@ -349,8 +405,8 @@ class Visit:
         plan, part = self._plan, self._part
         if part.load in TIMED:
             await self._measure_once(TIMED[part.load]())
-        elif only:
-            for cell in only:
+        elif only or not plan.in_flight:
+            for cell in only or [part.cell(rate=rate) for rate in plan.given_rates]:
                 if cell.rate:
                     await self.measure(cell, HOPS * plan.delay / 1000)
         elif plan.has_rates(part.load):
@@ -376,10 +432,11 @@ class Visit:
             endpoints = tuple(member.endpoint for member in asked)
         else:
             endpoints = tuple(self._target.tested_endpoints[member.name] for member in asked)
-        callers = cell.callers or max(plan.in_flight)
+        callers = cell.callers or plan.most_callers
         budget = guard.budget - guard.spent if guard else 0
-        if writes(cell.load):
-            budget //= max(self._writing, 1) + 1  # The count is an estimate.
+        if self._part.writes:
+            is_estimate = plan.rates == AUTO
+            budget //= max(self._writing, 1) + (1 if is_estimate else 0)
             self._writing -= 1
         connections = min(plan.connections, callers)
         return Job(
@@ -394,6 +451,23 @@ class Visit:
             budget,
             self._dialer.user,
         )
+
+    def _jobs_beside(self, job: Job) -> list[Job]:
+        """Returns the jobs of the loads beside this one."""
+        jobs = []
+        for companion in self._companions:
+            most = max(1, MOST_UNITS // units_of(companion.load, self._sizes))
+            callers = companion.callers or min(job.callers, most)
+            rate = 0.0 if companion.callers else job.rate
+            sized = replace(job, callers=callers, connections=min(self._plan.connections, callers))
+            jobs.append(replace(sized, load=companion.load, rate=rate, limit=companion.limit))
+        return jobs
+
+    def _kinds_beside(self, loads: Sequence[Load]) -> dict[str, Kind]:
+        kinds: dict[str, Kind] = {}
+        for companion, load in zip(self._companions, loads, strict=True):
+            kinds |= kinds_of(load, units_of(companion.load, self._sizes), companion.name)
+        return kinds
 
     def _has_skipped_cells(self) -> bool:
         """Returns whether the store is smaller than at this point of a planned round, and so its memory."""
@@ -410,10 +484,14 @@ class Visit:
     def _add_caveat(self, remark: str) -> None:
         self.caveats.append(f"{self.name}, {self._part.cell().words()}: {remark}.")
 
-    def _add_sample(self, cell: Cell, figures: dict[str, float], load: Load, spans: Sequence[Span]) -> None:
+    def _add_sample(
+        self, cell: Cell, figures: dict[str, float], load: Load, spans: Sequence[Span], kinds: dict[str, Kind]
+    ) -> None:
         latencies, timeline = load.latencies.encode(), timeline_of(load.slowest)
         self.samples.append(
-            Sample(cell, self.name, self._round, figures, latencies, load.errors, timeline, tuple(spans))
+            Sample(
+                cell, self.name, self._round, figures, latencies, load.errors, timeline, tuple(spans), kinds
+            )
         )
 
     # ---- what happens once ----
@@ -434,23 +512,41 @@ class Visit:
             finally:
                 await ended(beside)
 
+        job = self._job(replace(cell, callers=CALLERS_BESIDE_ONCE), scene.leader)
+        jobs, loads = self._jobs_beside(job), []
         if timed.has_bystander:
-            leader, dialer = scene.leader, self._dialer
-            one_key = replace(self._sizes, keys=1)
-            job = Job("serializable", one_key, (leader.direct,), leader.tls, 1, 1, BYSTANDER_RATE)
-            await self._generators.connect(replace(job, guard=dialer.guard, user=dialer.user))
-            load = await self._generators.run(0.0, during=measure)
-            figures |= latency_figures(load.latencies)
-            self._add_sample(cell, figures, load, [Span(timed.name(), round(figures["seconds"], 3))])
+            reader = replace(
+                job, load="serializable", sizes=replace(self._sizes, keys=1), rate=BYSTANDER_RATE
+            )
+            jobs.append(replace(reader, endpoints=(scene.leader.direct,), connections=1, callers=1))
+        if jobs:
+            await self._generators.connect(*jobs)
+            loads = await self._generators.run(0.0, during=measure)
         else:
             await measure()
-            self.samples.append(Sample(cell, self.name, self._round, figures))
+        kinds = self._kinds_beside(loads[: len(self._companions)])
+        if timed.has_bystander:
+            figures |= latency_figures(loads[-1].latencies)
+            spans = [Span(timed.name(), round(figures["seconds"], 3))]
+            self._add_sample(cell, figures, loads[-1], spans, kinds)
+        else:
+            self.samples.append(Sample(cell, self.name, self._round, figures, kinds=kinds))
         self._note_remarks()
         self._say(f"  {cell.words(varied(self._plan))}: {figures['seconds']:.2f} s")
 
 
 def _writing_cells(plan: BenchPlan, part: Part) -> int:
-    return part.count_cells(plan) if writes(part.load) else 0
+    return part.count_cells(plan) if part.writes else 0
+
+
+def _duration(companion: Companion, load: Load) -> float | None:
+    """Returns the figure `seconds` of a load that has callers of its own: how long its operations take
+    together if they are limited, or else how long one of them usually takes."""
+    if not (companion.callers and load.rate):
+        return None
+    if companion.limit:
+        return companion.limit / load.rate
+    return load.latencies.get_value_at_percentile(50) / 1e6
 
 
 def _keys_of(run_prefix: str) -> bytes:

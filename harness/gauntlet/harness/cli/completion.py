@@ -93,12 +93,15 @@ def loads(incomplete: str) -> Words:
 
 
 def activities(incomplete: str) -> Words:
-    """Returns the activities and faults that can follow the last comma or plus sign."""
+    """Returns the loads, activities and faults that can follow the last comma or plus sign."""
     from gauntlet.harness.bench.activities import ACTIVITIES
+    from gauntlet.harness.bench.beside import NAMED_LOADS
+    from gauntlet.harness.bench.loads import LOADS
     from gauntlet.harness.faults.registry import known_faults
 
     before = incomplete[: max(incomplete.rfind(","), incomplete.rfind("+")) + 1]
-    return [(before + name, kind.about()) for name, kind in (ACTIVITIES | known_faults()).items()]
+    words = [(before + name, kind.about()) for name, kind in (ACTIVITIES | LOADS | known_faults()).items()]
+    return words + [(before + name, named.about) for name, named in NAMED_LOADS.items()]
 
 
 def areas(_incomplete: str) -> Words:

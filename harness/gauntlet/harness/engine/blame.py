@@ -21,7 +21,7 @@ def in_a_line(error: Exception, directory: Path | None = None) -> str:
     is a defect, ours or in the user's workload or fault: its traceback is kept in the run's directory, or
     else in a file of its own."""
     if not _expected(error):
-        place = _in_an_extension(error)
+        place = in_an_extension(error)
         whose = f"error at {place}" if place else "internal error"
         return f"{whose}: {type(error).__name__}: {error}{TRACEBACK}{_keep(error, directory)})"
     said = error.telling if isinstance(error, HarnessError) else ""
@@ -42,7 +42,7 @@ def _expected(error: Exception) -> bool:
     return isinstance(error, (UnknownCheck, UnknownWorkload, KernelError))
 
 
-def _in_an_extension(error: Exception) -> str | None:
+def in_an_extension(error: Exception) -> str | None:
     """FILE:LINE of the innermost method of a user's workload or fault that the error passed through."""
     from gauntlet.harness.faults import Fault
     from gauntlet.workloads.workload import Workload

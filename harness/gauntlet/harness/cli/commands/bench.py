@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from click.core import ParameterSource
 from gauntlet.harness.bench.intervals import LEAST_ROUNDS
-from gauntlet.harness.bench.plan import AUTO, LONG, BenchPlan, split_target
+from gauntlet.harness.bench.plan import AUTO, LONG, NONE, BenchPlan, split_target
 from gauntlet.harness.bench.plan import option as option_of
 from gauntlet.harness.cli import completion, settings
 from gauntlet.harness.cli.commands.lists import Entry, show
@@ -42,6 +42,10 @@ def _numbers(ctx: click.Context, param: click.Parameter, values: Sequence[str]) 
     if not values:
         return ()
     return tuple(map(int, joined(ctx, param, values).split(",")))
+
+
+def _callers(ctx: click.Context, param: click.Parameter, values: Sequence[str]) -> tuple[int, ...]:
+    return () if list(values) == [NONE] else _numbers(ctx, param, values)
 
 
 def _share(_ctx: click.Context, _param: click.Parameter, value: str) -> float:
@@ -87,10 +91,16 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     "--beside",
     metavar="NAME,...",
     default=",".join(_BENCH.beside),
-    help="An activity from --list, or a fault, during each load. A,B measures each; A+B runs both at once.",
+    help="Another load, an activity or a fault, during each load. A,B measures each; A+B runs both at once.",
     shell_complete=offer(completion.activities),
 )
-@_sizes("--in-flight", "The number of concurrent requests.")
+@_list(
+    "--in-flight",
+    metavar="N,...",
+    default=",".join(map(str, _BENCH.in_flight)),
+    callback=_callers,
+    help="The number of concurrent requests. With none, only the list of --rates is measured.",
+)
 @_list(
     "--rates",
     metavar="N,...",
@@ -107,7 +117,11 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
 )
 @_sizes("--keys", "Number of keys.")
 @_list("--key-size", metavar="N,...", callback=_numbers, help="The size of a key in bytes; 15 by default.")
-@_sizes("--value-size", "The size of a value in bytes. The load `kubernetes` has 2,200 by default.")
+@_sizes(
+    "--value-size",
+    "The size of a value in bytes. The load `kubernetes` has 2,200 by default."
+    " Give it to have the keys of a workload class written first.",
+)
 @_sizes("--watchers", "Watchers, for --load watch and --beside watchers.")
 @_sizes("--leases", "Leases, for --load lease and --beside expiry.")
 @load("--processes", metavar="N", default=_BENCH.processes, help="Processes that generate the load.")
@@ -134,7 +148,7 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
     "--turns",
     metavar="KIND",
     default=_BENCH.turns,
-    help="short: the targets run together and alternate. long: one at a time. auto: short if possible.",
+    help="short: the targets run together and alternate. long: one at a time. auto: short if it is fair.",
 )
 @output("--save", metavar="FILE", type=a_file, help="Write everything that was measured, as JSON.")
 @output("--show", "again", metavar="FILE", type=a_file, help="Measure nothing, and show what --save wrote.")
@@ -174,12 +188,14 @@ def bench(
     """Measure how fast clusters respond, side by side, and what a request costs their members.
 
     Exit codes: 0 done, 1 something is worse than in the baseline, 2 see --fail-undecided, 3 the harness
-    failed or was interrupted.
+    failed or was interrupted. With --in-flight none, also 1 if a rate was not sustained, and 2 if that is
+    undecided.
     """
     import msgspec
     from gauntlet.harness.bench.activities import ACTIVITIES
     from gauntlet.harness.bench.as_json import as_json as for_programs
     from gauntlet.harness.bench.baseline import required_cells, turns_of
+    from gauntlet.harness.bench.beside import NAMED_LOADS
     from gauntlet.harness.bench.cells import check_loads
     from gauntlet.harness.bench.compare import Comparison
     from gauntlet.harness.bench.conclusion import undecided
@@ -204,11 +220,11 @@ def bench(
         entries = [Entry(name, "Requests", each.about()) for name, each in LOADS.items()]
         entries += [Entry(name, "What happens once", each.about()) for name, each in TIMED.items()]
         if not as_json:  # Programs pass every name of that list to --load.
-            entries += [
-                Entry(name, "Activities, for --beside", kind.about()) for name, kind in ACTIVITIES.items()
-            ]
+            group = "Activities, for --beside"
+            entries += [Entry(name, group, kind.about()) for name, kind in ACTIVITIES.items()]
+            entries += [Entry(name, group, named.about) for name, named in NAMED_LOADS.items()]
         note = "--load takes several with commas, and module:Class for a workload of your own."
-        note += " --beside also takes the names in `gauntlet faults`."
+        note += " --beside also takes any load of requests, a class, and the names in `gauntlet faults`."
         return show(entries, note, as_json)
     check_loads(plan)
     for path in (save, html, markdown):
@@ -230,7 +246,7 @@ def bench(
         wanted = undecided if before is None else partial(_undecided, before, threshold)
         required = () if before is None else required_cells(before, plan)
         with answered_by(interrupted), scratch("gauntlet-bench-", place) as directory:
-            comparison = Comparison(plan, directory.resolve(), say, wanted, required)
+            comparison = Comparison(plan, directory.resolve(), say, wanted, required, before)
             try:
                 results = run_until_interrupted(comparison.run())
             except KeyboardInterrupt:
@@ -253,6 +269,8 @@ def bench(
     code, judged = (
         (0, None) if before is None else _judge(before, results, threshold, fail_undecided, as_json)
     )
+    if results.about.get("only_rates"):
+        code = _with_rates(code, results)
     failures = results.about["failures"]
     if as_json:
         code = FAILED if failures else code
@@ -261,6 +279,16 @@ def bench(
     elif failures:
         raise HarnessError(f"not everything was measured: {failures[0]}")
     return code
+
+
+def _with_rates(code: int, results: Results) -> int:
+    """Returns the exit code, made worse by the rates that were not sustained."""
+    from gauntlet.harness.bench import rates
+
+    verdicts = {rate.verdict for rate in rates.given_rates(results)}
+    if code == WORSE or rates.NOT_SUSTAINED in verdicts:
+        return WORSE
+    return UNDECIDED if rates.UNDECIDED in verdicts else code
 
 
 def _make_plan(values: dict[str, Any]) -> BenchPlan:
@@ -308,8 +336,9 @@ def _undecided(before: Results, threshold: float, now: Results) -> set[Cell]:
         is_suspect = (
             change.gated and change.verdict == baseline.UNDECIDED and change.ratio.middle > 1 + threshold
         )
-        if (change.is_doubtful or is_suspect) and len(before.of(change.cell, change.target)) >= LEAST_ROUNDS:
-            cells.add(change.cell)
+        cell = replace(change.cell, kind="")
+        if (change.is_doubtful or is_suspect) and len(before.of(cell, change.target)) >= LEAST_ROUNDS:
+            cells.add(cell)
     return cells
 
 
@@ -333,10 +362,7 @@ def _judge(
     open_ones = [change for change in changes if change.verdict == baseline.UNDECIDED]
     lines = [f"{now.targets[0]} is the yardstick, and is not checked: name what you test behind it"]
     lines = lines * (now.targets[0] not in judged) + differences
-    if baseline.turns_of(before) != baseline.turns_of(now):
-        lines.append(
-            f"the baseline had {baseline.turns_of(before)} turns, and this {baseline.turns_of(now)} ones"
-        )
+    lines += baseline.notes_on_methods(before, now)
     lines += [f"{change.verdict}, not gated: {change.words()}" for change in reported]
     if reported:
         lines.append("an earlier release saved this baseline: save a new one to gate these figures too")

@@ -1,0 +1,75 @@
+"""Did a target sustain the rates that were asked for?"""
+
+from __future__ import annotations
+
+from statistics import median
+from typing import Any, Final, NamedTuple
+
+from gauntlet.harness.bench.cells import KEEPS_UP, Cell
+from gauntlet.harness.bench.job import histogram
+from gauntlet.harness.bench.results import CLIENT_BOUND, CUT_SHORT, Results, Sample
+from gauntlet.harness.errors import counted
+
+SUSTAINED, NOT_SUSTAINED, UNDECIDED = "sustained", "not sustained", "undecided"
+_WORST_FIRST: Final = (NOT_SUSTAINED, UNDECIDED, SUSTAINED)
+
+
+class GivenRate(NamedTuple):
+    """One cell with a rate on one target. `served`: operations a second, in the median round."""
+
+    cell: Cell
+    target: str
+    verdict: str
+    served: float
+    sentence: str
+
+    def to_json(self) -> dict[str, Any]:
+        return self._asdict() | {"cell": self.cell.to_json()}
+
+
+def given_rates(results: Results) -> list[GivenRate]:
+    """Returns a verdict on each rate of --rates, which is that of its worst round."""
+    if not results.about.get("given_rates"):
+        return []
+    return [
+        _judge(results, cell, target)
+        for cell in results.cells
+        for target in results.targets
+        if cell.rate and results.values(cell, target, "rate")
+    ]
+
+
+def _judge(results: Results, cell: Cell, target: str) -> GivenRate:
+    rounds = [
+        _judge_round(sample, results.about.get("seconds") or 1.0) for sample in results.of(cell, target)
+    ]
+    verdict, why = min(rounds, key=lambda judged: _WORST_FIRST.index(judged[0]))
+    served = median(results.values(cell, target, "rate")) / cell.units
+    sentence = f"{target}, {results.name_of(cell)}: {verdict}"
+    if (count := [judged for judged, _ in rounds].count(verdict)) < len(rounds):
+        sentence += f" in {count} of {len(rounds)} rounds"
+    return GivenRate(
+        cell, target, verdict, served, f"{sentence}; {why or f'{served:,.0f} a second were served'}"
+    )
+
+
+def _judge_round(sample: Sample, planned_seconds: float) -> tuple[str, str]:
+    """Returns a verdict, and its reason unless the rate was sustained."""
+    figures, cell = sample.figures, sample.cell
+    seconds = figures.get(CUT_SHORT, planned_seconds)
+    served = figures.get("rate", 0.0) / cell.units
+    # However idle the target, the requests of the last moments cannot return within the measurement.
+    fastest = histogram(sample.latencies).get_value_at_percentile(0) / 1e6 if sample.count else 0.0
+    possible = cell.rate * (seconds - min(fastest, seconds / 2))
+    is_behind = served * seconds < KEEPS_UP * possible - 1
+    errors = int(figures.get("errors", 0))
+    if is_behind or errors:
+        if figures.get("busy", 0) > CLIENT_BOUND:
+            return UNDECIDED, "the client was the limit, so give more --processes"
+        why = f"{served:,.0f} a second were served"
+        return NOT_SUSTAINED, f"{why}, and {counted(errors, 'request')} failed" if errors else why
+    if CUT_SHORT in figures:
+        return UNDECIDED, f"the write budget ended it after {seconds:.2f} s"
+    if not served or fastest > seconds / 2:
+        return UNDECIDED, "too few responses came in time, so give more --seconds"
+    return SUSTAINED, ""
