@@ -143,8 +143,8 @@ def test_new_pairs_come_first():
 def test_the_share_counts_each_possible_pair_once():
     played = [("create_key", "kill"), ("create_key", "kill"), ("add_user", "kill"), ("add_user", "restore")]
     possible = 2 * len(ALL_CHANGES)
-    assert share_played(played, ["kill", "pause"]).startswith(f"2 of {possible} pairs")
-    assert share_played(played, ["kill", "pause"]).endswith("1 of 2 faults not played: pause")
+    assert str(share_played(played, ["kill", "pause"])).startswith(f"2 of {possible} pairs")
+    assert str(share_played(played, ["kill", "pause"])).endswith("1 of 2 faults not played: pause")
 
 
 def test_a_numbered_case_is_the_sequence_that_its_series_had():

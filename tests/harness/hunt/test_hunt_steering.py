@@ -1,4 +1,4 @@
-"""How a patch steers the runs and episodes of a hunt, on a pretended etcd."""
+"""How a patch steers the episodes of a hunt, on a pretended etcd."""
 
 import itertools
 from collections import Counter
@@ -70,40 +70,28 @@ def test_a_function_without_a_site_is_approached_by_the_sites_of_its_file(tmp_pa
 
 
 def test_the_first_run_begins_with_what_the_patch_names(tmp_path):
-    plans = [hunt(tmp_path / str(seed), 1, {"first": seed})[0] for seed in range(1, 9)]
-    beginnings = Counter((plan.workload, Episode.parse(plan.episodes[0]).stimulus) for plan in plans)
-    assert beginnings["lease", "lease.revoke"] >= 3
+    plans = [hunt(tmp_path / str(seed), 1, {"first": seed, "workload": "lease"})[0] for seed in range(1, 9)]
+    assert sum("revoke" in episode.stimulus for plan in plans for episode in episodes_of([plan])[:1]) >= 5
 
 
-@pytest.mark.nightly
-def test_coverage_finds_a_rare_workload_and_a_resumed_hunt_keeps_to_it(tmp_path):
-    def reaches(plan):
-        return plan.workload == "queue"
-
-    hunt(tmp_path, 45, {"nodes": 1, **FEW_FAULTS}, reaches=reaches)
-    plans = hunt(tmp_path, 20, {"nodes": 1, **FEW_FAULTS}, reaches=reaches)
-    assert 8 <= sum(map(reaches, plans)) < len(plans)
-
-
-@pytest.mark.nightly
-def test_coverage_finds_a_flag_and_a_size(tmp_path):
-    def reaches(plan):
-        return FLAG in plan.flags and plan.nodes > 1
-
-    plans = hunt(tmp_path, 50, {"workload": "kv", "duration": 1.0, "faults": "none"}, reaches=reaches)
-    unsteered = hunt(
-        tmp_path / "plain", 50, {"workload": "kv", "duration": 1.0, "faults": "none"}, patch=Patch({})
+def test_a_patch_changes_nothing_but_the_episodes(tmp_path):
+    steered, plain = (
+        [replace(plan, episodes=()) for plan in hunt(tmp_path / name, 6, FEW_FAULTS, patch=patch)]
+        for name, patch in (("steered", PATCH), ("plain", Patch({})))
     )
-    assert sum(map(reaches, plans)) > 2 * sum(map(reaches, unsteered)) > 0
+    assert steered == plain
 
 
 def test_what_the_runs_have_shown_is_there_for_the_next_sitting(tmp_path):
-    plans = hunt(tmp_path, 6, {"nodes": 1, **FEW_FAULTS}, reaches=lambda plan: plan.workload == "lease")
+    def reaches(plan):
+        return any("lease.revoke" in episode.named for episode in episodes_of([plan]))
+
+    hunt(tmp_path, 1, {"nodes": 1, "workload": "lease", **FEW_FAULTS}, reaches=reaches)
+    hunt(tmp_path, 4, {"nodes": 1, "workload": "kv", **FEW_FAULTS}, reaches=reaches)
     with closing(HuntDirectory(tmp_path)) as directory:
         directory.steer_by(PATCH)
-        lifts = {plan.workload: directory.steering.lift(f"workload {plan.workload}") for plan in plans}
-    assert lifts.pop("lease") > 0.5
-    assert set(lifts.values()) == {0}
+        assert directory.steering.lift("lease.revoke") > 0.5
+        assert directory.steering.lift("kv.put") == 0
 
 
 @pytest.mark.parametrize(("since", "ref"), [(None, PATCH.base), ("other", "other")])

@@ -20,7 +20,7 @@ from gauntlet.harness.conformance import stage_jobs
 from gauntlet.harness.conformance.case import REGISTRY, Case
 from gauntlet.harness.conformance.runner import shares
 from gauntlet.harness.conformance.sequences import numbered
-from gauntlet.harness.conformance.sequences.pairs import Pair, share_played
+from gauntlet.harness.conformance.sequences.pairs import Pair, Share, share_played
 from gauntlet.harness.conformance.sequences.search import SHRINK_SECONDS
 from gauntlet.harness.conformance.stage_jobs import Done, Setup
 from gauntlet.harness.errors import HarnessError
@@ -113,7 +113,7 @@ class Stages:
         return time.monotonic() - self._began
 
     @property
-    def pairs_played(self) -> str:
+    def pairs_played(self) -> Share:
         targets = filter(None, (self.real, self.simulated))
         faults = {name for target in targets for name in self.setup.search(target).abilities().all_faults}
         return share_played(self._pairs, faults)

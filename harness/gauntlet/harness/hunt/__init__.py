@@ -3,7 +3,7 @@
 draw.py        what a seed decides: workload, faults, size, the members' own settings
 table.py       what runs have reached and tried; sites.py reads the names of sites
 aim.py         the episodes of a run, by that table; routes.py finds the stimuli, and actions.py the actions
-steering.py    with --since, the runs that reach the patch; steered_aim.py has their episodes
+steering.py    with --since, the stimuli that reach the patch; steered_aim.py chooses episodes by them
 attempt.py     one run and its judgement, as a worker does it
 workers.py     a process for each run, so many at a time
 symptoms.py    what a run shows, without what differs from run to run

@@ -8,7 +8,6 @@ import secrets
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -31,7 +30,6 @@ from gauntlet.harness.hunt.draw import (
     has_episodes,
     settable,
     with_outages,
-    workload_cards,
 )
 from gauntlet.harness.hunt.findings import counts
 from gauntlet.harness.hunt.search import Search, every
@@ -186,11 +184,10 @@ def _plans(
     target, first = given.pop("target"), given.pop("first")
     given = {name: tuple(value) if isinstance(value, list) else value for name, value in given.items()}
 
-    def draw(seed: int, workload: str = "", *, episodic: bool) -> Plan:
-        values = {**given, "workload": workload} if workload else given
+    def draw(seed: int, *, episodic: bool) -> Plan:
         if episodic:
-            return for_episodes(seed, target, values, asked["settings"])
-        return drawn(seed, target, values, asked["settings"], asked.get("delays", False))
+            return for_episodes(seed, target, given, asked["settings"])
+        return drawn(seed, target, given, asked["settings"], asked.get("delays", False))
 
     for seed in itertools.count(first):
         if seed in done:
@@ -202,13 +199,13 @@ def _plans(
             yield draw(seed, episodic=True)
             continue
         episodic = table is not None and bool(asked.get("episodes")) and has_episodes(seed, target, given)
-        if steering is not None and steering.steers(seed):
-            cards = workload_cards(target, given, episodic)
-            plan = steering.plan(seed, cards, partial(draw, episodic=episodic))
-            yield SteeredAim(steering, plan).with_episodes() if episodic else plan
+        plan = draw(seed, episodic=episodic)
+        if table is None or not episodic:
+            yield plan
+        elif steering is not None and steering.steers(seed):
+            yield SteeredAim(steering, plan).with_episodes()
         else:
-            plan = draw(seed, episodic=episodic)
-            yield Aim(table, plan).with_episodes() if table is not None and episodic else plan
+            yield Aim(table, plan).with_episodes()
 
 
 async def _go(

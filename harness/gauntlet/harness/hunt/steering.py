@@ -1,23 +1,19 @@
-"""Steers a hunt's runs towards a patch: their workloads, sizes and flags.
+"""What leads a hunt's episodes to a patch. steered_aim.py chooses them by it.
 
 Rules:
 1. The goals are the blocks of the changed functions, and the sites near them. Nearer ones count more.
-2. A feature of a run, such as its workload or a stimulus, has *lift* if runs with it reach a goal more often
-   than runs without it. A goal that every run reaches gives no lift.
-3. A steered run gets a workload by its lift, and those that have had no run yet come first. Then it is one
-   of several plans that seeds would draw, chosen by the lift of its size, flags and faults. So it keeps to
-   all that was asked for.
-4. Before any run has shown it, a workload or stimulus is likely to matter if its name shares a word with a
-   changed function or its file, as `defragment` does with `defragdb`.
-5. A share of the runs is not steered, because a patch can do its harm far from its lines.
+2. A stimulus has *lift* if runs with it reach a goal more often than runs without it. A goal that every run
+   reaches gives no lift.
+3. Before any run has shown it, a stimulus is likely to matter if its name shares a word with a changed
+   function or its file, as `defragment` does with `defragdb`.
+4. A share of the runs is not steered, because a patch can do its harm far from its lines.
+5. Workloads, sizes and flags are never steered. Reaching a line more often did not find its bug sooner.
 """
 
 from __future__ import annotations
 
-import math
 import re
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import replace
+from collections.abc import Iterator
 from pathlib import PurePosixPath
 from random import Random
 from typing import Final
@@ -28,15 +24,8 @@ from gauntlet.harness.hunt.sites import functions_of
 from gauntlet.harness.hunt.table import Table, Tally
 from gauntlet.harness.instrumented.coverage import Profile
 from gauntlet.harness.instrumented.patch import Distance, Patch
-from gauntlet.harness.plan import Plan
 
 STEERED: Final = 0.75  # the share of runs
-CANDIDATES: Final = 12  # plans
-PULL: Final = 8.0  # a feature multiplies a plan's weight by exp(PULL * lift²)
-UNTRIED: Final = 10.0  # the factor for a workload or a size that has had no run
-UNTRIED_LATER: Final = 4.0  # the same once some run has reached a changed line
-CHEAP_TRY: Final = 3.0  # that for a single member, where the workload has had none
-NAMED: Final = 30.0  # that for a workload whose name the patch has; it fades with the workload's runs
 STEM: Final = 5  # letters of a word that are compared
 CHANGED_BLOCK: Final = 1.0
 OTHER_BLOCK: Final = 0.7  # of a changed function
@@ -62,20 +51,8 @@ class Steering:
     def steers(self, seed: int) -> bool:
         return bool(self.patch.functions) and Random(f"{seed}:steered").random() < STEERED
 
-    def plan(self, seed: int, cards: Mapping[str, int], draw: Callable[[int, str], Plan]) -> Plan:
-        """Returns the plan for a steered run.
-
-        `cards` says how often each workload would come otherwise. `draw` gives a seed's plan for a workload.
-        """
-        random = Random(f"{seed}:steering")
-        weights = [times * self._weight_of_workload(name) for name, times in cards.items()]
-        [workload] = random.choices(list(cards), weights)
-        plans = [draw(seed * CANDIDATES + number, workload) for number in range(CANDIDATES)]
-        [chosen] = random.choices(plans, list(map(self._weight_of_plan, plans)))
-        return replace(chosen, seed=seed)
-
     def is_named(self, name: str) -> bool:
-        """Says whether the patch shares a word with the name of a workload, a fault, or a step's method."""
+        """Says whether the patch shares a word with the name of a fault, or of a step's method."""
         return not self._stems.isdisjoint(_stems(name.rpartition(".")[2]))
 
     def distance(self, site: str) -> Distance | None:
@@ -96,50 +73,29 @@ class Steering:
         stimuli = {name for episode in episodes for name in episode.named}
         if not outcome.plan.episodes:
             stimuli = set(outcome.plan.faults.split(","))
-        plan = outcome.plan.redacted()
-        for feature in {_EVERY_RUN, _workload(plan.workload), _size(plan), *plan.flags, *stimuli}:
-            tally = self.table.tallies.setdefault(feature, Tally())
+        for name in {_EVERY_RUN, *stimuli}:
+            tally = self.table.tallies.setdefault(name, Tally())
             tally.runs += 1
             for goal in goals:
                 tally.reached[goal] = tally.reached.get(goal, 0) + 1
         self._lifts.clear()
 
-    def lift(self, feature: str) -> float:
-        """Returns a number from 0 to 1. A stimulus and a flag are features by their names."""
-        if feature not in self._lifts:
-            self._lifts[feature] = max([0.0, *self._lifts_by_goal(feature)])
-        return self._lifts[feature]
+    def lift(self, stimulus: str) -> float:
+        """Returns a number from 0 to 1."""
+        if stimulus not in self._lifts:
+            self._lifts[stimulus] = max([0.0, *self._lifts_by_goal(stimulus)])
+        return self._lifts[stimulus]
 
-    def _lifts_by_goal(self, feature: str) -> Iterator[float]:
-        if (tally := self.table.tallies.get(feature)) is None:
+    def _lifts_by_goal(self, stimulus: str) -> Iterator[float]:
+        if (tally := self.table.tallies.get(stimulus)) is None:
             return
         every = self.table.tallies[_EVERY_RUN]
         others = every.runs - tally.runs
         for goal, runs in tally.reached.items():
-            # Each side gets half a run against the feature, so that a few runs prove little.
+            # Each side gets half a run against the stimulus, so that a few runs prove little.
             with_it = runs / (tally.runs + 0.5)
             without_it = (every.reached[goal] - runs + 0.5) / (others + 0.5)
             yield self._importance(goal) * (with_it - without_it)
-
-    def _weight(self, feature: str) -> float:
-        if feature in self.table.tallies:
-            return _pull(self.lift(feature))
-        reached = self.table.tallies.get(_EVERY_RUN, Tally()).reached
-        return UNTRIED_LATER if CHANGED_BLOCK in map(self._importance, reached) else UNTRIED
-
-    def _weight_of_workload(self, name: str) -> float:
-        weight = self._weight(_workload(name))
-        if self.is_named(name):
-            weight *= 1 + NAMED / (1 + self.table.tallies.get(_workload(name), Tally()).runs)
-        return weight
-
-    def _weight_of_plan(self, plan: Plan) -> float:
-        best_flag = max(map(self.lift, plan.flags), default=0.0)
-        best_fault = max(map(self.lift, plan.faults.split(",")))
-        weight = self._weight(_size(plan)) * _pull(best_flag) * _pull(best_fault)
-        if plan.nodes == 1 and _workload(plan.workload) not in self.table.tallies:
-            weight *= CHEAP_TRY
-        return weight
 
     def _blocks_reached(self, profile: Profile) -> Iterator[str]:
         """Yields those of the changed functions, as `FILE FIRST LAST`."""
@@ -172,15 +128,3 @@ class Steering:
 
 def _stems(text: str) -> set[str]:
     return {word[:STEM].lower() for word in re.findall(r"[A-Z]?[a-z]{3,}", text)}
-
-
-def _pull(lift: float) -> float:
-    return math.exp(PULL * lift**2)
-
-
-def _workload(name: str) -> str:
-    return f"workload {name}"
-
-
-def _size(plan: Plan) -> str:
-    return "one member" if plan.nodes == 1 else "several members"

@@ -168,7 +168,7 @@ def conformance(
             "--profile": differences != Profile(),
         }
         if flags := [flag for flag, value in others_given.items() if value]:
-            raise HarnessError(f"--for tests all of etcd on one target: leave {flags[0]} out")
+            raise HarnessError(f"--for tests all of etcd on one target, with all cores: leave {flags[0]} out")
         return _run_stages(options, seconds, since or "", patch, json)
     if random is not None:
         only_cases = "it is for cases, not for --random"

@@ -16,7 +16,7 @@ _MOST_UNDECIDED: Final = 3  # that are shown of one stage
 def stages_as_text(stages: Stages, passed_over: Sequence[str]) -> str:
     lines = [*_rows(stages.done)]
     if stages.done[-1].verdict is not Verdict.INVALID:
-        lines += ["", stages.pairs_played]
+        lines += ["", str(stages.pairs_played)]
     if stages.known_bugs:
         lines.append(f"known bugs: {', '.join(sorted(stages.known_bugs))}")
     for stage in stages.done:
@@ -38,7 +38,7 @@ def stages_as_json(stages: Stages) -> dict[str, Any]:
         "seed": stages.setup.seed,
         "seconds": round(stages.seconds, 1),
         "stages": [{**asdict(stage), "verdict": stage.verdict} for stage in stages.done],
-        "pairs": stages.pairs_played,
+        "pairs": stages.pairs_played._asdict(),
         "known_bugs": sorted(stages.known_bugs),
         "coverage": _changed_lines(stages),
     }
@@ -61,6 +61,8 @@ def _changed_lines(stages: Stages) -> list[str]:
     """Nothing after a failure: the later stages have not run, and a member that panics saves no coverage."""
     if stages.patch is None or stages.verdict is Verdict.INVALID:
         return []
+    if not stages.coverage.profile.reached:
+        return ["no coverage was recorded, because no work was finished"]
     return list(stages.patch.report(stages.coverage.profile))
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from random import Random
-from typing import Final
+from typing import Final, NamedTuple
 
 from gauntlet.harness.conformance.sequences.changes import CHANGES, Changes
 from gauntlet.harness.conformance.sequences.recoveries import rebuilds_state
@@ -48,11 +48,23 @@ class Pairs:
         return novelty * (_REBUILDING if rebuilds_state(known_faults()[fault]) else 1.0)
 
 
-def share_played(played: Iterable[Pair], faults: Collection[str]) -> str:
-    """Says how many pairs were played, and which of the `faults` that could be drawn are in none."""
+class Share(NamedTuple):
+    """How many pairs were played, and which of the faults that could be drawn are in none."""
+
+    played: int
+    possible: int
+    faults: int
+    unplayed_faults: list[str]
+
+    def __str__(self) -> str:
+        share = self.played / self.possible
+        text = f"{self.played:,} of {self.possible:,} pairs of a change and a fault played ({share:.0%})"
+        if unplayed := self.unplayed_faults:
+            text += f"\n{len(unplayed)} of {self.faults} faults not played: {', '.join(unplayed)}"
+        return text
+
+
+def share_played(played: Iterable[Pair], faults: Collection[str]) -> Share:
     met = {(change, fault) for change, fault in played if fault in faults}
-    possible = len(_ALL_CHANGES) * len(faults)
-    text = f"{len(met):,} of {possible:,} pairs of a change and a fault played ({len(met) / possible:.0%})"
-    if unplayed := sorted(set(faults) - {fault for _, fault in met}):
-        text += f"\n{len(unplayed)} of {len(faults)} faults not played: {', '.join(unplayed)}"
-    return text
+    unplayed = sorted(set(faults) - {fault for _, fault in met})
+    return Share(len(met), len(_ALL_CHANGES) * len(faults), len(faults), unplayed)
