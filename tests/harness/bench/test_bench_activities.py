@@ -99,8 +99,7 @@ def test_a_size_makes_cells_or_is_named_as_unused(size):
         plan = BenchPlan(loads=(load,), beside=(beside,), **{size: (20, 30)})
         cells = {part.cell() for part in parts_of(plan)}
         why = why_unused(plan, size)
-        assert ("no keys are written" in why) is (size == "keys" and ":" in load + beside)
-        assert len(cells) == (1 if why.startswith("no load") else 2), (load, beside)
+        assert len(cells) == (1 if why else 2), (load, beside)
         assert {
             Cell.from_json(json.loads(json.dumps(cell.to_json(), sort_keys=True))) for cell in cells
         } == cells

@@ -17,7 +17,7 @@ from gauntlet.harness.bench import steps
 from gauntlet.harness.bench.job import Job, Measured, histogram
 from gauntlet.harness.bench.loads import LOADS, PUT, RANGE, TXN, Load, Sizes
 from gauntlet.harness.bench.loops import Answer, Calls, Window
-from gauntlet.harness.bench.requests import write_keys
+from gauntlet.harness.bench.requests import current_revision, write_keys
 from gauntlet.workloads.workload import Workload, step
 from support.one_member import alone, run_member
 
@@ -54,7 +54,7 @@ class Visits(Workload):
 
 @pytest.mark.parametrize("rate", [0.0, 100.0])
 def test_a_workload_class_is_a_load(rate: float, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What its clients do in half a second; the first step of each is none of the workload's."""
+    """What its clients do in half a second."""
     monkeypatch.setattr(steps, "find", lambda _name: [Visits])
     client, peer = support.free_ports(2)
     found: list[Measured] = []
@@ -66,6 +66,10 @@ def test_a_workload_class_is_a_load(rate: float, tmp_path: Path, monkeypatch: py
         ours.send(Window(now, now, now + 0.5))
         found.append(await steps.measure_steps(job, theirs))
         assert ours.recv() is None  # it was ready
+        channel = Http2Channel(f"http://127.0.0.1:{client}")
+        await channel.ready()
+        assert await current_revision(channel, SIZES) - 1 == found[0].operations  # `begin` is none
+        await channel.close()
 
     run_member(alone(tmp_path, client, peer), work)
     (measured,) = found

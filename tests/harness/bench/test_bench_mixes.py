@@ -59,17 +59,10 @@ def test_processes_of_several_jobs_share_no_key_no_lease_and_one_budget():
     assert sum(part.guard.budget for part in parts) == 4000
 
 
-@pytest.mark.parametrize(
-    ("loads", "sizes", "is_filled"),
-    [
-        (("a:B",), {}, False),
-        (("a:B",), {"value_size": (9,)}, True),
-        (("a:B", "put"), {"value_size": (9,)}, False),
-    ],
-)
-def test_a_class_gets_keys_only_on_request(loads, sizes, is_filled):
-    part = next(part for part in parts_of(BenchPlan(loads=loads, **sizes)) if part.load == "a:B")
-    assert bool(part.filled_classes) is is_filled
+@pytest.mark.parametrize("prefill", [False, True])
+def test_a_class_gets_keys_only_on_request(prefill):
+    (part,) = parts_of(BenchPlan(loads=("a:B",), value_size=(9,), prefill=prefill))
+    assert bool(part.filled_classes) is ("value_size" in dict(part.cell().sizes)) is prefill
 
 
 def with_a_load_beside(rate, errors=0):
@@ -116,8 +109,8 @@ def test_an_exception_in_a_class_shows_its_place_and_keys_can_be_written(folder,
     assert cli.call(f"bench --load own_mixes:Reads {SHORT}".split()) == 3
     printed = " ".join(capsys.readouterr().err.split())
     assert "own_mixes.py:22: AssertionError: the key is missing" in printed
-    assert "ignored --keys: no keys are written for own_mixes:Reads" in printed
-    assert cli.call(f"bench --load own_mixes:Reads --value-size 5 {SHORT}".split()) == 0
+    assert "--keys writes no keys for own_mixes:Reads" in printed
+    assert cli.call(f"bench --load own_mixes:Reads --prefill {SHORT}".split()) == 0
 
 
 @pytest.mark.nightly

@@ -13,7 +13,7 @@ from gauntlet.harness.bench.loads import Sizes
 from gauntlet.harness.bench.plan import BenchPlan
 from gauntlet.harness.bench.rates import NOT_SUSTAINED, SUSTAINED, UNDECIDED, given_rates
 from gauntlet.harness.bench.requests import current_revision
-from gauntlet.harness.bench.results import CUT_SHORT, Results, Sample
+from gauntlet.harness.bench.results import CUT_SHORT, Kind, Results, Sample
 from gauntlet.harness.cli.commands.bench import _with_rates
 from support.one_member import alone, run_member
 
@@ -28,7 +28,8 @@ def measured(rate, *rounds, fastest=0.001, load="put"):
     ("results", "verdict", "said"),
     [
         (measured(1000, {"rate": 999}), SUSTAINED, "999 a second were served"),
-        (measured(5, {"rate": 4}), SUSTAINED, ""),
+        (measured(10, {"rate": 9}), SUSTAINED, ""),
+        (measured(1, {"rate": 1}), UNDECIDED, "--seconds"),
         (measured(1000, {"rate": 800}, fastest=0.2), SUSTAINED, ""),
         (measured(10, {"rate": 1000}, load="watch"), SUSTAINED, "10 a second"),
         (measured(10, {"rate": 500}, load="watch"), NOT_SUSTAINED, "5 a second"),
@@ -47,6 +48,21 @@ def test_the_verdict_on_a_rate(results, verdict, said):
     assert said in rate.sentence
     assert _with_rates(0, results) == [SUSTAINED, NOT_SUSTAINED, UNDECIDED].index(verdict)
     assert _with_rates(1, results) == 1
+
+
+@pytest.mark.parametrize(
+    ("beside", "figures", "verdict"),
+    [
+        ("range", {"rate": 100}, SUSTAINED),
+        ("range", {"rate": 50}, NOT_SUSTAINED),
+        ("lists", {"rate": 5}, SUSTAINED),
+        ("lists", {"rate": 5, "errors": 2}, NOT_SUSTAINED),
+    ],
+)
+def test_a_load_beside_has_to_keep_up_too(beside, figures, verdict):
+    cell = cell_of("put", 1, Sizes(), rate=100, beside=beside)
+    sample = Sample(cell, "a", 1, {"rate": 100}, kinds={beside: Kind(figures, b"")})
+    assert given_rates(Results({"given_rates": True, "seconds": 1.0}, ["a"], [sample]))[0].verdict == verdict
 
 
 def test_a_plan_without_callers_has_only_its_rates():

@@ -1,6 +1,8 @@
 """Short turns give what one long turn gives, or say that they cannot."""
 
 import asyncio
+import os
+import signal
 import subprocess
 import sys
 from itertools import count
@@ -14,6 +16,7 @@ from gauntlet.harness.bench.job import Turn
 from gauntlet.harness.bench.loops import Loop, Window
 from gauntlet.harness.bench.results import Results
 from gauntlet.harness.bench.turns import Turns, distortion
+from gauntlet.harness.bench.visit import Visit
 from support.moved_time import Time
 
 SECONDS = 4.0
@@ -148,6 +151,22 @@ def test_a_baseline_is_compared_by_its_own_method(tmp_path, monkeypatch):
     forced.save(tmp_path / "released")
     again = about("--save again --baseline released")
     assert (again["turns"], again["suspends"]) == ("short", True)
+
+
+@pytest.mark.nightly
+def test_a_member_that_dies_in_short_turns_fails_the_benchmark(tmp_path, monkeypatch, capsys):
+    async def kill_and_take_turn(visit):
+        if visit.name == "reference #2" and visit.turns.seconds and visit._members[0].running:
+            os.kill(visit._members[0].pid, signal.SIGKILL)
+        await visit.turns.take()
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(Visit, "take_turn", kill_and_take_turn)
+    options = (
+        "--target reference --target reference --load put --in-flight 2 --rates none --keys 10 --rounds 1"
+    )
+    assert cli.call(["bench", *options.split()]) == 3
+    assert "died with signal 9" in capsys.readouterr().err
 
 
 @pytest.mark.nightly

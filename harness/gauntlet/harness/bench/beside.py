@@ -33,7 +33,9 @@ class Companion(NamedTuple):
 
 NAMED_LOADS: Final = {
     "lists": Companion("lists", Lists.name(), callers=1, about=Lists.about()),
-    "writes": Companion("writes", "put", 8, 12_000, "Another client makes 12,000 puts, eight at a time."),
+    "writes": Companion(
+        "writes", "put", 8, 12_000, "Another client makes up to 12,000 puts, eight at a time."
+    ),
 }
 
 

@@ -122,7 +122,7 @@ class Part(NamedTuple):
     @property
     def filled_classes(self) -> list[str]:
         """The workload classes whose keys are written before the first measurement."""
-        return [load for load in dict.fromkeys(self.loads) if ":" in load and self.sizes.fills_classes]
+        return [load for load in dict.fromkeys(self.loads) if ":" in load and self.sizes.prefill]
 
     def closed_loops(self, plan: BenchPlan) -> list[Cell]:
         if self.load in TIMED:
@@ -191,16 +191,17 @@ def check_loads(plan: BenchPlan) -> None:
                 )
 
 
+def classes_of(plan: BenchPlan) -> list[str]:
+    """Returns the workload classes among the loads, and among those beside them."""
+    return list(dict.fromkeys(load for part in parts_of(plan) for load in part.loads if ":" in load))
+
+
 def why_unused(plan: BenchPlan, name: str) -> str:
     """Returns why a field of the plan, or one of its values, makes no difference; or an empty text."""
     parts = parts_of(plan)
-    classes = [load for part in parts for load in part.loads if ":" in load]
-    if name == "keys" and classes and not plan.fills_classes:
-        advice = "give --value-size" if isinstance(plan.value_size, Usual) else "give only classes to --load"
-        return f"no keys are written for {classes[0]}, which only draws from so many; for that, {advice}"
-    if name in SIZES and not any(
-        name in size_names(part.load, part.beside, plan.fills_classes) for part in parts
-    ):
+    if name == "prefill" and not classes_of(plan):
+        return "it is for workload classes; built-in loads always get their keys"
+    if name in SIZES and not any(name in size_names(part.load, part.beside, plan.prefill) for part in parts):
         users = [activity.name() for activity in ACTIVITIES.values() if name in activity.sizes]
         advice = f"; --beside {users[0]} does" if len(users) == 1 else ""
         return f"no load or activity of this benchmark uses it{advice}"
@@ -259,22 +260,21 @@ def _built_in_sizes(load: str, beside: str) -> list[str]:
     return list(dict.fromkeys(names))
 
 
-def size_names(load: str, beside: str = "", fills_classes: bool = False) -> tuple[str, ...]:
+def size_names(load: str, beside: str = "", prefill: bool = False) -> tuple[str, ...]:
     """Returns the sizes that matter to a load and to what runs beside it."""
     names = _built_in_sizes(load, beside)
     if any(":" in name for name in _loads_of(load, beside)):
-        names += ["keys", "value_size"] if fills_classes else ["keys"]
+        names += ["keys", "value_size"] if prefill else ["keys"]
     return tuple(dict.fromkeys(names))
 
 
 def sizes_of(load: str, plan: BenchPlan, beside: str = "") -> Iterator[Sizes]:
     """Every combination of the sizes that matter to the load, small ones first."""
-    names = [name for name in size_names(load, beside, plan.fills_classes) if getattr(plan, name)]
-    fills_classes = plan.fills_classes
+    names = [name for name in size_names(load, beside, plan.prefill) if getattr(plan, name)]
     if load in LOADS and LOADS[load].usual_value_size and isinstance(plan.value_size, Usual):
         plan = replace(plan, value_size=(LOADS[load].usual_value_size,))
     for values in itertools.product(*(sorted(getattr(plan, name)) for name in names)):
-        yield Sizes(**dict(zip(names, values, strict=True)), seed=plan.seed, fills_classes=fills_classes)
+        yield Sizes(**dict(zip(names, values, strict=True)), seed=plan.seed, prefill=plan.prefill)
 
 
 def in_order(plan: BenchPlan, beside: str = "") -> list[tuple[str, Sizes]]:
@@ -286,7 +286,7 @@ def in_order(plan: BenchPlan, beside: str = "") -> list[tuple[str, Sizes]]:
 def cell_of(
     load: str, nodes: int, sizes: Sizes, callers: int = 0, rate: float = 0.0, beside: str = ""
 ) -> Cell:
-    names = size_names(load, beside, sizes.fills_classes)
+    names = size_names(load, beside, sizes.prefill)
     used = tuple((name, value) for name in names if (value := getattr(sizes, name)))
     return Cell(load, nodes, used, callers, rate, beside)
 

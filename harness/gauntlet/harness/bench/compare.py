@@ -216,8 +216,8 @@ class Comparison:
                     visit.begin_turns()
             while waiting := [visit for visit in visits if visit.goes_on and not visit.turns.are_over]:
                 await min(waiting, key=lambda visit: visit.turns.place).attempt(Visit.take_turn)
-            why = distortion({visit.name: visit.turns for visit in visits if visit.goes_on})
             await _on_all(visits, Visit.end_turns)
+            why = distortion({visit.name: visit.turns for visit in visits if visit.goes_on})
             where = f"{part.cell().words(varied(self._plan))}, {members(part.nodes)}"
             if why and self._plan.turns != SHORT:
                 self._say(f"  {why}, so the targets take long turns")

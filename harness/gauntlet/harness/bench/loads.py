@@ -57,7 +57,7 @@ class Sizes:
     prefix: bytes = b"/bench/"
     lease_ids: range | None = None  # that this process may grant; None: any
     key_size: int = 0  # bytes to which shorter keys are padded
-    fills_classes: bool = False  # whether the keys of workload classes are written beforehand
+    prefill: bool = False  # whether the keys of workload classes are written beforehand
 
     def key(self, number: int) -> bytes:
         return (b"%s%08d" % (self.prefix, number)).ljust(self.key_size, b".")

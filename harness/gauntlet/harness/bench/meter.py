@@ -44,6 +44,11 @@ class Cost:
     written: int | None  # bytes that went to the disk
     syncs: int | None  # of the log and the database
 
+    def follows(self, before: Self) -> bool:
+        """Returns False if a counter has fallen, as it does when a member is restarted."""
+        pairs = ((self.cpu, before.cpu), (self.syncs, before.syncs))
+        return all(now is None or then is None or now >= then for now, then in pairs)
+
     @classmethod
     def sum(cls, costs: Iterable[Self]) -> Self:
         every = list(costs)

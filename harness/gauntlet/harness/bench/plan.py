@@ -66,6 +66,7 @@ class BenchPlan:
     auth: bool = False
     turns: str = AUTO
     serve_timeout: float = 0.0
+    prefill: bool = False  # write the keys of workload classes, which may expect an empty store
 
     @property
     def alternates(self) -> bool:
@@ -86,13 +87,6 @@ class BenchPlan:
     @property
     def most_callers(self) -> int:
         return max(self.in_flight, default=CALLERS_AT_A_RATE)
-
-    @property
-    def fills_classes(self) -> bool:
-        """Whether the keys of workload classes are written beforehand. A class may expect an empty store,
-        so that takes a --value-size which is not there for a built-in load in the same list."""
-        is_mixed = len({":" in load for load in self.loads}) > 1
-        return not (is_mixed or isinstance(self.value_size, Usual))
 
     @property
     def names(self) -> dict[str, str]:

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from statistics import median
 from typing import Any, Final, NamedTuple
 
+from gauntlet.harness.bench.beside import NAMED_LOADS
 from gauntlet.harness.bench.cells import KEEPS_UP, Cell
 from gauntlet.harness.bench.job import histogram
 from gauntlet.harness.bench.results import CLIENT_BOUND, CUT_SHORT, Results, Sample
 from gauntlet.harness.errors import counted
 
 SUSTAINED, NOT_SUSTAINED, UNDECIDED = "sustained", "not sustained", "undecided"
+_FEWEST: Final = 10  # requests in a round that say anything
 _WORST_FIRST: Final = (NOT_SUSTAINED, UNDECIDED, SUSTAINED)
 
 
@@ -53,8 +56,18 @@ def _judge(results: Results, cell: Cell, target: str) -> GivenRate:
     )
 
 
-def _judge_round(sample: Sample, planned_seconds: float) -> tuple[str, str]:
-    """Returns a verdict, and its reason unless the rate was sustained."""
+def _judge_round(sample: Sample, seconds: float) -> tuple[str, str]:
+    """Returns a verdict, and its reason unless the rate was sustained. Loads beside it count too."""
+    verdict, why = _judge_load(sample, seconds)
+    for name in sorted(sample.kinds.keys() & sample.cell.beside.split("+")):
+        cell = replace(sample.cell, load=name, rate=0.0 if name in NAMED_LOADS else sample.cell.rate)
+        its_verdict, its_reason = _judge_load(Sample(cell, sample.target, 0, *sample.kinds[name]), seconds)
+        if verdict == SUSTAINED and its_verdict == NOT_SUSTAINED:
+            verdict, why = its_verdict, f"of {name}, {its_reason}"
+    return verdict, why
+
+
+def _judge_load(sample: Sample, planned_seconds: float) -> tuple[str, str]:
     figures, cell = sample.figures, sample.cell
     seconds = figures.get(CUT_SHORT, planned_seconds)
     served = figures.get("rate", 0.0) / cell.units
@@ -70,6 +83,6 @@ def _judge_round(sample: Sample, planned_seconds: float) -> tuple[str, str]:
         return NOT_SUSTAINED, f"{why}, and {counted(errors, 'request')} failed" if errors else why
     if CUT_SHORT in figures:
         return UNDECIDED, f"the write budget ended it after {seconds:.2f} s"
-    if not served or fastest > seconds / 2:
+    if 0 < cell.rate * seconds < _FEWEST or not served or fastest > seconds / 2:
         return UNDECIDED, "too few responses came in time, so give more --seconds"
     return SUSTAINED, ""

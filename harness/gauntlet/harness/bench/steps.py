@@ -25,14 +25,15 @@ from gauntlet.harness.bench.no_records import NoRecords
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.channel import guarded
 from gauntlet.harness.settings.terms import PREFIX, probe_key
-from gauntlet.harness.tools.tasks import ended, until_one_fails
+from gauntlet.harness.tools.tasks import ended, raise_errors, until_one_fails, wait_until
 from gauntlet.harness.transport.channel import wire_channel
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.logins import Logins
 from gauntlet.workloads.registry import find
-from gauntlet.workloads.workload import Place, Settings, Workload, last_step
+from gauntlet.workloads.workload import Place, Settings, Workload, has_begun, last_step
 
 TIMEOUT = 5.0  # seconds of a call
+BEGIN_SECONDS = 5.0  # for the clients' `begin` before the load; it may have to wait for the steps of others
 
 
 class _Errors(NoRecords):
@@ -78,44 +79,56 @@ async def measure_steps(job: Job, pipe: Connection, clock: Clock | None = None) 
             clients.append(kinds[number % len(kinds)](first, settings, place))
         async with asyncio.timeout(SETUP_SECONDS):
             await asyncio.gather(*(client.etcd.range(probe_key(settings.prefix)) for client in clients))
-        pipe.send(None)
-        window: Window = pipe.recv()
-        tally = history.tally = Tally(window, bool(job.rate))
-        cpu = time.process_time()
-        callers = _Callers(job, tally, history.failed, clock)
+        callers = _Callers(job, history.failed, clock)
         living = asyncio.create_task(callers.live(clients))
+        stack.push_async_callback(ended, living)
+        await wait_until(lambda: living.done() or not any(map(_is_beginning, clients)), BEGIN_SECONDS)
+        raise_errors([living])  # a workload that raises is no measurement
+        pipe.send(None)
+        tally = history.tally = callers.start(pipe.recv())
+        cpu = time.process_time()
         running = asyncio.create_task(run_callers(job, callers, callers.idle, pipe, clock))
-        try:
-            for finished in asyncio.as_completed([living, running]):
-                await finished  # a workload that raises is no measurement
-                if running.done():
-                    break
-            callers.give_up()
-        finally:
-            await ended(living, running)
+        stack.push_async_callback(ended, running)
+        await asyncio.wait([living, running], return_when=asyncio.FIRST_COMPLETED)
+        raise_errors([living])
+        await running
+        raise_errors([living])
+        callers.give_up()
         if guard is not None and guard.trespass is not None:
             raise guard.trespass
         return measured(tally, time.process_time() - cpu, clock.time())
 
 
+def _is_beginning(client: Workload) -> bool:
+    """Returns whether the client's next turn is for its `begin`, which is no step."""
+    return type(client).live is Workload.live and not has_begun(client)
+
+
 class _Callers:
     """Says when a client takes its next step, which is also when its last one has ended."""
 
-    def __init__(self, job: Job, tally: Tally, failed: set[object], clock: Clock) -> None:
-        self.tally = tally
+    def __init__(self, job: Job, failed: set[object], clock: Clock) -> None:
+        self.tally = Tally(Window(inf, inf, inf), bool(job.rate))
         self.idle = asyncio.Event()
         self._job, self._failed, self._clock = job, failed, clock
         self._under_way: dict[Workload, float] = {}  # when its step was planned
         self._planned = itertools.count()
-        self._turn_end = -inf if job.takes_turns else inf
+        self._turn_end = -inf
         self._next_turn = asyncio.Event()
 
     async def live(self, clients: Sequence[Workload]) -> None:
         await until_one_fails(*(client.live(partial(self._next_step, client)) for client in clients))
         self.idle.set()
 
+    def start(self, window: Window) -> Tally:
+        self.tally.window = window
+        if not self._job.takes_turns:
+            self.begin_turn(inf)
+        return self.tally
+
     def begin_turn(self, until: float) -> None:
         self._turn_end = until
+        self.idle.clear()
         self._next_turn.set()
         self._next_turn = asyncio.Event()
 
@@ -127,9 +140,7 @@ class _Callers:
         now, window, rate = self._clock.time(), self.tally.window, self._job.rate
         for client, planned in self._under_way.items():
             self.tally.ended(planned, now, NO_RESPONSE, last_step(client))
-        while (
-            rate and self._under_way and (planned := window.start + next(self._planned) / rate) < window.end
-        ):
+        while rate and (planned := window.start + next(self._planned) / rate) < window.end:
             self.tally.ended(planned, now, NOT_SENT)
 
     async def _next_step(self, client: Workload) -> bool:
@@ -139,7 +150,13 @@ class _Callers:
         if guard is not None and guard.refusals:
             self.stop()
             return False
-        if last is not None:
+        if _is_beginning(client):
+            if now >= self._turn_end and not self._under_way:
+                self.idle.set()
+            return now < self.tally.window.end
+        if last is None:
+            self._failed.discard(asyncio.current_task())
+        else:
             self._record(client, last, now)
         while now >= self._turn_end:
             if not self._under_way:

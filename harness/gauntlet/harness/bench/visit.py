@@ -267,7 +267,9 @@ class Visit:
         if part.load in TIMED:
             return words
         if not plan.in_flight:
-            return f"{words} at up to {max(plan.given_rates):,.10g} a second"
+            words += f"{', each' if self._companions else ''} at up to {max(plan.given_rates):,.10g} a second"
+            unpaced = [companion.name for companion in self._companions if companion.callers]
+            return f"{words}, but {' and '.join(unpaced)} as fast as it responds" if unpaced else words
         return (
             f"{words} as fast as it responds, up to {plan.most_callers:,} in flight"
             " (for fixed rates alone: --in-flight none --rates N)"
@@ -358,6 +360,7 @@ class Visit:
 
     async def end_turns(self) -> None:
         self._load, *self._loads_beside = await self._generators.end_turns()
+        self._target.check()
 
     async def record_load(self) -> None:
         """Waits for the work that the members have deferred, and adds the sample."""
@@ -368,7 +371,7 @@ class Visit:
         await self._cell_stack.aclose()
         units = units_of(cell.load, self._sizes)
         figures = load_figures(load, units)
-        if self._pids == [member.pid for member in self._members]:
+        if self._pids == [member.pid for member in self._members] and after.follows(self._cost_before):
             figures |= cost_figures(self._cost_before, after, deferred, max(load.operations * units, 1))
         else:
             self._add_caveat("members were restarted, so their CPU and memory are unknown")
@@ -467,6 +470,9 @@ class Visit:
         kinds: dict[str, Kind] = {}
         for companion, load in zip(self._companions, loads, strict=True):
             kinds |= kinds_of(load, units_of(companion.load, self._sizes), companion.name)
+            if load.errors:
+                ((error, _),) = load.errors.most_common(1)
+                self._add_caveat(f"requests of {companion.name} failed, as {error}")
         return kinds
 
     def _has_skipped_cells(self) -> bool:

@@ -117,11 +117,8 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
 )
 @_sizes("--keys", "Number of keys.")
 @_list("--key-size", metavar="N,...", callback=_numbers, help="The size of a key in bytes; 15 by default.")
-@_sizes(
-    "--value-size",
-    "The size of a value in bytes. The load `kubernetes` has 2,200 by default."
-    " Give it to have the keys of a workload class written first.",
-)
+@_sizes("--value-size", "The size of a value in bytes. The load `kubernetes` has 2,200 by default.")
+@load("--prefill", is_flag=True, help="Write the --keys of a workload class before it begins.")
 @_sizes("--watchers", "Watchers, for --load watch and --beside watchers.")
 @_sizes("--leases", "Leases, for --load lease and --beside expiry.")
 @load("--processes", metavar="N", default=_BENCH.processes, help="Processes that generate the load.")
@@ -311,10 +308,16 @@ def _make_plan(values: dict[str, Any]) -> BenchPlan:
 
 def _unused_options(plan: BenchPlan) -> list[str]:
     """Returns a sentence for each typed option that does not have its full effect."""
-    from gauntlet.harness.bench.cells import why_unused
+    from gauntlet.harness.bench.cells import classes_of, why_unused
 
     typed = [field.name for field in fields(plan) if settings.is_typed(field.name)]
-    return [f"ignored {option_of(name)}: {why}" for name in typed if (why := why_unused(plan, name))]
+    lines = [f"ignored {option_of(name)}: {why}" for name in typed if (why := why_unused(plan, name))]
+    if "keys" in typed and not plan.prefill:
+        lines += [
+            f"--keys writes no keys for {name}, which only draws from so many; --prefill writes them"
+            for name in classes_of(plan)
+        ]
+    return lines
 
 
 def _sensitivity(plan: BenchPlan, before: Results | None, threshold: float) -> list[str]:
