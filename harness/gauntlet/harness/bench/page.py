@@ -100,7 +100,8 @@ def _over_time(results: Results) -> Iterator[str]:
             " moment, in each target's median round. The time before 0 is the warm-up.</p>"
         )
     for number, (cell, chart) in enumerate(charts.items()):
-        state = " open" if cell.beside or cell.once or not number else ""
+        has_activity = any(sample.activities for sample in results.of(cell, results.targets[0]))
+        state = " open" if has_activity or not number else ""
         name = html.escape(f"{cell.words(results.varied)}, {results.size(cell.nodes)}")
         yield f"<details{state}><summary>{name}</summary>{chart}</details>"
 
