@@ -111,7 +111,7 @@ def add_diagnosis(directory: RunDirectory, results: Results, run: Run) -> None:
 
 
 def _add_last_error(found: Diagnosis, results: Results, members: Members) -> None:
-    """Of a member that does not serve, only its own log may say why."""
+    """If a member does not serve, only its own log may say why."""
     if members.unhealthy is None or members.unserved_member != found.member:
         return
     if error := last_error(members.unhealthy.log):

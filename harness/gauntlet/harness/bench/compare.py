@@ -30,13 +30,14 @@ from gauntlet.harness.bench.cells import (
 )
 from gauntlet.harness.bench.conclusion import undecided
 from gauntlet.harness.bench.generators import WARM_UP, BenchError, Generators
+from gauntlet.harness.bench.keys import fill_mib
 from gauntlet.harness.bench.meter import busy_share, fdatasync_ms
 from gauntlet.harness.bench.plan import LONG, SHORT, BenchPlan, split_target
 from gauntlet.harness.bench.requests import concurrently
 from gauntlet.harness.bench.results import Results, Sample
 from gauntlet.harness.bench.suspension import alternating, turn_seconds
 from gauntlet.harness.bench.turns import distortion
-from gauntlet.harness.bench.visit import Say, Visit, fill_mib, provide_for
+from gauntlet.harness.bench.visit import Say, Visit, provide_for
 from gauntlet.harness.confinement.room import affordable
 from gauntlet.harness.records.versions import commit, versions
 from gauntlet.harness.settings.terms import MIB, in_mib

@@ -63,7 +63,7 @@ class Measured:
 
 
 class Callers(Protocol):
-    """Those of a load that is running, such as a `Loop`."""
+    """The callers of a running load, such as a `Loop`."""
 
     tally: Tally
 

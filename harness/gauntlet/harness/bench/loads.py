@@ -96,7 +96,7 @@ class Load(Described):
         self.random = Random(f"{sizes.seed}/{sizes.part}/{self.name()}")
         self.value = self.random.randbytes(sizes.value_size)
         self.kind = ""
-        """That of the operation which has begun last, if the load has several kinds."""
+        """The kind of the operation which has begun last, if the load has several."""
 
     @classmethod
     def units(cls, sizes: Sizes) -> int:

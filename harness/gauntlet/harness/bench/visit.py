@@ -15,7 +15,6 @@ from typing import Any, Final
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.activities import Scene
 from gauntlet.harness.bench.beside import (
-    Companion,
     Progress,
     Span,
     activities_of,
@@ -24,7 +23,6 @@ from gauntlet.harness.bench.beside import (
 )
 from gauntlet.harness.bench.cells import (
     KEEPS_UP,
-    MOST_UNITS,
     Cell,
     Part,
     climb,
@@ -34,11 +32,12 @@ from gauntlet.harness.bench.cells import (
     varied,
 )
 from gauntlet.harness.bench.channel import Dialer, User
+from gauntlet.harness.bench.companions import duration_of, job_beside
 from gauntlet.harness.bench.fault_activity import FaultActivity
 from gauntlet.harness.bench.figures import cost_figures, kinds_of, latency_figures, load_figures, timeline_of
 from gauntlet.harness.bench.generators import OPEN_END, BenchError, Generators, Load
 from gauntlet.harness.bench.job import Job
-from gauntlet.harness.bench.loads import Sizes
+from gauntlet.harness.bench.keys import fill_mib, key_sets, keys_below
 from gauntlet.harness.bench.meter import (
     SETTLE_SECONDS,
     cost,
@@ -52,7 +51,6 @@ from gauntlet.harness.bench.suspension import Participant
 from gauntlet.harness.bench.timed import TIMED, Timed
 from gauntlet.harness.bench.turns import Turns
 from gauntlet.harness.confinement.claim import Claim, claim_cluster
-from gauntlet.harness.confinement.guard import put_cost
 from gauntlet.harness.engine.connecting.clients import turn_auth_on_unrecorded
 from gauntlet.harness.engine.needs import GROWN
 from gauntlet.harness.errors import HarnessError, counted
@@ -61,7 +59,7 @@ from gauntlet.harness.provision.cluster import lacks, provide
 from gauntlet.harness.provision.needs import ALL_LINKS, Needs
 from gauntlet.harness.records.examination import Examination, Severity, in_a_line
 from gauntlet.harness.settings.spec import TargetSpec
-from gauntlet.harness.settings.terms import MIB, PREFIX, new_run_prefix
+from gauntlet.harness.settings.terms import PREFIX, new_run_prefix
 from gauntlet.harness.targets import NETWORK, Member, Target, TargetSpecError
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.links import CLIENT, Toxic, with_spares
@@ -69,7 +67,6 @@ from gauntlet.harness.targets.proc import process_tree
 from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 from gauntlet.harness.transport.credentials import Credentials
-from gauntlet.workloads.registry import find
 
 HOPS: Final = 4  # of a write and its response
 BYSTANDER_RATE: Final = 350.0  # reads a second
@@ -107,23 +104,6 @@ def provide_for(plan: BenchPlan, given: str, part: Part, **manner: Any) -> Targe
         if plan.delay and issubclass(activity, FaultActivity):
             raise TargetSpecError(f"--beside {activity.name()}: a fault needs plain links, without --delay")
     return target
-
-
-def fill_mib(plan: BenchPlan, part: Part) -> float:
-    """Returns what the part's keys take of a write budget."""
-    prefix, sizes = new_run_prefix(plan.prefix), part.sizes
-    key_sets = _key_sets(plan, part, replace(sizes, prefix=_keys_of(prefix)), prefix)
-    return sum(sizes.keys * put_cost(len(key(sizes.keys)), sizes.value_size) for key in key_sets) / MIB
-
-
-def _key_sets(plan: BenchPlan, part: Part, sizes: Sizes, run_prefix: str) -> list[Callable[[int], bytes]]:
-    """Returns a function from numbers to keys for each set of keys that is written beforehand."""
-
-    def of_class(name: str, number: int) -> bytes:
-        return f"{run_prefix}/{name}/{number}".encode()  # as in `Workload.keys`
-
-    found: list[Callable[[int], bytes]] = [sizes.key] if part.is_filled(plan) else []
-    return found + [partial(of_class, kind.name()) for load in part.filled_classes for kind in find(load)]
 
 
 class Visit:
@@ -251,7 +231,7 @@ class Visit:
         if claim is None:
             return
         self._claim, self._dialer.guard = claim, claim.guard
-        self._sizes = replace(self._sizes, prefix=_keys_of(claim.guard.prefix))
+        self._sizes = replace(self._sizes, prefix=keys_below(claim.guard.prefix))
         if claim.warning:
             self.caveats.append(f"{claim.warning}.")
         if 0 < self._sizes.key_size < (length := len(self._sizes.key(0))):
@@ -294,7 +274,7 @@ class Visit:
         """Writes the keys that loads read and change."""
         member = self._members[0]
         try:
-            for key in _key_sets(self._plan, self._part, self._sizes, self._run_prefix):
+            for key in key_sets(self._plan, self._part, self._sizes, self._run_prefix):
                 async with AsyncExitStack() as stack:
                     channel = await self._dialer.connect(stack, member.direct, member.tls)
                     await write_keys(channel, self._sizes, key)
@@ -379,7 +359,7 @@ class Visit:
             figures.pop("memory", None)
         if self._takes_turns:  # Then it is done in the turns of others, and not after the load.
             figures.pop("deferred", None)
-        durations = [self._progress.seconds, *map(_duration, self._companions, self._loads_beside)]
+        durations = [self._progress.seconds, *map(duration_of, self._companions, self._loads_beside)]
         if seconds := max(filter(None, durations), default=None):
             figures["seconds"] = seconds
         if not is_quiet:
@@ -456,15 +436,7 @@ class Visit:
         )
 
     def _jobs_beside(self, job: Job) -> list[Job]:
-        """Returns the jobs of the loads beside this one."""
-        jobs = []
-        for companion in self._companions:
-            most = max(1, MOST_UNITS // units_of(companion.load, self._sizes))
-            callers = companion.callers or min(job.callers, most)
-            rate = 0.0 if companion.callers else job.rate
-            sized = replace(job, callers=callers, connections=min(self._plan.connections, callers))
-            jobs.append(replace(sized, load=companion.load, rate=rate, limit=companion.limit))
-        return jobs
+        return [job_beside(companion, job, self._plan.connections) for companion in self._companions]
 
     def _kinds_beside(self, loads: Sequence[Load]) -> dict[str, Kind]:
         kinds: dict[str, Kind] = {}
@@ -543,20 +515,6 @@ class Visit:
 
 def _writing_cells(plan: BenchPlan, part: Part) -> int:
     return part.count_cells(plan) if part.writes else 0
-
-
-def _duration(companion: Companion, load: Load) -> float | None:
-    """Returns the figure `seconds` of a load that has callers of its own: how long its operations take
-    together if they are limited, or else how long one of them usually takes."""
-    if not (companion.callers and load.rate):
-        return None
-    if companion.limit:
-        return companion.limit / load.rate
-    return load.latencies.get_value_at_percentile(50) / 1e6
-
-
-def _keys_of(run_prefix: str) -> bytes:
-    return f"{run_prefix}/bench/".encode()
 
 
 def _most(errors: Counter[str]) -> str:

@@ -121,8 +121,8 @@ def _told(directory: RunDirectory) -> dict[str, Explanation]:
 
 
 def _last_calls(history: Sequence[Operation], member: str, crash: Crash) -> list[int]:
-    """Of all clients, before the first one noticed that the member was gone. There are none for a process
-    that crashed before it had served anybody."""
+    """Returns the last calls of all clients, before the first one noticed that the member was gone. There
+    are none for a process that crashed before it had served anybody."""
     its = [each for each in history if each.tags.get("member") == member]
     served = [each.call_time_ns for each in its if each.is_ok]
     alive = max((called for called in served if crash.started_ns <= called < crash.at_ns), default=None)

@@ -103,7 +103,7 @@ class _Builder:
         return [(self.new_part(), change(self.names)) for change in chosen]
 
     def cut_power(self, members: Sequence[str], under_load: bool) -> list[Step]:
-        """Of a real process only the writes during the fault can be lost, and tracing those takes seconds.
+        """A real process can lose only the writes during the fault, and tracing those takes seconds.
         So unless it is a single member under load, it is only killed."""
         is_worth_tracing = self.abilities.virtual_time or (under_load and self.nodes == 1)
         if why := self.abilities.excluded.get("power"):

@@ -97,7 +97,7 @@ def pairs(request: Any, names: Names, fixed: Sequence[str] = ("key",)) -> Iterat
 
 
 def _any_value_of(field: FieldDescriptor, names: Names) -> Any:
-    """Of revisions only one that the store has, or the other two options would not be looked at."""
+    """Draws a value. A revision is one that the store has, or the other options would not be looked at."""
     values = values_of(field, names)
     return values[0] if "revision" in field.name else names.random.choice(values)
 
