@@ -17,8 +17,8 @@ from gauntlet.workloads.registry import find
 def fill_mib(plan: BenchPlan, part: Part) -> float:
     """Returns what the part's keys take of a write budget."""
     prefix, sizes = new_run_prefix(plan.prefix), part.sizes
-    key_sets = key_sets(plan, part, replace(sizes, prefix=keys_below(prefix)), prefix)
-    return sum(sizes.keys * put_cost(len(key(sizes.keys)), sizes.value_size) for key in key_sets) / MIB
+    sets = key_sets(plan, part, replace(sizes, prefix=keys_below(prefix)), prefix)
+    return sum(sizes.keys * put_cost(len(key(sizes.keys)), sizes.value_size) for key in sets) / MIB
 
 
 def key_sets(plan: BenchPlan, part: Part, sizes: Sizes, run_prefix: str) -> list[Callable[[int], bytes]]:
