@@ -314,6 +314,7 @@ def test_a_plan_repeats_itself() -> None:
         ("--load put+range", "--load put --beside range"),
         ("--beside nowhere:Mine", "no load or fault"),
         ("--beside gauntlet.workloads.api:Api --target endpoints:127.0.0.1:1", "needs --disposable"),
+        ("--load commit --beside put --target endpoints:127.0.0.1:1", "needs --disposable"),
         ("--in-flight none", "needs rates for put"),
         ("--in-flight none --rates 5 --rates-for put", "needs rates for range"),
         ("--key-size 3", "--key-size must be at least 15"),

@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, Self
 from gauntlet.harness.bench.activities import ACTIVITIES
 from gauntlet.harness.bench.beside import NAMED_LOADS, activities_of, companions_of
 from gauntlet.harness.bench.fault_activity import FaultActivity
-from gauntlet.harness.bench.loads import BUILT_IN, LOADS, Sizes, writes
+from gauntlet.harness.bench.loads import BUILT_IN, LOADS, Lease, Sizes, writes
 from gauntlet.harness.bench.plan import AUTO, NONE, SHORT, BenchPlan, BenchPlanError, Usual
 from gauntlet.harness.bench.timed import TIMED
 from gauntlet.harness.errors import unknown
@@ -177,14 +177,16 @@ def check_loads(plan: BenchPlan) -> None:
             raise BenchPlanError(f"--load {load} cannot be confined to a key prefix: it needs --disposable")
         if not plan.in_flight and load not in TIMED and not (plan.given_rates and plan.has_rates(load)):
             raise BenchPlanError(f"--in-flight none needs rates for {load}, as in --rates 150")
+    once = [load for load in plan.loads if load in TIMED]
     for beside in filter(None, _besides(plan)):
         for companion in companions_of(beside):
-            if _needs_whole_cluster(companion.load) and is_confined:
+            # What happens once writes from the harness's process, which knows nothing of the others' writes.
+            escapes_budget = bool(once) and (writes(companion.load) or companion.load == Lease.name())
+            if (_needs_whole_cluster(companion.load) or escapes_budget) and is_confined:
                 raise BenchPlanError(f"--beside {companion.name} is not confined: it needs --disposable")
         for activity in activities_of(beside):
             if is_confined and not activity.is_confinable:
                 raise BenchPlanError(f"--beside {activity.name()} is not confined: it needs --disposable")
-            once = [load for load in plan.loads if load in TIMED]
             if once and issubclass(activity, FaultActivity):
                 raise BenchPlanError(
                     f"--beside {beside}: a fault needs a steady load, and {once[0]} happens once"

@@ -1,9 +1,9 @@
 """The rounds: each load on every target in turn, and each time on a new cluster with the same keys.
 
-Where they can, the targets run at the same time and take short turns (turns.py). Otherwise, or
-where that turns out to distort the comparison, each is alone on the machine for one long turn. The order
-is reversed from round to round. After the planned rounds, the cells that are undecided get more, while the
-time budget lasts.
+Where they can, the targets run at the same time and take short turns (turns.py). Otherwise, or where that
+turns out to distort the comparison, each is alone on the machine for one long turn. The order is reversed
+from round to round. After the planned rounds, the cells that are undecided get more, while the time budget
+lasts.
 Members and clients talk directly; Toxiproxy stands between them only for a delay or a fault.
 """
 

@@ -7,7 +7,7 @@ Rules:
 3. Before any run has shown it, a stimulus is likely to matter if its name shares a word with a changed
    function or its file, as `defragment` does with `defragdb`.
 4. A share of the runs is not steered, because a patch can do its harm far from its lines.
-5. Workloads, sizes and flags are never steered. That makes no measurable difference (docs: detection).
+5. Workloads, sizes and flags are never steered. A comparison showed no gain from that.
 """
 
 from __future__ import annotations
