@@ -18,6 +18,7 @@ from gauntlet.harness.conformance.sequences import draw, options, search
 from gauntlet.harness.conformance.sequences.abilities import Abilities
 from gauntlet.harness.conformance.sequences.changes import CHANGES
 from gauntlet.harness.conformance.sequences.names import Names
+from gauntlet.harness.conformance.sequences.pairs import Pairs
 from gauntlet.harness.conformance.sequences.player import Player
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.shrink import OutOfTime, shrink
@@ -372,6 +373,7 @@ def test_one_member_that_does_not_serve_again_is_no_pass(chosen, monkeypatch, ca
         process.simulated.life.loop.pause()
 
     monkeypatch.setattr(SimulatedProcess, "restart", hang_once)
+    monkeypatch.setattr(Pairs, "fault", lambda _pairs, _among: "kill")
     assert cli.call(["conformance", "--target", "simulated", *chosen, "--seed", "1"]) == 2
     assert "does not serve after 30 s" in capsys.readouterr().out
 

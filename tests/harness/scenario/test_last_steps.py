@@ -60,7 +60,7 @@ def test_each_failure_has_its_steps_and_each_test_one_outcome(tmp_path):
     ]
     for step in (
         r"m\d \(leader\) +shop: put\(k, '<1>'\) -> ok",
-        r"m\d \(leader\) +sent by compact: compact\(2\)",
+        r"m\d \(leader\) +sent by compact: compact\(2, physi",
         r"m\d \(follower\) +fault: m\d killed",
         r" +the test raised AssertionError",
         r"m2 \(down\) +get\(gone\) -> failed",
