@@ -45,7 +45,7 @@ class Turns:
 
     @property
     def place(self) -> int:
-        """Of several targets, the first with the lowest place has the next turn."""
+        """Its place in the queue: the first target with the lowest place has the next turn."""
         return int(self.seconds / SHORTEST_TURN)
 
     @property
