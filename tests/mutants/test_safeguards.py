@@ -82,6 +82,7 @@ SAFEGUARDS: dict[str, list[tuple[str, str, str, str]]] = {
         ),
         ("a stalled leader expires nothing", "node.py", "self.is_leader and not stalled", "self.is_leader"),
         ("a stalled leader asks a quorum", "node.py", " and self._clock() > self._in_doubt_until", ""),
+        ("a stalled leader renews nothing at once", "services/lease.py", " and node.has_not_stalled", ""),
     ],
     "test_auth_store test_apply test_node_auth": [
         ("a deleted role leaves its users", "auth/store.py", "self._take_role(user, name)", "pass"),

@@ -230,6 +230,11 @@ class Node:
         limit = 3 * self.config.tick_seconds
         return now - self._last_tick < limit and not (self._ready and now - self._ready_at >= limit)
 
+    @property
+    def has_not_stalled(self) -> bool:
+        """Whether it has been `ticking` for so long that, as a leader, it would have missed a lost quorum."""
+        return self.ticking and self._clock() > self._in_doubt_until
+
     def storage_version(self, own: str) -> str | None:
         """The oldest release that can start on this member's data; `own` is the one it runs. A downgrade
         waits for this. None while the cluster has no version."""
@@ -356,7 +361,7 @@ class Node:
         Raft counts ticks, not time: after a stall it takes two election time-outs more to miss its quorum."""
         if not self.is_leader:
             then(False)
-        elif self.ticking and self._clock() > self._in_doubt_until:
+        elif self.has_not_stalled:
             then(True)
         else:
             self.read(lambda error: then(error is None and self.is_leader))

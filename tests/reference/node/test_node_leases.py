@@ -179,6 +179,40 @@ def test_keep_alive_waits_for_what_is_committed_unless_it_is_fast(world: MakeWor
         assert answers[-2:] == [TTL, errors.LEASE_NOT_FOUND]
 
 
+@pytest.mark.parametrize("obstacle", [None, "stall", "checkpoint", "gate", "auth", "follower", "expiry"])
+def test_a_lease_is_renewed_at_once_only_without_an_obstacle(world, obstacle):
+    cluster = world(3, machine=CHECKPOINTS, fast_keep_alive=obstacle != "gate")
+    node = grant(cluster).node
+    cluster.tick(30)
+    if obstacle == "follower":
+        node = next(member.node for member in cluster.members.values() if member.node is not node)
+    guard, lease = Guard(node), node.machine.lessor.lookup(7)
+    if obstacle == "stall":
+        cluster.now += 1.0
+    elif obstacle == "checkpoint":
+        lease.remaining_ttl = INTERVAL
+    elif obstacle == "auth":
+        guard.store.enabled = True
+    elif obstacle == "expiry":
+        lease.expiry = node.now()
+    expiry = lease.expiry
+    ttl = LeaseService(node, guard, Quota(node, 1 << 30), Elsewhere()).renew_at_once(7)
+    assert (ttl, lease.expiry) == ((None, expiry) if obstacle else (TTL, node.now() + TTL))
+
+
+def test_a_renewal_does_not_overtake_one_that_waits(world):
+    cluster = world(1)
+    leader = grant(cluster)
+    node, sent = leader.node, []
+    stream = SimpleNamespace(context=Context(), send=sent.append)
+    receiver = LeaseService(node, Guard(node), Quota(node, 1 << 30), Elsewhere()).keep_alive(stream)
+    node.commit_index += 1  # the unknown lease may be in this entry
+    for lease_id in (7, 8, 7):
+        receiver.on_message(pb.LeaseKeepAliveRequest(ID=lease_id))
+    assert cluster.put(leader, b"k", b"v").error is None
+    assert [(response.ID, response.TTL) for response in sent] == [(7, TTL), (8, 0), (7, TTL)]
+
+
 def test_thousands_of_renewals_that_had_to_wait_are_answered_in_their_order(world: MakeWorld) -> None:
     cluster = world(1)
     node = grant(cluster).node

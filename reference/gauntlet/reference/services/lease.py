@@ -157,6 +157,22 @@ class LeaseService(Service):
             lambda leading: self.node.when_applied(look) if leading else then(errors.NOT_LEADER)
         )
 
+    def renew_at_once(self, lease_id: int) -> int | None:
+        """Renews a lease and returns its TTL, if that needs no permission, no waiting and no other member.
+
+        Otherwise it changes nothing and returns None, and `renew` has to be called.
+        """
+        node = self.node
+        if self.guard.store.enabled or not node.config.fast_keep_alive:
+            return None
+        lessor, now = node.machine.lessor, node.now()
+        if not (node.is_leader and node.has_not_stalled) or lessor.needs_clearing(lease_id, now):
+            return None
+        try:
+            return lessor.renew(lease_id, now)
+        except (RpcError, RevokePendingError):
+            return None
+
     def renew(self, context: Context, lease_id: int, then: Renewed) -> None:
         """Renews here if this member leads, else through the leader; for who may write the lease's keys."""
         if not self.guard.store.enabled:
@@ -237,8 +253,15 @@ class KeepAliveStream:
         self._ended = False
 
     def on_message(self, message: pb.LeaseKeepAliveRequest) -> None:
-        self._queue.append(message.ID)
-        self._renew()
+        lease_id = message.ID
+        is_next = not (self._queue or self._waiting or self._ended)
+        if is_next and (ttl := self._service.renew_at_once(lease_id)) is not None:
+            response = self._response(lease_id)
+            response.TTL = ttl
+            self._stream.send(response)
+        else:
+            self._queue.append(lease_id)
+            self._renew()
 
     def on_half_close(self) -> None:
         self._half_closed = True
@@ -255,9 +278,7 @@ class KeepAliveStream:
         turns = self._service.turns
         while self._queue and not (self._waiting or self._ended):
             lease_id = self._queue.popleft()
-            header = self._service.only_a_header(self._service.node.machine.store.current_revision)
-            response = pb.LeaseKeepAliveResponse.FromString(header)
-            response.ID = lease_id
+            response = self._response(lease_id)
             self._waiting = True
             self._service.renew(self._stream.context, lease_id, partial(self._renewed, response))
             if self._queue and turns.spent():
@@ -268,6 +289,13 @@ class KeepAliveStream:
         self._running = False
         if self._half_closed and not (self._queue or self._waiting):
             self._end(None)
+
+    def _response(self, lease_id: int) -> pb.LeaseKeepAliveResponse:
+        """Returns a response with the current header, and no TTL yet."""
+        header = self._service.only_a_header(self._service.node.machine.store.current_revision)
+        response = pb.LeaseKeepAliveResponse.FromString(header)
+        response.ID = lease_id
+        return response
 
     def _renew_queued(self) -> None:
         self._queued = False
