@@ -38,6 +38,13 @@ class Reads(Workload):
     @step(1)
     async def read(self):
         assert (await self.etcd.range(self.a_key())).kvs, "the key is missing"
+
+class Exits(Workload):
+    """Ends its process."""
+
+    @step(1)
+    async def leave(self):
+        raise SystemExit("no configuration")
 '''
 SHORT = "--keys 20 --watchers 3 --leases 4 --in-flight 2 --rates none --rounds 1 --seconds 0.5 --save saved"
 
@@ -84,6 +91,15 @@ def test_errors_of_a_load_beside_another_are_a_warning():
     assert "1 in flight: range" in warnings(with_a_load_beside(1000, errors=3))[0]
 
 
+@pytest.mark.parametrize("damaged", [b"?", encoded([0.001])[:-8]])
+def test_damaged_latencies_are_a_warning(damaged):
+    results = with_a_load_beside(1000)
+    assert not warnings(results)
+    sample = replace(results.samples[0], kinds={"range": Kind({"max": 1.0}, damaged)})
+    (warning,) = warnings(replace(results, samples=[sample]))
+    assert warning.endswith("range are damaged.")
+
+
 @pytest.mark.integration
 def test_each_step_and_each_load_beside_has_its_latency(folder, capsys):
     options = f"--target reference --target reference --load own_mixes:Mixed --beside grant+lists {SHORT}"
@@ -111,6 +127,12 @@ def test_an_exception_in_a_class_shows_its_place_and_keys_can_be_written(folder,
     assert "own_mixes.py:22: AssertionError: the key is missing" in printed
     assert "--keys writes no keys for own_mixes:Reads" in printed
     assert cli.call(f"bench --load own_mixes:Reads --prefill {SHORT}".split()) == 0
+
+
+@pytest.mark.integration
+def test_an_exit_in_a_step_shows_its_place(folder, capsys):
+    assert cli.call(f"bench --load own_mixes:Exits {SHORT}".split()) == 3
+    assert "own_mixes.py:29: SystemExit: no configuration" in " ".join(capsys.readouterr().err.split())
 
 
 @pytest.mark.nightly

@@ -132,6 +132,7 @@ def test_a_pass_names_what_was_undecided_and_the_pairs_played(work, capsys):
         ("--for 1m --against etcd:3.7.4", "leave --against out"),
         ("--for 1m --profile kubernetes", "leave --profile out"),
         ("--for 1m --target endpoints:127.0.0.1:1", "give a target that we start"),
+        ("--for 1m --list", "leave --for out"),
         ("--for inf", "--for"),
         ("--since main", "a git checkout of etcd"),
         ("--since main --for 1m --target etcd:3.7.4", "a git checkout of etcd"),

@@ -95,7 +95,7 @@ def work(job: Job, pipe: Connection, clock: Clock) -> Measured | str:
     try:
         with asyncio.Runner(loop_factory=lambda: _event_loop(job)) as runner:
             return replace(runner.run(_of(job, pipe, clock)), guard=job.guard)
-    except Exception as error:  # A user's class may raise anything, and the harness has to say where.
+    except (Exception, SystemExit) as error:  # A user's class may raise anything, and we have to say where.
         if isinstance(error, (RpcError, OSError, Refused)) and not in_an_extension(error):
             return f"{job.load}: {type(error).__name__ if not str(error) else error}"
         return f"{job.load}: {in_a_line(error)}"

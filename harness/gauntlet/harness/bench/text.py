@@ -176,6 +176,10 @@ def warnings(results: Results) -> list[str]:
             if idle := results.idle_rounds(cell, target):
                 rounds = f"{len(idle)} of {counted(len(results.of(cell, target)), 'round')}"
                 found.append(f"WARNING: {target} served nothing in {rounds} of {results.name_of(cell)}.")
+    for sample in (*results.samples, *results.by_kind.samples):
+        if "max" in sample.figures and sample.latencies and not sample.count:
+            where = f"{sample.target} in round {sample.round} of {results.name_of(sample.cell)}"
+            found.append(f"WARNING: the saved latencies of {where} are damaged.")
     return found
 
 

@@ -16,7 +16,7 @@ LOGS = "members"  # of a run directory
 TRACEBACK = " (traceback in "
 
 
-def in_a_line(error: Exception, directory: Path | None = None) -> str:
+def in_a_line(error: BaseException, directory: Path | None = None) -> str:
     """What an error says, with the telling line of the log that belongs to it. An error that nobody expected
     is a defect, ours or in the user's workload or fault: its traceback is kept in the run's directory, or
     else in a file of its own."""
@@ -32,7 +32,7 @@ def in_a_line(error: Exception, directory: Path | None = None) -> str:
     return f"{error}; it said: {printable(said[:300])}{where}"
 
 
-def _expected(error: Exception) -> bool:
+def _expected(error: BaseException) -> bool:
     if isinstance(error, HarnessError):
         return True
     from gauntlet.checkers.registry import UnknownCheck
@@ -42,7 +42,7 @@ def _expected(error: Exception) -> bool:
     return isinstance(error, (UnknownCheck, UnknownWorkload, KernelError))
 
 
-def in_an_extension(error: Exception) -> str | None:
+def in_an_extension(error: BaseException) -> str | None:
     """FILE:LINE of the innermost method of a user's workload or fault that the error passed through."""
     from gauntlet.harness.faults import Fault
     from gauntlet.workloads.workload import Workload
@@ -54,7 +54,7 @@ def in_an_extension(error: Exception) -> str | None:
     return None
 
 
-def _keep(error: Exception, directory: Path | None) -> Path:
+def _keep(error: BaseException, directory: Path | None) -> Path:
     text = "".join(traceback.format_exception(error))
     if directory is not None and directory.is_dir():
         path = RunDirectory(directory).crash_file

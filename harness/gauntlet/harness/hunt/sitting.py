@@ -183,29 +183,20 @@ def _plans(
     given = dict(asked["given"])
     target, first = given.pop("target"), given.pop("first")
     given = {name: tuple(value) if isinstance(value, list) else value for name, value in given.items()}
-
-    def draw(seed: int, *, episodic: bool) -> Plan:
-        if episodic:
-            return for_episodes(seed, target, given, asked["settings"])
-        return drawn(seed, target, given, asked["settings"], asked.get("delays", False))
-
+    settings, delays = asked["settings"], asked.get("delays", False)
     for seed in itertools.count(first):
         if seed in done:
             continue
         if "application" in given:
-            yield with_outages(draw(seed, episodic=False), given, asked["seconds"])
-            continue
-        if "episodes" in given:
-            yield draw(seed, episodic=True)
-            continue
-        episodic = table is not None and bool(asked.get("episodes")) and has_episodes(seed, target, given)
-        plan = draw(seed, episodic=episodic)
-        if table is None or not episodic:
-            yield plan
+            yield with_outages(drawn(seed, target, given, settings, delays), given, asked["seconds"])
+        elif "episodes" in given:
+            yield for_episodes(seed, target, given, settings)
+        elif table is None or not (asked.get("episodes") and has_episodes(seed, target, given)):
+            yield drawn(seed, target, given, settings, delays)
         elif steering is not None and steering.steers(seed):
-            yield SteeredAim(steering, plan).with_episodes()
+            yield SteeredAim(steering, for_episodes(seed, target, given, settings)).with_episodes()
         else:
-            yield Aim(table, plan).with_episodes()
+            yield Aim(table, for_episodes(seed, target, given, settings)).with_episodes()
 
 
 async def _go(

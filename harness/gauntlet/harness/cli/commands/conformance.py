@@ -142,6 +142,8 @@ def conformance(
     cases = _chosen(differences, areas, globs)
     if draft is not None and (draft.exists() or against or random):
         raise HarnessError(f"--draft takes a new file and one target, without --random; {draft} is unchanged")
+    if list_cases and seconds is not None:
+        raise HarnessError("--list prints the cases and tests nothing: leave --for out")
     if list_cases:
         listed = [{"name": each.name, "about": each.text, "offered": each.offered_text()} for each in cases]
         lines = ("{name}: {about} ({offered})".format_map(each) for each in listed)
