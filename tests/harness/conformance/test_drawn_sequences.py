@@ -19,9 +19,12 @@ from gauntlet.harness.conformance.sequences.steps import (
     COMPACTED,
     Audit,
     Begin,
+    Contend,
     End,
     Entry,
+    Observe,
     Script,
+    SwitchAuth,
     Transport,
     Wait,
     call,
@@ -171,6 +174,31 @@ def test_a_pair_counts_only_if_its_fault_took_effect():
     assert judgement.pairs == {("create_key", "kill")}
     assert judgement.omissions == ["the fault slow-disk took no effect"]
     assert "took no effect" in play(steps).undecided
+
+
+@pytest.mark.integration
+@pytest.mark.needs("go")
+@pytest.mark.parametrize(("later_round", "bugs"), [(0, ["etcd#17502"]), (1, [])])
+def test_an_observer_with_an_old_token_is_a_known_bug_and_spoils_no_later_round(later_round, bugs):
+    grants = [call("Lease/LeaseGrant", ID=lease, TTL=600) for lease in (1, 2)]
+    first = [*grants, SwitchAuth(True), Contend("campaign", "vote", 1), Observe("vote"), Wait(1)]
+    later = [SwitchAuth(False), SwitchAuth(True), Contend("lock", "l", 1), Contend("lock", "l", 2), Audit()]
+    entries = [*(Entry(step, 0, 0) for step in first), *(Entry(step, later_round, 1) for step in later)]
+    script = Script(entries, SEED, flags=("--bcrypt-cost=4",))
+    judgement = asyncio.run(Search(["simulated:etcd:3.7.4"]).judge(script))
+    assert (judgement.failure, judgement.undecided, judgement.known_bugs) == ("", "", bugs)
+
+
+@pytest.mark.integration
+@pytest.mark.needs("go")
+def test_the_audit_observes_with_a_current_token():
+    steps = [call("Lease/LeaseGrant", ID=1, TTL=600), SwitchAuth(True)]
+    for name in ("a", "b"):  # A new role outdates all signed tokens, which ends the observer.
+        steps += [Observe(name), Wait(1), call("Auth/RoleAdd", name=name), call("KV/Range", key=b"k")]
+        steps += [Contend("campaign", name, 1), Wait(1), Audit()]
+    signed = "--auth-token=jwt,sign-method=HS256,priv-key=/proc/sys/kernel/ostype"
+    judgement = play(steps, "simulated:etcd:3.7.4", flags=("--bcrypt-cost=4", signed))
+    assert (judgement.failure, judgement.undecided) == ("", "")
 
 
 @pytest.mark.integration

@@ -756,6 +756,29 @@ def test_the_audits_promotion_may_hang_only_at_a_follower(rpc, leader, bugs, tmp
     assert [*result.known_bugs] == bugs
 
 
+@pytest.mark.parametrize(
+    ("service", "error"),
+    [
+        (shows.NEXT_WAITER, OLD_TOKEN),
+        (shows.NEXT_CANDIDATE, OLD_TOKEN),
+        (shows.OBSERVED, shows.STREAM_ENDED),
+    ],
+)
+def test_a_trial_may_be_refused_only_while_an_earlier_caller_stays(service, error, tmp_path):
+    def bugs(earlier, **other):
+        trial = {"member": "m1", "at_ns": SECOND, "seconds": 50, "error": error, "logged_in": True}
+        parts = [failed_trial(service, **trial | other), earlier]
+        return [*judged(BY_REFERENCE["etcd#17502"], "", parts, tmp_path)[0].known_bugs]
+
+    stays = lock(0.5, 8, took=60)
+    assert bugs(stays) == ["etcd#17502"]
+    assert not bugs(lock(0.5, 8, took=9))
+    assert not bugs(lock(2, 8, took=60))
+    assert not bugs(on("m2", stays))
+    assert not bugs(stays, logged_in=False)
+    assert not bugs(stays, error="UNAUTHENTICATED: etcdserver: invalid auth token")
+
+
 @pytest.mark.parametrize(("start", "is_hinted"), [(1, True), (2, False)])
 def test_a_watcher_from_before_a_compaction_can_lose_later_events(start, is_hinted, tmp_path):
     skipping = watcher({"key": "a", "start_revision": start}, created(1), events(1, A2))

@@ -485,12 +485,29 @@ def _has_a_rival(run: Run, waiter: Operation, name: bytes) -> bool:
 
 def another_caller_came_first(occasion: Occasion) -> bool:
     """The member's own watch stream keeps the token of the caller for whom it was opened."""
+    if occasion.finding.has(Code.SERVICE_UNAVAILABLE):
+        return _stream_was_kept_open(occasion)
     refused = occasion.operations[0]
     has_unseen_callers = occasion.run.continued or occasion.run.own_prefix is not None
     return has_unseen_callers or any(
         other.id != refused.id
         and other.call_time_ns < (refused.return_time_ns or NEVER)
         and _may_be_at(occasion.run, other.tags.get("member"), refused.tags.get("member"))
+        for other in sent.matching(occasion.run, sent.inner_watch)
+    )
+
+
+def _stream_was_kept_open(occasion: Occasion) -> bool:
+    """Returns whether an earlier observer or waiter stayed at the member during all of a failed trial.
+
+    Otherwise the member's own watch stream would have closed, and a later try would have opened a new one.
+    """
+    trial = occasion.finding.records[0]
+    began, ended = trial["at_ns"], trial["at_ns"] + trial["seconds"] * SECOND
+    return any(
+        other.call_time_ns < began
+        and ended <= other.tags.get("open_until", other.return_time_ns or NEVER)
+        and _may_be_at(occasion.run, other.tags.get("member"), trial["member"])
         for other in sent.matching(occasion.run, sent.inner_watch)
     )
 

@@ -10,7 +10,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.lock.records import Lock
-from gauntlet.checkers.run import error_of
+from gauntlet.checkers.run import Fields, error_of
 from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG_REVISION, forbidden
 from gauntlet.harness.known_bugs import sent
 from gauntlet.harness.known_bugs.entry import Shows
@@ -109,6 +109,10 @@ OBSERVED: Final = "observation of an election"
 NEXT_WAITER: Final = "lock for the next waiter"
 NEXT_CANDIDATE: Final = "election of the next candidate"
 NO_RESPONSE: Final = "no response"
+STREAM_ENDED: Final = "the stream was ended"
+_INNER_REFUSAL: Final = re.compile(
+    r"rpc error: .*(invalid auth token|revision of auth store is old|user name is empty)$"
+)
 
 
 def inner_watch_hangs(finding: Finding, _operations: Sequence[Operation]) -> bool:
@@ -125,10 +129,25 @@ def inner_watch_hangs(finding: Finding, _operations: Sequence[Operation]) -> boo
 
 def inner_watch_refused(finding: Finding, operations: Sequence[Operation]) -> bool:
     """Only the reason for a cancelled watch has the status inside the message."""
+    if finding.has(Code.SERVICE_UNAVAILABLE):
+        return any(map(_is_refused_inside, finding.records))
     if not (finding.has(Code.TOKEN_REFUSED_THEN_ACCEPTED) and operations):
         return False
     waits = getattr(operations[0].call, "rpc", "") in ("Lock/Lock", "Election/Campaign")
     return waits and str(error_of(operations[0]).get("message")).startswith("rpc error: ")
+
+
+def _is_refused_inside(trial: Fields) -> bool:
+    """Returns whether the trial failed as it does when the member's own watch is refused.
+
+    A waiter gets the reason. An observer's stream only ends.
+    """
+    if not trial.get("logged_in"):
+        return False
+    service, error = trial.get("service"), str(trial.get("error"))
+    if service == OBSERVED:
+        return error.endswith(STREAM_ENDED)
+    return service in (NEXT_WAITER, NEXT_CANDIDATE) and bool(_INNER_REFUSAL.search(error))
 
 
 def _is_failed_trial(finding: Finding, service: str) -> bool:

@@ -86,6 +86,8 @@ class Player:
         self._contenders: dict[tuple[str, int], ByService] = {}
         self._waiting: dict[tuple[str, int], asyncio.Task[None]] = {}
         self._tasks: list[asyncio.Task[None]] = []
+        self._round = 0
+        self._observers: list[asyncio.Task[None]] = []  # of this round
 
     @property
     def has_acquired(self) -> set[str]:
@@ -102,7 +104,10 @@ class Player:
         self._addresses = dict(zip(VACANT, addresses, strict=True))
         try:
             with suppress(TargetError):
-                for step in self._steps:
+                for entry in self._script.entries:
+                    step = entry.step
+                    if entry.round != self._round:
+                        await self._begin_round(entry.round)
                     self.began_ns.append(live.clock.ns())
                     self.outcomes.append(await self._outcome_of(step))
                     self._target.check()
@@ -116,6 +121,12 @@ class Player:
         finally:
             await ended(*self._tasks)
             await self._callers.close()
+
+    async def _begin_round(self, number: int) -> None:
+        """Ends the observers of the last round. While one stays, etcd uses its token for all waiters at that
+        member (etcd#17502), so later rounds could test no lock there."""
+        await ended(*self._observers)
+        self._round, self._observers = number, []
 
     async def _outcome_of(self, step: Step) -> object:
         try:
@@ -158,7 +169,8 @@ class Player:
                 client = await self._callers.connect(self._reachable(step.member))
                 self._start(_keep_renewing(client, step.lease))
             case steps.Observe():
-                self._start(_observe(await self._callers.connect(self._reachable(step.member)), step.name))
+                client = await self._callers.connect(self._reachable(step.member))
+                self._observers.append(self._start(_observe(client, step.name)))
             case steps.Contend():
                 await self._contend(step)
             case steps.AwaitExpiry():

@@ -101,7 +101,7 @@ class Renew:
 
 @dataclass(frozen=True, slots=True)
 class Observe:
-    """Observes an election until the stream breaks."""
+    """Observes an election until the stream breaks or the round ends."""
 
     name: str
     member: str = FIRST

@@ -18,7 +18,7 @@ from gauntlet.checkers.facts import Facts
 from gauntlet.harness.engine.connecting.store_watch import StoreWatch
 from gauntlet.harness.engine.load.usage import CANCEL, NOTIFY, PROGRESS, Usage, is_no_verdict
 from gauntlet.harness.engine.prepare import PreparedRun
-from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
+from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED, STREAM_ENDED
 from gauntlet.harness.known_bugs.table import KEEPS_ABANDONED_KEY
 from gauntlet.harness.records.schema import EARLIER_SPEED, LEASE_EXPIRY
 from gauntlet.harness.settings.member_settings import read_settings
@@ -282,6 +282,8 @@ class Services:
         """The leader, its next values, and its successor."""
         name = next(self._keys)
         first, second = [ByService(etcd, name, await etcd.grant(LONG_TTL)) for etcd in self._pairs[member]]
+        if second.etcd.user:  # A read says if the token is outdated, where Observe would only end.
+            await second.etcd.range(name)
         await self._campaign(first)
         request = v3electionpb.LeaderRequest(name=name.encode())
         async with _opened(second.etcd, "Election/Observe", request) as stream:
@@ -348,5 +350,5 @@ async def _opened(etcd: Client, rpc: str, *requests: Any) -> AsyncIterator[Strea
 async def _next(stream: Stream) -> Any:
     response = await stream.receive()
     if response is None or getattr(response, "canceled", False):
-        raise RpcError(Code.ABORTED, getattr(response, "cancel_reason", "") or "the stream was ended")
+        raise RpcError(Code.ABORTED, getattr(response, "cancel_reason", "") or STREAM_ENDED)
     return response
