@@ -868,6 +868,16 @@ def test_only_a_stall_of_the_deposed_leader_triggers_its_bugs(reference, history
     assert result.verdict is (Verdict.VALID if stalled == "m1" else Verdict.INVALID)
 
 
+@pytest.mark.parametrize(
+    ("granted", "ended", "is_the_bug"), [(0, 12.1, True), (0, 14, False), (6, 12.1, False)]
+)
+def test_a_deposed_leader_goes_on_revoking_after_one_timeout(granted, ended, is_the_bug, tmp_path):
+    parts = [ELECTED_AT_2, Fields({"election_ms": 1000}), suffers("pause", "m2", 1, 5)]
+    bug = BY_REFERENCE["revoked by a deposed leader"]
+    result, _ = judged(bug, "lease", [*parts, grant(granted, 60), gone(ended)], tmp_path)
+    assert result.verdict is (Verdict.VALID if is_the_bug else Verdict.INVALID)
+
+
 def observed_stall(member):
     leaders = [(-20 * SECOND, "m1"), (4 * SECOND, "m2")]
     return {

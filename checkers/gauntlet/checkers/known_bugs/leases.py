@@ -11,9 +11,23 @@ def ended_early(evidence: EndedEarly, finding: Finding) -> Code | None:
     line, call, back, renewal = evidence
     if renewal is not None and renewal.operation.id in line.lease.overslept:
         return Code.RENEWAL_LOST_AFTER_PAUSE
-    if any(first - SECOND < back and call < last + line.bounds.settle for first, last in line.bounds.woken):
+    if any(
+        first - SECOND < back and call < _last_revocation(line, last) for first, last in line.bounds.woken
+    ):
         return Code(finding.label).variant("AFTER_PAUSE")
     return Code(finding.label).variant("WITH_REUSED_ID") if _granted_at_an_end(line, call, back) else None
+
+
+def _last_revocation(line: Timeline, woken: int) -> int:
+    """Returns until when a leader that was deposed in a pause, and woke at that time, may revoke the lease.
+
+    `revokeExpiredLeases` proposes 16 revocations at a time. If those are lost, the rest follow when they have
+    timed out, without a new check of the leadership. These are of leases that the member knew as it woke.
+    """
+    bounds = line.bounds
+    if line.grants and line.grants[0].call > woken:
+        return woken + bounds.settle
+    return woken + max(bounds.settle, bounds.retry + SECOND)
 
 
 def _granted_at_an_end(line: Timeline, call: int, back: int) -> bool:
