@@ -130,11 +130,11 @@ nav:
 
   - Evidence:
       - Findings: evidence/findings.md
+      - evidence/reproducers.md
       - evidence/detection.md
       - evidence/speed.md
       - API coverage: evidence/coverage.md
       - Stores compared: evidence/matrix.md
-      - Upstream's tests on the node: evidence/upstream-tests.md
 
   - The node:
       - node/run-the-node.md
@@ -153,6 +153,7 @@ nav:
   - Project:
       - Architecture: project/architecture.md
       - project/upgrading.md
+      - project/upgrading-older.md
       - CHANGELOG.md
       - CONTRIBUTING.md
       - SECURITY.md

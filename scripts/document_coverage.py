@@ -1,4 +1,4 @@
-"""Writes the tables of docs/evidence/coverage.md: what is asked of etcd, by field, and what checks it.
+"""Writes the tables of docs/evidence/coverage.md: the calls and fields that runs leave out, and why.
 
 python scripts/document_coverage.py            write them
 python scripts/document_coverage.py --check    write nothing; exit 1 if there is a gap, or the page has others
@@ -25,7 +25,7 @@ from gauntlet.workloads.api import RPCS, Api
 from gauntlet.workloads.client import Client
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.registry import BUILT_IN
-from gauntlet.workloads.requests import KINDS, NAMED, Requests, World, kind_of
+from gauntlet.workloads.requests import Requests, World
 from gauntlet.workloads.workload import Place, Settings, Swarm, Workload
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
@@ -296,71 +296,45 @@ def _fields(message: Descriptor, seen: set[str]) -> Iterator[FieldDescriptor]:
             yield from _fields(each.message_type, seen)
 
 
-def _values(each: FieldDescriptor) -> str:
-    """The classes of values that requests drawn from their description have."""
-    if each.message_type is not None:
-        return "one to five" * each.is_repeated
-    if each.type == each.TYPE_BOOL:
-        return ""
-    if each.enum_type is not None:
-        named = each.full_name.partition(".")[2] in NAMED
-        return "named values" + ("" if named else ", unnamed numbers")
-    return ", ".join(kind.name for kind in KINDS[kind_of(each)])
-
-
 def _quoted(names: Iterable[str]) -> str:
     return ", ".join(f"`{name}`" for name in names)
 
 
 def _responses(gaps: list[str]) -> Iterator[str]:
     """A field that holds one message stands for the fields of that message."""
-    messages: dict[str, dict[str, None]] = defaultdict(dict)
     excused: dict[str, list[str]] = defaultdict(list)
     fields = (each for info in services.values() for each in _fields(info.response.DESCRIPTOR, set()))
     for name in dict.fromkeys(_field(each) for each in fields if each.is_repeated or not each.message_type):
         message, _, field = name.partition(".")
-        checks, checked = CHECKED.get(message, ("", ""))
+        _, checked = CHECKED.get(message, ("", ""))
         if field in checked.split():
-            messages[_quoted(sorted(checks.split()))][message] = None
-        elif name in UNCHECKED:
+            continue
+        if name in UNCHECKED:
             excused[UNCHECKED[name]].append(name)
         else:
             gaps.append(name)
-    yield from ("## Fields of responses", "", "| message | checked by |", "|---|---|")
-    yield from (f"| {_quoted(names)} | {checks} |" for checks, names in messages.items())
-    yield from ("", "| not checked | why |", "|---|---|")
+    yield from ("## Fields of responses", "", "| not checked | why |", "|---|---|")
     yield from (f"| {_quoted(names)} | {reason} |" for reason, names in excused.items())
     yield ""
 
 
 def tables() -> tuple[str, list[str]]:
     """The text, and what nobody asks for though nothing excuses it."""
-    by_workload = {kind.name(): asked(kind) for kind in (*BUILT_IN, Maintenance)}
-    lines, gaps = (
-        ["## Requests", "", "| RPC | called by | fields that only `api` sets |", "|---|---|---|"],
-        [],
-    )
-    with_values: dict[str, dict[str, None]] = defaultdict(dict)
+    set_fields: dict[str, set[str]] = defaultdict(set)
+    for kind in (*BUILT_IN, Maintenance):
+        for rpc, fields in asked(kind).items():
+            set_fields[rpc] |= fields
+    lines = ["## Requests", "", "| not called | why |", "|---|---|"]
+    gaps: list[str] = []
     for info in services.values():
         rpc = _name(info.path)
-        callers = [name for name, seen in by_workload.items() if rpc in seen]
-        if not callers:
-            gaps += [rpc] * (rpc not in EXCUSED)
-            lines.append(f"| {rpc} | none: {EXCUSED.get(rpc)} | |")
-            continue
-        generated = []
-        for each in _fields(info.request.DESCRIPTOR, set()):
-            by = [workload for workload in callers if _field(each) in by_workload[workload][rpc]]
-            if not by:
-                gaps.append(f"{rpc}: {_field(each)}")
-            if by == ["api"] != callers:
-                generated.append(each.name)
-            if "api" in by and (values := _values(each)):
-                with_values[values][_field(each)] = None
-        lines.append(f"| {rpc} | {', '.join(callers)} | {_quoted(dict.fromkeys(generated))} |")
-    lines += ["", "## Values that `api` generates", "", "| fields | values |", "|---|---|"]
-    for values, (first, *others) in with_values.items():
-        lines.append(f"| `{first}`{f' and {len(others)} more' * bool(others)} | {values} |")
+        if rpc in set_fields:
+            names = map(_field, _fields(info.request.DESCRIPTOR, set()))
+            gaps += [f"{rpc}: {name}" for name in names if name not in set_fields[rpc]]
+        elif rpc in EXCUSED:
+            lines.append(f"| {rpc} | {EXCUSED[rpc]} |")
+        else:
+            gaps.append(rpc)
     lines += ["", *_responses(gaps)]
     return "\n".join(lines) + "\n", gaps
 

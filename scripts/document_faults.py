@@ -47,6 +47,9 @@ TARGETS = {
     "simulated": "simulated",
     "simulated:etcd:OLD,...,NEW": "simulated:etcd:" + "3.6.17," * len(MEMBERS) + "3.7.4",
 }
+REFUSED_AT_ITS_TURN = {
+    ("restore", "command:... {flags}"): "needs etcdutl, and is refused only when its turn comes",
+}
 KINDS = {
     "recovery": "Recovery: in every group but `client`, `disaster`, `app` and `traffic`",
     "network": "Between members: `--faults peer`",
@@ -127,7 +130,10 @@ def _targets() -> list[str]:
     for fault in known_faults().values():
         if fault.needs == APPLICATION:
             continue
-        refusals = (fault.refusal(capabilities[name], MEMBERS) for name in TARGETS)
+        refusals = (
+            fault.refusal(capabilities[name], MEMBERS) or REFUSED_AT_ITS_TURN.get((fault.name(), name))
+            for name in TARGETS
+        )
         reasons = (refusal and refusal.removeprefix(fault.name()).strip() for refusal in refusals)
         row = tuple(f"no ({notes.setdefault(why, len(notes) + 1)})" if why else "yes" for why in reasons)
         rows[row].append(f"`{fault.name()}`")

@@ -1,6 +1,6 @@
 """One field of one response in a valid history is altered, and a check has to notice.
 
-The fields are those that docs/evidence/coverage.md calls checked. The histories come from seeded simulations.
+The fields are those that scripts/document_coverage.py lists. The histories come from seeded simulations.
 """
 
 from __future__ import annotations

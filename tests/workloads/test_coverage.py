@@ -29,6 +29,7 @@ def test_what_no_workload_sets_is_a_gap(monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.setattr(script, "BUILT_IN", (Register,))
     monkeypatch.setattr(script, "SEEDS", 1)
     text, gaps = script.tables()
-    assert "| KV/Txn | register |" in text
+    assert "| Health/Check | covered by" in text
+    assert "KV/Txn" not in gaps
     assert {"Lease/LeaseGrant", "KV/Range: RangeRequest.sort_order"} <= set(gaps)
     assert "KV/Range: RangeRequest.key" not in gaps

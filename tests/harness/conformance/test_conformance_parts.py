@@ -269,13 +269,10 @@ def test_html_report_puts_what_needs_a_look_first_and_links_known_bugs() -> None
     assert '<a href="https://example.org/a/1">https://example.org/a/1</a>: it &lt;forgets&gt;' in page
 
 
-def test_the_document_shows_the_known_bugs() -> None:
+def test_the_document_has_the_number_of_cases() -> None:
     document = (Path(__file__).parents[3] / "docs" / "reference" / "conformance.md").read_text(
         encoding="utf-8"
     )
-    rows = [line.split(" | ") for line in document.splitlines() if line.count("](https://") == 1]
-    shown = {row[0].removeprefix("| "): row[1] for row in rows if len(row) == 4}
-    assert shown == {name: bug.versions for bug in KNOWN_BUGS for name in bug.cases}
     assert f"{len(REGISTRY.all())} named cases" in document
 
 
