@@ -128,6 +128,17 @@ def test_settings_are_drawn_and_none_is_given_twice():
         assert len(names) == len(set(names))
 
 
+def test_a_large_store_gets_neither_a_low_quota_nor_a_slow_compaction():
+    settings = [["--experimental-compaction-batch-limit=1"], ["--max-wals=1"]]
+    abilities = replace(Abilities.of(["simulated"]), settings=lambda: settings)
+    large = draw.large_store(SEED, abilities)
+    scripts = (draw._on_any_cluster(replace(large, seed=seed), abilities) for seed in range(100))
+    flags = " ".join(flag for script in scripts for flag in script.flags)
+    assert "max-wals" in flags
+    assert "quota" not in flags
+    assert "compaction-batch" not in flags
+
+
 def test_leases_have_every_edge_of_their_type():
     leases = {lease for seed in range(20) for lease in Names(Random(seed)).leases}
     assert leases >= set(INTEGERS) - {0}
@@ -178,15 +189,18 @@ def test_a_pair_counts_only_if_its_fault_took_effect():
 
 @pytest.mark.integration
 @pytest.mark.needs("go")
-@pytest.mark.parametrize(("later_round", "bugs"), [(0, ["etcd#17502"]), (1, [])])
-def test_an_observer_with_an_old_token_is_a_known_bug_and_spoils_no_later_round(later_round, bugs):
+@pytest.mark.parametrize(
+    ("observed", "later_round", "bugs"), [("vote", 0, ["etcd#17502"]), ("vote", 1, []), ("nobody", 0, None)]
+)
+def test_an_observer_with_an_old_token_is_a_known_bug_and_spoils_no_later_round(observed, later_round, bugs):
     grants = [call("Lease/LeaseGrant", ID=lease, TTL=600) for lease in (1, 2)]
-    first = [*grants, SwitchAuth(True), Contend("campaign", "vote", 1), Observe("vote"), Wait(1)]
+    first = [*grants, SwitchAuth(True), Contend("campaign", "vote", 1), Observe(observed), Wait(1)]
     later = [SwitchAuth(False), SwitchAuth(True), Contend("lock", "l", 1), Contend("lock", "l", 2), Audit()]
     entries = [*(Entry(step, 0, 0) for step in first), *(Entry(step, later_round, 1) for step in later)]
     script = Script(entries, SEED, flags=("--bcrypt-cost=4",))
     judgement = asyncio.run(Search(["simulated:etcd:3.7.4"]).judge(script))
-    assert (judgement.failure, judgement.undecided, judgement.known_bugs) == ("", "", bugs)
+    assert (judgement.failure, judgement.undecided) == ("", "")
+    assert bugs is None or judgement.known_bugs == bugs
 
 
 @pytest.mark.integration

@@ -878,6 +878,15 @@ def test_a_deposed_leader_goes_on_revoking_after_one_timeout(granted, ended, is_
     assert result.verdict is (Verdict.VALID if is_the_bug else Verdict.INVALID)
 
 
+@pytest.mark.parametrize("was_denied", [True, False])
+def test_a_hanging_waiter_may_reach_its_own_deadline_first(was_denied, tmp_path):
+    reference = "hang after a denied watch"
+    parts = [failed_trial(shows.NEXT_CANDIDATE, error="DEADLINE_EXCEEDED: Deadline Exceeded"), ENABLE]
+    if was_denied:
+        parts += CASES[reference].precondition
+    assert (reference in judged(BY_REFERENCE[reference], "", parts, tmp_path)[0].known_bugs) is was_denied
+
+
 def observed_stall(member):
     leaders = [(-20 * SECOND, "m1"), (4 * SECOND, "m2")]
     return {

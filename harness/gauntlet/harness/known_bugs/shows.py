@@ -121,7 +121,7 @@ def inner_watch_hangs(finding: Finding, _operations: Sequence[Operation]) -> boo
         return True
     return finding.has(Code.SERVICE_UNAVAILABLE) and any(
         each.get("service") in (OBSERVED, NEXT_WAITER, NEXT_CANDIDATE)
-        and each.get("error") == NO_RESPONSE
+        and str(each.get("error")).startswith((NO_RESPONSE, "DEADLINE_EXCEEDED"))  # whichever limit is first
         and not each.get("helped")
         for each in finding.records
     )

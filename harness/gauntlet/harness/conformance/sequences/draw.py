@@ -268,6 +268,7 @@ def _on_any_cluster(script: Script, abilities: Abilities) -> Script:
         return replace(script, transport=transport)
     of_workloads = {flag for kind in BUILT_IN if not kind.stress for flag in kind.flags(Swarm(script.seed))}
     settings = [*([flag] for flag in sorted(of_workloads)), *abilities.settings()]
+    settings = [ways for ways in settings if not any(name in ways[0] for name in script.needs_defaults)]
     flags = drawn_flags(random, settings, script.nodes, script.flags)
     env = (VERIFY,) if abilities.takes_env and random.random() < 0.5 else ()
     return replace(script, transport=transport, flags=(*script.flags, *flags), env=env)
@@ -288,7 +289,7 @@ def large_store(seed: int, abilities: Abilities) -> Script:
     builder.add_parts([[call("Maintenance/Defragment")], kill, [call("Maintenance/Snapshot")]])
     builder.add_parts([large.read(lease), large.stream(), large.crowd(), *large.discard(lease)])
     builder.add_parts([kill, [AwaitSpace()], [Audit()]])
-    return builder.script()
+    return replace(builder.script(), needs_defaults=large.NEEDS_DEFAULTS)
 
 
 def without_a_quorum(seed: int, abilities: Abilities) -> Script:

@@ -15,6 +15,8 @@ RECORDS: Final = 10_000
 A compaction removes 1,000, and RangeStream begins with 10."""
 REVISIONS: Final = 1000  # that a watcher which is behind gets at a time
 WATCHERS: Final = 512  # that catch up at a time
+NEEDS_DEFAULTS: Final = ("quota-backend-bytes", "compaction-batch-limit")
+"""With a low quota the store cannot be filled, and in small batches its compaction takes minutes."""
 _PUTS_IN_A_TXN: Final = 125
 _BEGIN, _END, _BUSY = b"z/", b"z0", b"z-busy"
 _CATCH_UP_SECONDS: Final = 0.4

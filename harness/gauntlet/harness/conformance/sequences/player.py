@@ -87,7 +87,7 @@ class Player:
         self._waiting: dict[tuple[str, int], asyncio.Task[None]] = {}
         self._tasks: list[asyncio.Task[None]] = []
         self._round = 0
-        self._observers: list[asyncio.Task[None]] = []  # of this round
+        self._observers: dict[asyncio.Task[None], Client] = {}  # of this round
 
     @property
     def has_acquired(self) -> set[str]:
@@ -126,7 +126,7 @@ class Player:
         """Ends the observers of the last round. While one stays, etcd uses its token for all waiters at that
         member (etcd#17502), so later rounds could test no lock there."""
         await ended(*self._observers)
-        self._round, self._observers = number, []
+        self._round, self._observers = number, {}
 
     async def _outcome_of(self, step: Step) -> object:
         try:
@@ -170,7 +170,7 @@ class Player:
                 self._start(_keep_renewing(client, step.lease))
             case steps.Observe():
                 client = await self._callers.connect(self._reachable(step.member))
-                self._observers.append(self._start(_observe(client, step.name)))
+                self._observers[self._start(_observe(client, step.name))] = client
             case steps.Contend():
                 await self._contend(step)
             case steps.AwaitExpiry():
@@ -190,6 +190,8 @@ class Player:
                     await self._end(held, step.by_snapshot)
             case steps.Audit():
                 await self._end_all()
+                # The checks do not see an observer that got nothing, so they could not recognize etcd#17502.
+                await ended(*(task for task, client in self._observers.items() if not client.answered))
                 await self._live.audit.look()
                 await self._live.audit.use(self._reachable(step.member))
         return None

@@ -280,6 +280,7 @@ class Script:
     `transport`: None is the target's usual one. `changes`: the names of those that each round makes.
     `omissions`: what the target was spared, in words.
     `faults_are_drawn`: the sequence does not rely on any one fault, so one without effect is only noted.
+    `needs_defaults`: the settings of the members that must not be drawn for it.
     """
 
     entries: Sequence[Entry]
@@ -292,6 +293,7 @@ class Script:
     changes: Mapping[int, Sequence[str]] = field(default_factory=dict)
     omissions: tuple[str, ...] = ()
     faults_are_drawn: bool = False
+    needs_defaults: tuple[str, ...] = ()
 
     @property
     def steps(self) -> list[Step]:
