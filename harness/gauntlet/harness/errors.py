@@ -6,6 +6,8 @@ from collections.abc import Iterable, Mapping
 
 from gauntlet.harness.text.redaction import redact
 
+_COVERAGE_WARNING = "warning: GOCOVERDIR not set"  # from every build of etcd that counts coverage
+
 
 class HarnessError(Exception):
     """Raised when the harness cannot do its work, so that there is no verdict.
@@ -20,8 +22,11 @@ class HarnessError(Exception):
     @property
     def telling(self) -> str:
         """The line of the detail that says most. A log and a traceback end with it; a program that was called
-        wrongly begins with it and explains its usage after."""
-        lines = [line.strip() for line in self.detail.splitlines() if line.strip()] or [""]
+        wrongly begins with it and explains its usage after. Go's panic stands between a log and a stack."""
+        lines = [line.strip() for line in self.detail.splitlines()]
+        lines = [line for line in lines if line and not line.startswith(_COVERAGE_WARNING)] or [""]
+        if panics := [line for line in lines if line.startswith(("panic: ", "fatal error: "))]:
+            return panics[-1]
         return lines[-1] if lines[0].startswith(("{", "Traceback")) else lines[0]
 
 
