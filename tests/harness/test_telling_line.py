@@ -1,7 +1,7 @@
 """An error quotes the line of a log that gives its cause."""
 
 import pytest
-from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.errors import HarnessError, go_crash_in
 
 WARNING = "warning: GOCOVERDIR not set, no coverage data emitted"
 LOGGED = '{"msg":"ready"}'
@@ -11,11 +11,12 @@ LOGGED = '{"msg":"ready"}'
     ("before", "cause", "after"),
     [
         ([WARNING, LOGGED], "panic: nil map", ["", "goroutine 7 [running]:", "main.apply()"]),
-        ([LOGGED], "fatal error: concurrent map writes", ["main.apply()"]),
+        ([LOGGED], "fatal error: concurrent map writes", ["main.apply()"] * 100),
         ([WARNING, LOGGED], '{"msg":"no such file"}', [WARNING]),
         ([WARNING], "flag provided but not defined: -x", ["Usage:"]),
         (["Traceback (most recent call last):"], "KeyError: 1", []),
     ],
 )
 def test_the_cause_is_quoted(before, cause, after):
-    assert HarnessError("m1 died", "\n".join([*before, cause, *after])).telling == cause
+    log = [*before, cause, *after]
+    assert HarnessError("m1 died", "\n".join(go_crash_in(log) or log)).telling == cause

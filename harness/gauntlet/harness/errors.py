@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from gauntlet.harness.text.redaction import redact
 
+_GO_CRASHES = ("panic: ", "fatal error: ")
 _COVERAGE_WARNING = "warning: GOCOVERDIR not set"  # from every build of etcd that counts coverage
 
 
@@ -22,11 +23,9 @@ class HarnessError(Exception):
     @property
     def telling(self) -> str:
         """The line of the detail that says most. A log and a traceback end with it; a program that was called
-        wrongly begins with it and explains its usage after. Go's panic stands between a log and a stack."""
+        wrongly begins with it and explains its usage after."""
         lines = [line.strip() for line in self.detail.splitlines()]
         lines = [line for line in lines if line and not line.startswith(_COVERAGE_WARNING)] or [""]
-        if panics := [line for line in lines if line.startswith(("panic: ", "fatal error: "))]:
-            return panics[-1]
         return lines[-1] if lines[0].startswith(("{", "Traceback")) else lines[0]
 
 
@@ -39,6 +38,14 @@ class RunFailed(AssertionError):
 
     why = ""
     """The message without the run's target, report and command, if it has those."""
+
+
+def go_crash_in(lines: Sequence[str], count: int = 20) -> Sequence[str]:
+    """Returns the first lines of a crash of Go in this log of one process, or none."""
+    for number, line in enumerate(lines):
+        if line.startswith(_GO_CRASHES):
+            return lines[number : number + count]
+    return ()
 
 
 def unknown(

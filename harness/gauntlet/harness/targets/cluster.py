@@ -21,6 +21,7 @@ from contextlib import suppress
 from itertools import permutations
 from typing import TYPE_CHECKING
 
+from gauntlet.harness.errors import go_crash_in
 from gauntlet.harness.instrumented.build import Binary
 from gauntlet.harness.targets.base import (
     CLOCK,
@@ -86,6 +87,7 @@ if TYPE_CHECKING:
     from gauntlet.harness.transport.channel import Dial
 
 _ATTEMPTS = 3
+_LONGEST_STACK = 500  # lines of a log that are searched for the start of a panic
 _PORT_TAKEN = "address already in use"
 
 
@@ -210,7 +212,8 @@ class LocalCluster(Target):
         for name in self.members:
             member = self._local.get(name)
             if member is not None and member.died is not None:
-                raise MemberDied(member.died, detail="\n".join(member.log_tail()))
+                lines = go_crash_in(member.log_tail(_LONGEST_STACK)) or member.log_tail()
+                raise MemberDied(member.died, detail="\n".join(lines))
 
     async def start(self) -> None:
         self.options.directory.mkdir(parents=True, exist_ok=True)
