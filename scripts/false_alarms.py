@@ -42,6 +42,7 @@ SECONDS_BETWEEN_STALLS: Final = (2.0, 12.0)
 LONGEST_SECONDS: Final = 1200.0  # of a sample; then it counts as hung
 MOST_DRAWS: Final = 20  # of a test that is not skipped
 ERROR_RATE: Final = 0.05
+SUMMED_UP: Final = ("name", "kind", "passed", "stalls", "command")  # the fields of a result
 
 # A pytest plugin that keeps one of the collected tests, chosen by the seed.
 ONE_TEST: Final = """
@@ -217,6 +218,18 @@ def summary(results: Sequence[dict[str, Any]], out: Path) -> Iterator[str]:
             )
 
 
+def read_results(path: Path) -> dict[str, dict[str, Any]]:
+    """Returns the saved results by name. Raises ValueError for a damaged line."""
+    results = {}
+    for number, line in enumerate(path.read_text().splitlines(), start=1):
+        try:
+            result = json.loads(line)
+            results[result["name"]] = {field: result[field] for field in SUMMED_UP}
+        except (ValueError, KeyError, TypeError) as error:
+            raise ValueError(f"{path}:{number} is damaged; delete it to take that sample again") from error
+    return results
+
+
 @contextmanager
 def executor_for(dask: str | None, jobs: int) -> Iterator[Executor]:
     if dask:
@@ -248,12 +261,9 @@ def main() -> int:
     files = (*SCENARIOS.glob("test_*.py"), SCENARIOS / "pytest.ini")
     scenarios = {path.name: path.read_text() for path in files}
     path = options.out / "results.jsonl"
-    try:
-        options.out.mkdir(parents=True, exist_ok=True)
-        path.touch()
-        results = {result["name"]: result for result in map(json.loads, path.read_text().splitlines())}
-    except (OSError, ValueError, KeyError, TypeError) as error:
-        parser.error(f"{path} cannot be continued: {error}")
+    options.out.mkdir(parents=True, exist_ok=True)
+    path.touch()
+    results = read_results(path)
     with executor_for(options.dask, options.jobs) as executor, path.open("a") as file:
         left = [sample for sample in samples if sample.name not in results]
         for future in as_completed([executor.submit(take, one, options.out, scenarios) for one in left]):
@@ -269,6 +279,9 @@ def main() -> int:
 if __name__ == "__main__":
     try:
         sys.exit(main())
+    except (OSError, ValueError, subprocess.CalledProcessError) as error:
+        print(f"error: {error}", file=sys.stderr)
+        sys.exit(2)
     except KeyboardInterrupt:
         print("interrupted; the same command continues", file=sys.stderr)
         sys.exit(130)

@@ -57,6 +57,11 @@ def test_a_continued_count_keeps_its_failures(tmp_path):
     ended = count(tmp_path, "--real", "1")
     assert ended.returncode == 1
     assert "real: 1 of 1 did not pass" in ended.stdout
+    with (tmp_path / "results.jsonl").open("a") as file:
+        file.write('{"name": "real-1-1"}')
+    ended = count(tmp_path, "--real", "1")
+    assert ended.returncode == 2
+    assert "results.jsonl:2 is damaged" in ended.stderr
 
 
 @pytest.mark.nightly
