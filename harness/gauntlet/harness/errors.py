@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 
 from gauntlet.harness.text.redaction import redact
 
-_GO_CRASHES = ("panic: ", "fatal error: ")
 _COVERAGE_WARNING = "warning: GOCOVERDIR not set"  # from every build of etcd that counts coverage
 
 
@@ -38,14 +37,6 @@ class RunFailed(AssertionError):
 
     why = ""
     """The message without the run's target, report and command, if it has those."""
-
-
-def go_crash_in(lines: Sequence[str], count: int = 20) -> Sequence[str]:
-    """Returns the first lines of a crash of Go in this log of one process, or none."""
-    for number, line in enumerate(lines):
-        if line.startswith(_GO_CRASHES):
-            return lines[number : number + count]
-    return ()
 
 
 def unknown(

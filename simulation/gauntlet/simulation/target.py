@@ -29,6 +29,7 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
+from gauntlet.harness.targets.crash_log import crash_excerpt
 from gauntlet.harness.targets.launch import without_planned_variables
 from gauntlet.harness.targets.links import hide_spares
 from gauntlet.harness.targets.programs import REFERENCE
@@ -206,4 +207,4 @@ class SimulatedTarget(Target):
                 what = f"had an unhandled error: {process.errors[0]}"
             else:
                 continue
-            raise MemberDied(f"{name} {what}", "\n".join(member.log_tail()))
+            raise MemberDied(f"{name} {what}", crash_excerpt(member.log_tail))

@@ -31,6 +31,7 @@ from gauntlet.harness.targets.base import (
     RESTORED,
     START_OVER,
 )
+from gauntlet.harness.targets.crash_log import GO_CRASHES, LOGGED_CRASHES, STARTED
 from gauntlet.harness.targets.failpoints import PANIC
 from gauntlet.harness.targets.joining import with_rejections
 
@@ -38,7 +39,7 @@ NAME: Final = "logs"
 _HARNESS: Final = ("switchboard", "toxiproxy")  # whose logs lie among those of the members
 _TRACEBACK: Final = "Traceback (most recent call last)"
 _BAD: Final = re.compile(
-    r'"level":"(?:panic|fatal)"|^panic: |^fatal error: |^\[signal SIG|WARNING: DATA RACE'
+    rf"{'|'.join(LOGGED_CRASHES)}|^(?:{'|'.join(GO_CRASHES)})|^\[signal SIG|WARNING: DATA RACE"
     rf'|(?:^|": ?"){re.escape(_TRACEBACK)}'
 )
 _UNINTENDED: Final = re.compile(r"runtime error: |^fatal error: |^\[signal SIG|WARNING: DATA RACE")
@@ -48,7 +49,6 @@ _DISK_FAILED: Final = re.compile("(?i)no space left on device|input/output error
 _ON_ITS_WAY_OUT: Final = '"msg":"listener failed","error":"server is stopping"'
 LOST_RENAME: Final = re.compile(r"name lost \(\w+\.snap\.db to db\)")
 _TIME: Final = '"ts":"'
-_STARTS: Final = '"starting an etcd server"'
 _CUT: Final = "repaired WAL"
 _LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")
 _FRAME: Final = re.compile(
@@ -170,7 +170,7 @@ def skipped_a_lost_snapshot(log: Path) -> bool:
     with log.open(encoding="utf-8", errors="replace") if log.exists() else nullcontext(()) as lines:
         for line in lines:
             lost |= line.startswith(POWER_LOST) and bool(LOST_RENAME.search(line))
-            opened = 0 if _STARTS in line else opened + ('"opened backend db"' in line)
+            opened = 0 if STARTED in line else opened + ('"opened backend db"' in line)
             if lost and '"recovered v3 backend' in line:
                 if opened < 2:
                     return True
@@ -188,7 +188,7 @@ def _of_a_crash(line: str, reading: Iterator[str]) -> tuple[str, list[str]]:
     """What was said, and where; reads on."""
     said, frames = _said(line), _frames_of(line)
     for _, follower in zip(range(_AFTER), reading, strict=False):
-        if _STARTS in follower:  # what follows is the next process's own story
+        if STARTED in follower:  # what follows is the next process's own story
             break
         if frame := _frame(follower):
             frames.append(frame)

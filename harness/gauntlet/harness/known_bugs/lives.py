@@ -6,9 +6,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-_STARTED: Final = '"starting an etcd server"'
+from gauntlet.harness.targets.crash_log import GO_CRASHES, LOGGED_CRASHES, STARTED
+
 _INFORMATION: Final = '"level":"info"'
-_CRASHED: Final = ('"level":"panic"', '"level":"fatal"', "panic: ", "fatal error: ")
+_CRASHED: Final = (*LOGGED_CRASHES, *GO_CRASHES)
 
 
 @dataclass(slots=True)
@@ -68,7 +69,7 @@ class Lives:
         with log.open(encoding="utf-8", errors="replace") as lines:
             for line in lines:
                 is_verbose = is_verbose or _INFORMATION in line
-                if _STARTED in line:
+                if STARTED in line:
                     lives.append(Life())
                 lives[-1].read(line)
         return lives if is_verbose else []

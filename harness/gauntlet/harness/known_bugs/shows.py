@@ -14,6 +14,7 @@ from gauntlet.checkers.run import Fields, error_of
 from gauntlet.checkers.txn.anomalies import NO_ORDER, STRICT_SERIALIZABLE, WRONG_REVISION, forbidden
 from gauntlet.harness.known_bugs import sent
 from gauntlet.harness.known_bugs.entry import Shows
+from gauntlet.workloads.client import OLD_TOKEN
 from porcupine.history import Operation
 
 
@@ -110,9 +111,6 @@ NEXT_WAITER: Final = "lock for the next waiter"
 NEXT_CANDIDATE: Final = "election of the next candidate"
 NO_RESPONSE: Final = "no response"
 STREAM_ENDED: Final = "the stream was ended"
-_INNER_REFUSAL: Final = re.compile(
-    r"rpc error: .*(invalid auth token|revision of auth store is old|user name is empty)$"
-)
 
 
 def inner_watch_hangs(finding: Finding, _operations: Sequence[Operation]) -> bool:
@@ -147,7 +145,8 @@ def _is_refused_inside(trial: Fields) -> bool:
     service, error = trial.get("service"), str(trial.get("error"))
     if service == OBSERVED:
         return error.endswith(STREAM_ENDED)
-    return service in (NEXT_WAITER, NEXT_CANDIDATE) and bool(_INNER_REFUSAL.search(error))
+    is_passed_on = "rpc error: " in error and error.endswith(tuple(OLD_TOKEN))
+    return service in (NEXT_WAITER, NEXT_CANDIDATE) and is_passed_on
 
 
 def _is_failed_trial(finding: Finding, service: str) -> bool:

@@ -36,6 +36,7 @@ from gauntlet.harness.targets.capabilities import PROCESS as PROCESS
 from gauntlet.harness.targets.capabilities import PROGRAMS as PROGRAMS
 from gauntlet.harness.targets.capabilities import SHELL as SHELL
 from gauntlet.harness.targets.capabilities import TRACED as TRACED
+from gauntlet.harness.targets.crash_log import crash_excerpt
 from gauntlet.harness.targets.errors import MemberDied as MemberDied
 from gauntlet.harness.targets.errors import NotServing as NotServing
 from gauntlet.harness.targets.errors import TargetError as TargetError
@@ -317,7 +318,7 @@ class Target(ABC):
         """Raises MemberDied when a member ended by itself since the start."""
         for member in self.members.values():
             if has_crashed(member):
-                raise MemberDied(f"{member.name} died", "\n".join(member.log_tail()))
+                raise MemberDied(f"{member.name} died", crash_excerpt(member.log_tail))
 
     def witnesses(self, clients: Mapping[str, StatusClient]) -> Mapping[str, StatusClient]:
         """Whom to ask who leads: these clients of the members, unless the target can look inside."""

@@ -21,7 +21,6 @@ from contextlib import suppress
 from itertools import permutations
 from typing import TYPE_CHECKING
 
-from gauntlet.harness.errors import go_crash_in
 from gauntlet.harness.instrumented.build import Binary
 from gauntlet.harness.targets.base import (
     CLOCK,
@@ -42,6 +41,7 @@ from gauntlet.harness.targets.base import (
 )
 from gauntlet.harness.targets.capabilities import LINK_CAPABILITIES
 from gauntlet.harness.targets.clock import missing_for_clocks
+from gauntlet.harness.targets.crash_log import crash_excerpt
 from gauntlet.harness.targets.data import (
     data_of,
     remove_data,
@@ -87,7 +87,6 @@ if TYPE_CHECKING:
     from gauntlet.harness.transport.channel import Dial
 
 _ATTEMPTS = 3
-_LONGEST_STACK = 500  # lines of a log that are searched for the start of a panic
 _PORT_TAKEN = "address already in use"
 
 
@@ -212,8 +211,7 @@ class LocalCluster(Target):
         for name in self.members:
             member = self._local.get(name)
             if member is not None and member.died is not None:
-                lines = go_crash_in(member.log_tail(_LONGEST_STACK)) or member.log_tail()
-                raise MemberDied(member.died, detail="\n".join(lines))
+                raise MemberDied(member.died, crash_excerpt(member.log_tail))
 
     async def start(self) -> None:
         self.options.directory.mkdir(parents=True, exist_ok=True)

@@ -41,6 +41,7 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
+from gauntlet.harness.targets.crash_log import crash_excerpt
 from gauntlet.harness.targets.hidden_settings import ListenerWatch, colliding_variable, collision_error
 from gauntlet.harness.targets.launch import Launcher, without_planned_variables
 from gauntlet.harness.targets.links import CLIENT, PEER, REPLACING, Links
@@ -200,7 +201,7 @@ class ContainerCluster(Target):
     def check(self) -> None:
         for member in self._contained.values():
             if member.died is not None:
-                raise MemberDied(member.died, "\n".join(member.log_tail()))
+                raise MemberDied(member.died, crash_excerpt(member.log_tail))
 
     async def start(self) -> None:
         self.options.directory.mkdir(parents=True, exist_ok=True)

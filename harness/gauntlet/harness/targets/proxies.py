@@ -16,6 +16,7 @@ import asyncio
 from collections.abc import Sequence
 from contextlib import AsyncExitStack, closing
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
@@ -33,6 +34,7 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
 )
 from gauntlet.harness.targets.capabilities import Capabilities
+from gauntlet.harness.targets.crash_log import crash_excerpt
 from gauntlet.harness.targets.programs import program
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
@@ -140,8 +142,8 @@ class ProxiedTarget(Target):
         self._behind.check()
         for name, child in self._children.items():
             if child.returncode is not None:
-                log = tail(self.options.directory / f"proxy-{name}.log", 60)
-                raise MemberDied(f"the proxy of {name} died with status {child.returncode}", "\n".join(log))
+                log = crash_excerpt(partial(tail, self.options.directory / f"proxy-{name}.log"), 60)
+                raise MemberDied(f"the proxy of {name} died with status {child.returncode}", log)
 
     async def start(self) -> None:
         """The members first: etcd's gRPC proxy exits if it finds none."""
