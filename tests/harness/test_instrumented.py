@@ -94,5 +94,8 @@ def test_lines_of_a_patch_that_no_run_reached(tmp_path):
     ]
     merged = Profile.parse(str(profile(1, 0, 1, 1).merged(profile(1, 9, 0, 0))))
     assert next(patch.report(merged)).startswith("3 of 3")
+    elsewhere = Profile.parse("mode: set\ngo.etcd.io/etcd/server/v3/a.go:1.10,2.7 1 1\n")
+    uncounted = "not measured: Go's coverage counts none of the changed lines of server/a.go"
+    assert uncounted in patch.report(elsewhere)
     with pytest.raises(ToolError, match="--since nowhere"):
         Patch.since(tmp_path, "nowhere")

@@ -101,8 +101,12 @@ class Patch:
         for (file, at), hit in sorted(reached.items()):
             if not hit:
                 yield f"not reached: {file}:{at}: {self.lines[file][at]}"
-        for file in sorted(self.lines.keys() - {block.file for block in profile.reached}):
-            yield f"not measured: {file} has no statement in the server's binary"
+        in_binary = {block.file for block in profile.reached}
+        for file in sorted(self.lines.keys() - {file for file, _ in reached}):
+            if file not in in_binary:
+                yield f"not measured: {file} has no statement in the server's binary"
+            elif self.lines[file]:
+                yield f"not measured: Go's coverage counts none of the changed lines of {file}"
         if any(reached.values()):
             yield NO_PROOF
 
