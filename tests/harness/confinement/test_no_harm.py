@@ -247,7 +247,10 @@ def test_a_cancelled_pytest_job_leaves_nothing(used, out):
 def test_the_database_grows_by_less_than_the_budget(used, size):
     load = f"--load put --keys 10 --value-size {size} --in-flight 50,51,52,53,54 --rates none --rounds 1"
     assert "The write budget cut put" in gauntlet(used, f"bench {load} --seconds 60 --write-budget 4")
-    assert 1 << 20 < used.call("Maintenance/Status").dbSize < 4 << 20
+    status = used.call("Maintenance/Status")
+    assert 1 << 20 < status.dbSizeInUse < 4 << 20
+    # Each commit copies bbolt's last leaf, which is not split below five records. Two copies may await reuse.
+    assert status.dbSize < (4 << 20) + 2 * 4 * size
 
 
 @long
