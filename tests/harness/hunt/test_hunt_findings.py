@@ -16,7 +16,7 @@ from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.hunt.search import Search
-from gauntlet.harness.hunt.symptoms import KNOWN, Symptom, symptoms
+from gauntlet.harness.hunt.symptoms import KNOWN, Symptom, alike, symptoms
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import Plan
 from porcupine.search import Verdict
@@ -55,6 +55,20 @@ def test_a_symptom_is_check_promise_label_and_kind_of_call_without_numbers() -> 
         HARMLESS,
         Symptom("etcd", "late", "reads", "KV/Txn"),
     )
+
+
+@pytest.mark.parametrize("number", [7, 0x1E3B, 0xA4, 0x8E9E05C52164694D])
+@pytest.mark.parametrize(
+    ("text", "same"),
+    [
+        ("lease {:x} is dead", "lease N is dead"),
+        ("bad page at 0x{:x}", "bad page at NxN"),
+        ("member={:016x}.", "member=N."),
+        ("m1 faced index [{}]", "mN faced index [N]"),
+    ],
+)
+def test_a_number_in_a_crash_does_not_tell_findings_apart(number, text, same):
+    assert alike(text.format(number)) == same
 
 
 def test_members_that_do_not_serve_are_no_finding_beside_the_alarm_that_says_why() -> None:

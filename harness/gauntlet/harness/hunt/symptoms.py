@@ -29,7 +29,12 @@ DAMAGE: Final = "damage"  # what stays wrong in a member's store
 FINDINGS: Final = "findings"  # in results.json of a run that is shown: the explanations, by `Symptom.bare`
 _OF_MEMBERS: Final = (Code.CRASH_IN_LOG.id, Code.DATA_RACE.id)  # what the member said tells these apart
 _LONGEST_TEXT: Final = 120  # characters of a panic or an error in a symptom
-_NUMBERS: Final = re.compile(r"(?=[a-f]*\d)[0-9a-f]{6,}|\d+")
+_NUMBERS: Final = re.compile(
+    r"(?<=0x)[0-9a-f]+"  # an address
+    r"|\b(?=[a-f]*\d)[0-9a-f]+\b"  # a whole word in hexadecimal
+    r"|(?=[a-f]*\d)[0-9a-f]{6,}"  # an ID within a word
+    r"|\d+"
+)
 
 
 @dataclass(frozen=True, slots=True)
