@@ -156,8 +156,8 @@ def test_a_baseline_is_compared_by_its_own_method(tmp_path, monkeypatch):
 @pytest.mark.nightly
 def test_a_member_that_dies_in_short_turns_fails_the_benchmark(tmp_path, monkeypatch, capsys):
     async def kill_and_take_turn(visit):
-        if visit.name == "reference #2" and visit.turns.seconds and visit._members[0].running:
-            os.kill(visit._members[0].pid, signal.SIGKILL)
+        if visit.name == "reference #2" and visit.turns.seconds and visit.cluster.members[0].running:
+            os.kill(visit.cluster.members[0].pid, signal.SIGKILL)
         await visit.turns.take()
 
     monkeypatch.chdir(tmp_path)

@@ -28,6 +28,7 @@ from gauntlet.harness.bench.cells import (
     varied,
     version_of,
 )
+from gauntlet.harness.bench.cluster import Say, provide_for
 from gauntlet.harness.bench.conclusion import undecided
 from gauntlet.harness.bench.generators import WARM_UP, BenchError, Generators
 from gauntlet.harness.bench.keys import fill_mib
@@ -37,7 +38,7 @@ from gauntlet.harness.bench.requests import concurrently
 from gauntlet.harness.bench.results import Results, Sample
 from gauntlet.harness.bench.suspension import alternating, turn_seconds
 from gauntlet.harness.bench.turns import distortion
-from gauntlet.harness.bench.visit import Say, Visit, provide_for
+from gauntlet.harness.bench.visit import Visit
 from gauntlet.harness.confinement.room import affordable
 from gauntlet.harness.records.versions import commit, versions
 from gauntlet.harness.settings.terms import MIB, in_mib
@@ -250,11 +251,12 @@ class Comparison:
         for visit in visits:
             if visit.failure:
                 self._failures.append(f"{visit.words}: {visit.failure}")
-            if visit.examination.endpoints:
-                self._sizes[visit.name] = len(visit.examination.voters or visit.examination.endpoints)
+            examination = visit.cluster.examination
+            if examination.endpoints:
+                self._sizes[visit.name] = len(examination.voters or examination.endpoints)
             self._samples += visit.samples
-            self._caveats += visit.caveats
-            self._versions[visit.name] = visit.version or self._versions.get(visit.name, "")
+            self._caveats += visit.cluster.caveats + visit.caveats
+            self._versions[visit.name] = visit.cluster.version or self._versions.get(visit.name, "")
 
 
 async def _long_turns(visits: Sequence[Visit], cells: Sequence[Cell]) -> None:

@@ -1,109 +1,42 @@
-"""One part of a benchmark on one target in one round, from the start of the cluster to its end."""
+"""The measurements of one part of a benchmark, on one target in one round."""
 
 from __future__ import annotations
 
 import asyncio
-import shutil
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.bench.activities import Scene
-from gauntlet.harness.bench.beside import (
-    Progress,
-    Span,
-    activities_of,
-    companions_of,
-    run_activities,
-)
-from gauntlet.harness.bench.cells import (
-    KEEPS_UP,
-    Cell,
-    Part,
-    climb,
-    members,
-    parts_of,
-    units_of,
-    varied,
-)
-from gauntlet.harness.bench.channel import Dialer, User
+from gauntlet.harness.bench.beside import Progress, Span, activities_of, companions_of, run_activities
+from gauntlet.harness.bench.cells import KEEPS_UP, Cell, Part, climb, members, units_of, varied
+from gauntlet.harness.bench.cluster import BenchCluster, Say, needs_of, writing_cells
 from gauntlet.harness.bench.companions import duration_of, job_beside
-from gauntlet.harness.bench.fault_activity import FaultActivity
 from gauntlet.harness.bench.figures import cost_figures, kinds_of, latency_figures, load_figures, timeline_of
-from gauntlet.harness.bench.generators import OPEN_END, BenchError, Generators, Load
+from gauntlet.harness.bench.generators import OPEN_END, Generators, Load
 from gauntlet.harness.bench.job import Job
-from gauntlet.harness.bench.keys import fill_mib, key_sets, keys_below
-from gauntlet.harness.bench.meter import (
-    SETTLE_SECONDS,
-    cost,
-    cpu_seconds,
-    settle,
-)
+from gauntlet.harness.bench.meter import SETTLE_SECONDS, cost, cpu_seconds, settle
 from gauntlet.harness.bench.plan import AUTO, LEADER, BenchPlan
-from gauntlet.harness.bench.requests import find_leader, response_seconds, write_keys
+from gauntlet.harness.bench.requests import response_seconds
 from gauntlet.harness.bench.results import CUT_SHORT, Kind, Sample
 from gauntlet.harness.bench.suspension import Participant
 from gauntlet.harness.bench.timed import TIMED, Timed
 from gauntlet.harness.bench.turns import Turns
-from gauntlet.harness.confinement.claim import Claim, claim_cluster
-from gauntlet.harness.engine.connecting.clients import turn_auth_on_unrecorded
-from gauntlet.harness.engine.needs import GROWN
 from gauntlet.harness.errors import HarnessError, counted
-from gauntlet.harness.faults.fault import ROOT
-from gauntlet.harness.provision.cluster import lacks, provide
-from gauntlet.harness.provision.needs import ALL_LINKS, Needs
-from gauntlet.harness.records.examination import Examination, Severity, in_a_line
 from gauntlet.harness.settings.spec import TargetSpec
-from gauntlet.harness.settings.terms import PREFIX, new_run_prefix
-from gauntlet.harness.targets import NETWORK, Member, Target, TargetSpecError
-from gauntlet.harness.targets.base import examination_of
-from gauntlet.harness.targets.links import CLIENT, Toxic, with_spares
+from gauntlet.harness.targets import Member, TargetSpecError
+from gauntlet.harness.targets.links import CLIENT
 from gauntlet.harness.targets.proc import process_tree
 from gauntlet.harness.tools.tasks import ended, raise_errors
-from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
-from gauntlet.harness.transport.credentials import Credentials
 
 HOPS: Final = 4  # of a write and its response
 BYSTANDER_RATE: Final = 350.0  # reads a second
 CALLERS_BESIDE_ONCE: Final = 8  # of a load beside what happens once
-
-Say = Callable[[str], None]
-
-
-def needs_of(plan: BenchPlan, part: Part) -> Needs:
-    needs = Needs(links=ALL_LINKS if plan.delay else frozenset())
-    if part.load in TIMED:
-        needs |= Needs(spares=TIMED[part.load].spares)
-    for activity in activities_of(part.beside):
-        needs |= activity.needs
-        if activity.needs.spares:
-            needs |= Needs(spares=GROWN - part.nodes)
-    return needs
-
-
-def provide_for(plan: BenchPlan, given: str, part: Part, **manner: Any) -> Target:
-    """Returns the cluster for a part, not yet started. `manner` is passed on to `provide`.
-
-    Raises TargetSpecError if the cluster cannot have the delay or an activity.
-    """
-    needs, activities = needs_of(plan, part), activities_of(part.beside)
-    options = plan.cluster(given, part.nodes)
-    if any(activity.needs_failpoints for activity in activities) and TargetSpec.parse(given).local:
-        options = replace(options, failpoints=True)
-    target = provide(options, needs, proxied=bool(needs.links), **manner)
-    if plan.delay and not target.can(NETWORK):
-        raise TargetSpecError(f"--delay needs links that Gauntlet can slow down, and {target.name} has none")
-    for activity in activities:
-        if why := activity.refusal(target) or lacks(target, activity.needs):
-            raise TargetSpecError(f"--beside {activity.name()} on {target.name}: {why}")
-        if plan.delay and issubclass(activity, FaultActivity):
-            raise TargetSpecError(f"--beside {activity.name()}: a fault needs plain links, without --delay")
-    return target
 
 
 class Visit:
@@ -124,26 +57,20 @@ class Visit:
         say: Say,
     ) -> None:
         self.name = name
-        self.version = ""
+        self.cluster = BenchCluster(plan, part, name, directory, say)
         self.failure = ""
         self.goes_on = True
         self.response_seconds = 0.0
         self.samples: list[Sample] = []
         self.caveats: list[str] = []
-        self.examination = Examination()
         self._plan = plan
         self._part = part
-        self._sizes = part.sizes
         self._companions = companions_of(part.beside)
         self._round = number
         self._generators = generators
-        self._directory = directory
         self._say = say
-        self._dialer = Dialer()
-        self._claim: Claim | None = None
-        self._cluster_stack = AsyncExitStack()
         self._cell_stack = AsyncExitStack()
-        self._writing = _writing_cells(plan, part)  # measurements to come
+        self._writing = writing_cells(plan, part)  # measurements to come
 
     @property
     def words(self) -> str:
@@ -166,138 +93,25 @@ class Visit:
         self.failure = self.failure or why
         self.goes_on = False
 
-    # ---- the cluster ----
-
     async def start(self, quietly: bool) -> None:
-        """Starts or claims the cluster, and writes the keys. With `quietly`, the start says nothing."""
-        plan, part = self._plan, self._part
-        say = (lambda _line: None) if quietly else self._say
-        target = self._target = provide_for(
-            plan, plan.names[self.name], part, directory=self._directory, say=say
-        )
-        if part.load in TIMED and (why := self._why_not_timed()):
-            self._say(f"  {part.load}: {why}")
-            self.goes_on = False
-            return
-        self._cluster_stack.callback(shutil.rmtree, self._directory, ignore_errors=True)
-        await self._cluster_stack.enter_async_context(target)
-        self._cluster_stack.push_async_callback(self._kill_members)
-        if plan.delay:
-            slow = [Toxic("latency", way, {"latency": plan.delay}) for way in (UPSTREAM, DOWNSTREAM)]
-            await target.links.poison("delay", with_spares(target.links), slow)
-        self.version = ", ".join(dict.fromkeys(target.versions.values()))
-        self.examination = examination_of(target)
-        warnings = self.examination.problems_of(Severity.WARNING)
-        self.caveats += (f"{target.name}: {in_a_line([problem.cause])}." for problem in warnings)
-        await self._claim_cluster()
-        await self._set_up_user()
-        await self._fill()
+        self.goes_on = await self.cluster.start(quietly)
 
     async def stop(self) -> None:
-        async with self._cluster_stack:
-            await self._cell_stack.aclose()
-        if self._claim is not None and self._claim.trouble:
-            raise BenchError(self._claim.trouble)
-
-    def _why_not_timed(self) -> str | None:
-        needed = TIMED[self._part.load].members
-        if len(self._target.member_names) < needed:
-            return f"needs --nodes {needed}"
-        return lacks(self._target, needs_of(self._plan, self._part))
-
-    @property
-    def _members(self) -> list[Member]:
-        return list(self._target.members.values())
-
-    async def _kill_members(self) -> None:
-        """A leader that is asked to end would wait for a successor, and the data goes anyway."""
-        features = self._target.spec.features
-        if features.local_processes and not features.any_program:
-            for member in self._members:
-                if member.running:
-                    await member.kill()
-
-    async def _claim_cluster(self) -> None:
-        """On an external cluster, the part gets room for its keys, and a share of the rest of the write
-        budget by the number of its measurements."""
-        plan, parts = self._plan, parts_of(self._plan)
-        spare = plan.write_budget / plan.rounds - sum(fill_mib(plan, part) for part in parts)
-        shares = sum(_writing_cells(plan, part) or 1 for part in parts)
-        budget = fill_mib(plan, self._part) + spare * (self._writing or 1) / shares
-        terms = replace(plan.terms, prefix=new_run_prefix(plan.prefix), write_budget=budget)
-        claim = await self._cluster_stack.enter_async_context(
-            claim_cluster(self._target, terms, self._load_in_words(), self._say)
-        )
-        if claim is None:
-            return
-        self._claim, self._dialer.guard = claim, claim.guard
-        self._sizes = replace(self._sizes, prefix=keys_below(claim.guard.prefix))
-        if claim.warning:
-            self.caveats.append(f"{claim.warning}.")
-        if 0 < self._sizes.key_size < (length := len(self._sizes.key(0))):
-            self.caveats.append(
-                f"With the prefix, keys on {self.name} have {length} bytes: more than --key-size."
-            )
-
-    def _load_in_words(self) -> str:
-        plan, part = self._plan, self._part
-        words = part.cell().words()
-        if part.is_filled(plan) or part.filled_classes:
-            words = f"{counted(part.sizes.keys, 'key')} are written, then {words}"
-        if part.load in TIMED:
-            return words
-        if not plan.in_flight:
-            words += f"{', each' if self._companions else ''} at up to {max(plan.given_rates):,.10g} a second"
-            unpaced = [companion.name for companion in self._companions if companion.callers]
-            return f"{words}, but {' and '.join(unpaced)} as fast as it responds" if unpaced else words
-        return (
-            f"{words} as fast as it responds, up to {plan.most_callers:,} in flight"
-            " (for fixed rates alone: --in-flight none --rates N)"
-        )
-
-    @property
-    def _run_prefix(self) -> str:
-        return self._dialer.guard.prefix if self._dialer.guard else PREFIX
-
-    async def _set_up_user(self) -> None:
-        if not self._target.spec.features.managed:
-            credentials = Credentials.read(self._plan.credentials)
-            if credentials.user:
-                self._dialer.user = User(credentials.user, credentials.password)
-            return
-        if self._plan.auth:
-            await turn_auth_on_unrecorded(self._target)
-        if self._plan.auth or any(activity.switches_auth for activity in activities_of(self._part.beside)):
-            self._dialer.user = User(ROOT, ROOT)
-
-    async def _fill(self) -> None:
-        """Writes the keys that loads read and change."""
-        member = self._members[0]
         try:
-            for key in key_sets(self._plan, self._part, self._sizes, self._run_prefix):
-                async with AsyncExitStack() as stack:
-                    channel = await self._dialer.connect(stack, member.direct, member.tls)
-                    await write_keys(channel, self._sizes, key)
-        except (RpcError, TimeoutError) as error:
-            raise BenchError(f"{self.name} does not take the keys of the load: {error}") from error
-
-    async def _scene(self) -> Scene:
-        prefix = f"{self._run_prefix}/".encode() if ":" in self._part.load else self._sizes.prefix
-        leader = await find_leader(self._members, self._dialer)
-        return Scene(
-            self._target, leader, self._dialer, self._sizes, prefix, self._plan.seconds, self._cell_stack
-        )
+            await self._cell_stack.aclose()
+        finally:
+            await self.cluster.stop()
 
     # ---- loads ----
 
     async def time_a_response(self) -> None:
         async with self._cell_stack:
-            scene = await self._scene()
-            self.response_seconds = await response_seconds(await scene.connect(), self._sizes)
+            scene = await self.cluster.scene(self._cell_stack)
+            self.response_seconds = await response_seconds(await scene.connect(), self.cluster.sizes)
 
     def participant(self) -> Participant:
         processes = self._generators.processes
-        for member in self._members:
+        for member in self.cluster.members:
             if member.host_pid is not None:
                 processes += process_tree(member.host_pid)
         return Participant(processes, self._generators.clock)
@@ -309,21 +123,21 @@ class Visit:
         await self.record_load()
 
     async def prepare_load(self, cell: Cell, takes_turns: bool = False) -> None:
-        scene = await self._scene()
+        scene = await self.cluster.scene(self._cell_stack)
         self._cell, self._takes_turns = cell, takes_turns
         self._progress = Progress()
         await self._prepare_activities(scene)
         job = replace(self._job(cell, scene.leader), takes_turns=takes_turns)
         await self._generators.connect(job, *self._jobs_beside(job))
-        self._pids = [member.pid for member in self._members]
-        self._cost_before = await cost(self._members, before=True)
+        self._pids = [member.pid for member in self.cluster.members]
+        self._cost_before = await cost(self.cluster.members, before=True)
 
     async def _prepare_activities(self, scene: Scene) -> None:
         self._activities = [activity(scene) for activity in activities_of(self._part.beside)]
         for activity in self._activities:
             await activity.prepare()
         if self._activities:
-            await settle(self._members)
+            await settle(self.cluster.members)
 
     async def run_load(self, lag: float = 0.0) -> None:
         async def beside() -> None:
@@ -333,25 +147,25 @@ class Visit:
         self._load, *self._loads_beside = await self._generators.run(self._plan.seconds, lag, during)
 
     def begin_turns(self) -> None:
-        self.turns = Turns(self._generators, self._plan.seconds, partial(cpu_seconds, self._members))
+        self.turns = Turns(self._generators, self._plan.seconds, partial(cpu_seconds, self.cluster.members))
 
     async def take_turn(self) -> None:
         await self.turns.take()
 
     async def end_turns(self) -> None:
         self._load, *self._loads_beside = await self._generators.end_turns()
-        self._target.check()
+        self.cluster.target.check()
 
     async def record_load(self) -> None:
         """Waits for the work that the members have deferred, and adds the sample."""
         cell, load = self._cell, self._load
-        self._target.check()
-        deferred, is_quiet = await settle(self._members)
-        after = await cost(self._members, before=False)
+        self.cluster.target.check()
+        deferred, is_quiet = await settle(self.cluster.members)
+        after = await cost(self.cluster.members, before=False)
         await self._cell_stack.aclose()
-        units = units_of(cell.load, self._sizes)
+        units = units_of(cell.load, self.cluster.sizes)
         figures = load_figures(load, units)
-        if self._pids == [member.pid for member in self._members] and after.follows(self._cost_before):
+        if self._pids == [member.pid for member in self.cluster.members] and after.follows(self._cost_before):
             figures |= cost_figures(self._cost_before, after, deferred, max(load.operations * units, 1))
         else:
             self._add_caveat("members were restarted, so their CPU and memory are unknown")
@@ -409,12 +223,12 @@ class Visit:
                 keeps_up = self._load.rate >= KEEPS_UP * rate
 
     def _job(self, cell: Cell, leader: Member) -> Job:
-        plan, guard = self._plan, self._dialer.guard
-        asked = [leader] if plan.to == LEADER else self._members
+        plan, guard = self._plan, self.cluster.dialer.guard
+        asked = [leader] if plan.to == LEADER else self.cluster.members
         if CLIENT in needs_of(plan, self._part).links:
             endpoints = tuple(member.endpoint for member in asked)
         else:
-            endpoints = tuple(self._target.tested_endpoints[member.name] for member in asked)
+            endpoints = tuple(self.cluster.target.tested_endpoints[member.name] for member in asked)
         callers = cell.callers or plan.most_callers
         budget = guard.budget - guard.spent if guard else 0
         if self._part.writes:
@@ -424,7 +238,7 @@ class Visit:
         connections = min(plan.connections, callers)
         return Job(
             cell.load,
-            self._sizes,
+            self.cluster.sizes,
             endpoints,
             asked[0].tls,
             connections,
@@ -432,7 +246,7 @@ class Visit:
             cell.rate,
             guard,
             budget,
-            self._dialer.user,
+            self.cluster.dialer.user,
         )
 
     def _jobs_beside(self, job: Job) -> list[Job]:
@@ -441,7 +255,7 @@ class Visit:
     def _kinds_beside(self, loads: Sequence[Load]) -> dict[str, Kind]:
         kinds: dict[str, Kind] = {}
         for companion, load in zip(self._companions, loads, strict=True):
-            kinds |= kinds_of(load, units_of(companion.load, self._sizes), companion.name)
+            kinds |= kinds_of(load, units_of(companion.load, self.cluster.sizes), companion.name)
             if load.errors:
                 ((error, _),) = load.errors.most_common(1)
                 self._add_caveat(f"requests of {companion.name} failed, as {error}")
@@ -475,10 +289,10 @@ class Visit:
     # ---- what happens once ----
 
     async def _measure_once(self, timed: Timed) -> None:
-        if not timed.possible(self._target):
+        if not timed.possible(self.cluster.target):
             self._say(f"  {timed.name()}: not on this target")
             return
-        scene, cell = await self._scene(), self._part.cell()
+        scene, cell = await self.cluster.scene(self._cell_stack), self._part.cell()
         await self._prepare_activities(scene)
         figures: dict[str, float] = {}
 
@@ -494,7 +308,7 @@ class Visit:
         jobs, loads = self._jobs_beside(job), []
         if timed.has_bystander:
             reader = replace(
-                job, load="serializable", sizes=replace(self._sizes, keys=1), rate=BYSTANDER_RATE
+                job, load="serializable", sizes=replace(self.cluster.sizes, keys=1), rate=BYSTANDER_RATE
             )
             jobs.append(replace(reader, endpoints=(scene.leader.direct,), connections=1, callers=1))
         if jobs:
@@ -511,10 +325,6 @@ class Visit:
             self.samples.append(Sample(cell, self.name, self._round, figures, kinds=kinds))
         self._note_remarks()
         self._say(f"  {cell.words(varied(self._plan))}: {figures['seconds']:.2f} s")
-
-
-def _writing_cells(plan: BenchPlan, part: Part) -> int:
-    return part.count_cells(plan) if part.writes else 0
 
 
 def _most(errors: Counter[str]) -> str:
