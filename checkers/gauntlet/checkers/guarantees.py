@@ -240,7 +240,10 @@ class Tally:
             result.summary, result.exercised = nothing or f"nothing to check ({subject})", False
             result.summary += self._shares()
         elif self.unproven:
-            why = "; ".join(f"{each}: {reason}" for each, reason in self.unproven.items())
+            by_reason: dict[str, list[str]] = {}
+            for guarantee, reason in self.unproven.items():
+                by_reason.setdefault(reason, []).append(guarantee)
+            why = "; ".join(f"{', '.join(names)}: {reason}" for reason, names in by_reason.items())
             result.summary = f"nothing is wrong, but not proven: {why}"
         else:
             result.verdict, result.summary = Verdict.VALID, self._held(subject)

@@ -230,6 +230,8 @@ def test_without_a_history_the_rest_is_said_not_to_be_proven() -> None:
     assert states["ordered"] == states["atomic"] == states["bookmarkable"] == "valid"
     assert states["reliable"] == states["content"] == "not proven"
     assert "not proven" in result.summary
+    reason = result.details["guarantees"]["reliable"]["why_not_proven"]
+    assert result.summary.count(reason) == 1
 
 
 def test_watchers_are_held_against_one_another() -> None:
