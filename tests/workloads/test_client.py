@@ -252,6 +252,27 @@ def test_a_request_to_avoid_is_not_sent(make_client: Make) -> None:
     assert not history.lines
 
 
+@pytest.mark.parametrize(
+    "compact",
+    [
+        lambda etcd: etcd.compact(7),
+        lambda etcd: etcd.call("KV/Compact", pb.CompactionRequest(revision=7)),
+        lambda etcd: etcd.insist("KV/Compact", pb.CompactionRequest(revision=7)),
+    ],
+    ids=["compact", "call", "insist"],
+)
+def test_every_compaction_waits_until_the_run_has_seen_what_it_discards(make_client, compact):
+    waits = []
+
+    async def witnessed(revision):
+        waits.append((revision, len(connection.asked)))
+
+    etcd, connection, _ = make_client(witnessed=witnessed)
+    asyncio.run(compact(etcd))
+    assert waits == [(7, 0)]
+    assert len(connection.asked) == 1
+
+
 def test_what_is_received_after_a_failed_send_comes_before_the_end() -> None:
     """Else the judge takes it for an event that nobody asked for."""
     raw, history = AsyncMock(), Mock()

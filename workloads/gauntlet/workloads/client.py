@@ -181,6 +181,9 @@ class Client:
 
     async def call(self, rpc: str, request: Message, *, timeout: float | None = None) -> Any:
         """A unary call by its name, `KV/Put`."""
+        if isinstance(request, pb.CompactionRequest) and self._witnessed is not None:
+            self.screen(rpc, request)
+            await self._witnessed(request.revision)
         if not self._may(rpc) or self._avoid(rpc, request, self.user):
             raise Avoided
         await self.keep_logged_in()
@@ -359,9 +362,6 @@ class Client:
     async def compact(self, revision: int, *, physical: bool = False) -> pb.CompactionResponse:
         """Discards the history before `revision`. With `physical`, waits until it is removed."""
         request = pb.CompactionRequest(revision=revision, physical=physical)
-        self.screen("KV/Compact", request)
-        if self._witnessed is not None:
-            await self._witnessed(revision)
         answer: pb.CompactionResponse = await self.call("KV/Compact", request)
         return answer
 

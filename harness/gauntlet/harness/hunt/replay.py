@@ -181,13 +181,11 @@ async def _send(sent: Sequence[Sent], endpoint: str, lines: _Lines) -> None:
     """The whole store is watched meanwhile, as in a run."""
     async with EtcdClient(endpoint) as looking, EtcdClient(endpoint) as asking:
         store = StoreWatch({"m1": Client(LOOKING, "m1", looking, lines, TIMEOUT)}, b"\0", ALL)
-        client = Client(ASKING, "m1", asking, lines, TIMEOUT)
+        client = Client(ASKING, "m1", asking, lines, TIMEOUT, witnessed=store.told)
         await store.start(START_SECONDS)
         streams = _Streams(client)
         try:
             for each in sent:
-                if each.rpc == "KV/Compact":
-                    await store.told(each.request.revision)  # type: ignore[attr-defined]  # it has one
                 with contextlib.suppress(RpcError):
                     if each.stream is None:
                         await client.call(each.rpc, each.request)

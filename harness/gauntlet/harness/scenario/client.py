@@ -182,10 +182,7 @@ class RecordedClient(Verbs[Mode]):
         unary = [name for name, path in PATHS.items() if services[path].unary]
         if rpc not in unary:
             raise ScenarioError(unknown("unary call", rpc, unary))
-        request = _request(services[PATHS[rpc]].request, fields)
-        if rpc == "KV/Compact":  # which has to wait until the run has seen what it discards
-            return await self._ask(lambda client: client.compact(request.revision, physical=request.physical))
-        return await self._send(rpc, request)
+        return await self._send(rpc, _request(services[PATHS[rpc]].request, fields))
 
 
 class Watch(Verbs[Mode]):

@@ -95,8 +95,6 @@ class Callers:
                 return pb.LeaseKeepAliveResponse(TTL=await client.renew(request.ID))
             finally:
                 await client.close()  # a stream keeps the token that it was opened with
-        if rpc == "KV/Compact":  # which has to wait until the run has seen what it discards
-            return await client.compact(request.revision, physical=request.physical)
         if services[PATHS[rpc]].unary:
             return await client.call(rpc, request)
         return await client.collect(rpc, request, timeout=_SCAN_SECONDS)
