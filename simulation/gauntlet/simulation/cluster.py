@@ -20,7 +20,7 @@ from gauntlet.simulation.net import LinkState, Network
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.process import Life, NodeLife, Process
 from gauntlet.simulation.story import Story
-from gauntlet.simulation.world import World
+from gauntlet.simulation.world import EPOCH, World
 
 CLIENT_PORT, PEER_PORT, LINK_PORT, PROBE_PORT = 2379, 2380, 12379, 20000
 CLIENTS_HOST = "10.0.1.1"
@@ -60,9 +60,11 @@ class Cluster:
         self.founders = list(names)[:members]
         founders = ",".join(f"{name}={peer_url(names[name])}" for name in self.founders)
         drift = world.random("clocks")
+        self.clocks_set_at = EPOCH + world.seconds
+        self.clock_rates: dict[str, float] = {}
         for name, host in names.items():
             # Only ever slow: a lease lasts as long as its leader's clock says, so it may last longer.
-            rate = 1.0 - drift.uniform(0.0, options.clock_drift)
+            rate = self.clock_rates[name] = 1.0 - drift.uniform(0.0, options.clock_drift)
             config = self._config(name, host, founders, "new")
             self.processes[name] = Process(world, self.network, name, host, config, rate, options.disk_speed)
         self._make_links(names)

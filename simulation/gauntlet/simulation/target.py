@@ -190,6 +190,8 @@ class SimulatedTarget(Target):
             "events": world.happened,
             "lives": {name: process.lives for name, process in processes.items()},
             "flags": {name: redact_arguments(member.flags) for name, member in self._simulated.items()},
+            "clocks_set_at": cluster.clocks_set_at,
+            "clock_rates": cluster.clock_rates,
             "unsynced": dict(sorted(fates.items())),
             "checkpoints": world.checkpoints,
         }

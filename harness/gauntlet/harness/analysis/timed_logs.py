@@ -16,11 +16,12 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
+import msgspec
 from gauntlet.checkers.environment.effects import NEVER
 from gauntlet.harness.application.output import log_of, read_output, readable
-from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.rundir import SIMULATION, RunDirectory
 from gauntlet.harness.records.schema import FaultRecord, Members, faults_of
 
 MOST_BYTES = 64_000_000  # of one log; what comes later is not on the time axis
@@ -69,6 +70,16 @@ class _Period(NamedTuple):
     end_ns: int
     ahead_ns: int
     rate: float
+
+
+class _Drift(msgspec.Struct):
+    """The part of simulation.json that says how the members' clocks drift.
+
+    They were right at `clocks_set_at`, in seconds since 1970. A rate is what one counts in a second.
+    """
+
+    clocks_set_at: float = 0.0
+    clock_rates: dict[str, Annotated[float, msgspec.Meta(gt=0)]] = {}
 
 
 @dataclass(slots=True)
@@ -155,7 +166,8 @@ def read_logs(run: Path, members: Members) -> Logs:
     ]
     for name, path in logs.files.items():
         if name in members.versions:
-            _read(logs, name, path, zero, _Clock([fault for fault in clocks if name in fault.targets]))
+            faults = [fault for fault in clocks if name in fault.targets]
+            _read(logs, name, path, zero, _Clock(_first_period(path, zero), faults))
     for name in dict.fromkeys(each.process for each in members.exits):
         if (path := log_of(run, name)).is_file():
             logs.files[name] = path
@@ -175,6 +187,18 @@ def _files(run: Path) -> Sequence[Path]:
     return own or (sorted((run.parent.parent / "members").glob("*.log")) if run.parent.name == "runs" else [])
 
 
+def _first_period(log: Path, zero: datetime) -> _Period:
+    """Returns how the clock of this log's member runs until a fault changes it. A simulated one may drift."""
+    try:
+        drift = msgspec.json.decode(log.with_name(SIMULATION).read_bytes(), type=_Drift)
+    except (OSError, msgspec.DecodeError):
+        drift = _Drift()
+    if log.stem not in drift.clock_rates:
+        return _Period(0, NEVER, 0, 1)
+    set_at_ns = round((drift.clocks_set_at - zero.timestamp()) * 1e9)
+    return _Period(set_at_ns, NEVER, 0, drift.clock_rates[log.stem])
+
+
 class _Clock:
     """Turns the times in one member's log, line after line, into times of the run.
 
@@ -182,17 +206,19 @@ class _Clock:
     back, but what the slow clock has lost stays lost.
     """
 
-    def __init__(self, faults: Sequence[FaultRecord]) -> None:
-        self._periods: list[_Period] = []
-        start_ns = lost_ns = 0
+    def __init__(self, first: _Period, faults: Sequence[FaultRecord]) -> None:
+        self._periods = [first]
         for fault in sorted(faults, key=attrgetter("start_ns")):
             jump_ns, rate = round(fault.params.get("ahead_seconds", 0) * 1e9), fault.params.get("rate", 1)
-            end_ns = fault.start_ns if fault.end_ns is None else fault.end_ns
-            self._periods.append(_Period(start_ns, fault.start_ns, -lost_ns, 1))
-            self._periods.append(_Period(fault.start_ns, end_ns, jump_ns - lost_ns, rate))
-            start_ns, lost_ns = end_ns, lost_ns + round((end_ns - fault.start_ns) * (1 - rate))
-        self._periods.append(_Period(start_ns, NEVER, -lost_ns, 1))
+            self._change(fault.start_ns, jump_ns, rate)
+            self._change(fault.start_ns if fault.end_ns is None else fault.end_ns, -jump_ns, 1)
         self._last_ns = -NEVER
+
+    def _change(self, at_ns: int, jump_ns: int, rate: float) -> None:
+        """Ends the last period, and begins one with this jump and rate."""
+        last = self._periods.pop()._replace(end_ns=at_ns)
+        lost_ns = round((at_ns - last.start_ns) * (1 - last.rate))
+        self._periods += [last, _Period(at_ns, NEVER, last.ahead_ns - lost_ns + jump_ns, rate)]
 
     def time_of(self, logged_ns: int) -> int:
         """Takes the first period that is not over and can have shown this time. It never goes back."""
