@@ -34,7 +34,7 @@ def work(monkeypatch, tmp_path):
         await asyncio.sleep(0)
         default = Done(judged=len(arguments[0]) if job is stage_jobs.run_cases else 1)
         result = next((done for start, done in seen.results.items() if name.startswith(start)), default)
-        if isinstance(result, Exception):
+        if isinstance(result, BaseException):
             raise result
         return result
 
@@ -105,6 +105,7 @@ def test_the_first_failure_is_shrunk_and_ends_the_command(work, capsys):
     [
         ("make_run", Done(undecided=["no leader"]), "`run`, too much was undecided"),
         ("make_run", TimeoutError(), "`run`, the time ran out"),
+        ("make_run", asyncio.CancelledError(), "`run`, it was interrupted"),
         ("drawn", Done(undecided=["no leader"]), "`drawn sequences`, too much was undecided"),
         ("crashes", Done(undecided=["m1"], is_unrecovered=True), "a member did not serve again"),
     ],
@@ -114,6 +115,17 @@ def test_missing_evidence_is_no_pass(work, capsys, job, result, words):
     code, printed = conformance(capsys)
     assert code == 2
     assert words in printed.splitlines()[-1]
+
+
+def test_an_interrupt_during_the_shrinking_keeps_the_failure(work, capsys, monkeypatch):
+    async def interrupted(*_arguments):
+        raise asyncio.CancelledError
+
+    work.results["options_in_pairs"] = Done(judged=1, failure="a key is missing")
+    monkeypatch.setattr(stages.Stages, "_shrink", interrupted)
+    code, printed = conformance(capsys, "--json")
+    last = json.loads(printed)["stages"][-1]
+    assert (code, last["failure"], last["is_interrupted"]) == (1, "a key is missing", True)
 
 
 def test_a_pass_names_what_was_undecided_and_the_pairs_played(work, capsys):
@@ -134,6 +146,7 @@ def test_a_pass_names_what_was_undecided_and_the_pairs_played(work, capsys):
         ("--for 1m --target endpoints:127.0.0.1:1", "give a target that we start"),
         ("--for 1m --list", "leave --for out"),
         ("--for inf", "--for"),
+        ("--since main --for 1m --target etcd:./missing", "./missing does not exist"),
         ("--since main", "a git checkout of etcd"),
         ("--since main --for 1m --target etcd:3.7.4", "a git checkout of etcd"),
     ],

@@ -5,6 +5,7 @@ Rules:
 2. The cases, the named sequences and a run take what they need. Drawn sequences and a hunt share the rest.
 3. Where the store can be simulated, real processes get only what the simulator cannot do.
 4. A pass needs a verdict on most of every stage, and all work of the first three done.
+5. An interrupt ends the stages and keeps what they have found. It is never a pass.
 """
 
 from __future__ import annotations
@@ -61,12 +62,15 @@ class Stage:
     undecided: list[str] = field(default_factory=list)
     is_unrecovered: bool = False
     is_cut_short: bool = False
+    is_interrupted: bool = False
 
     @property
     def verdict(self) -> Verdict:
         if self.failure:
             return Verdict.INVALID
-        if self.is_cut_short or self.is_unrecovered or self.judged <= len(self.undecided):
+        if self.is_cut_short or self.is_interrupted or self.is_unrecovered:
+            return Verdict.UNKNOWN
+        if self.judged <= len(self.undecided):
             return Verdict.UNKNOWN
         return Verdict.VALID
 
@@ -119,7 +123,7 @@ class Stages:
         return share_played(self._pairs, faults)
 
     def run(self) -> None:
-        """Raises HarnessError if a program does not build or start, and KeyboardInterrupt."""
+        """Raises HarnessError if a program does not build or start, and KeyboardInterrupt during a build."""
         for target in filter(None, (self.real, self.simulated)):
             found_programs(target, self._say, coverage=bool(self.setup.since))
         if self.setup.since:
@@ -140,11 +144,14 @@ class Stages:
             began = self.seconds
             if began >= self._allowed:
                 stage.is_cut_short = True
-                continue
+                return
             self._say(f"{self._clock()}: stage {number} of {len(stages)}, {stage.name}")
-            work(stage)
+            try:
+                work(stage)
+            except KeyboardInterrupt:
+                stage.is_interrupted = True
             stage.seconds = self.seconds - began
-            if stage.failure:
+            if stage.failure or stage.is_interrupted or stage.is_cut_short:
                 return
 
     def _cases(self, stage: Stage) -> None:
@@ -179,7 +186,7 @@ class Stages:
         if self.setup.since:
             given["coverage"] = True
         seconds = max(1.0, self._allowed - self.seconds - _LAST_RUNS)
-        directory, search, is_interrupted = hunt_for(
+        directory, search, stage.is_interrupted = hunt_for(
             seconds,
             None,
             given,
@@ -189,8 +196,6 @@ class Stages:
             lambda line: self._say(f"  hunt: {line}"),
             patch=self.patch,
         )
-        if is_interrupted:
-            raise KeyboardInterrupt
         findings = search.findings
         self.coverage.add(directory.coverage)
         self.known_bugs.update(

@@ -75,6 +75,8 @@ class Build:
         if "/" not in self.source:
             return None
         root = Path(self.source).expanduser().resolve()
+        if not root.exists():
+            raise ToolError(f"{self.source} does not exist")
         if not (root / "server" / "go.mod").is_file():
             raise ToolError(
                 f"{self.source} is not a checkout of etcd 3.5 or later: it has no server/go.mod."

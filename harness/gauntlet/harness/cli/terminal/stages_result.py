@@ -15,7 +15,7 @@ _MOST_UNDECIDED: Final = 3  # that are shown of one stage
 
 def stages_as_text(stages: Stages, passed_over: Sequence[str]) -> str:
     lines = [*_rows(stages.done)]
-    if stages.done[-1].verdict is not Verdict.INVALID:
+    if stages.verdict is not Verdict.INVALID and stages.pairs_played.played:
         lines += ["", str(stages.pairs_played)]
     if stages.known_bugs:
         lines.append(f"known bugs: {', '.join(sorted(stages.known_bugs))}")
@@ -52,6 +52,8 @@ def _rows(stages: Sequence[Stage]) -> Iterator[str]:
             text += f", {len(stage.undecided)} more undecided"
         if stage.failure:
             text += ": failed"
+        elif stage.is_interrupted:
+            text += ": interrupted"
         elif stage.is_cut_short:
             text += ": the time ran out"
         yield f"{stage.name:<{width}}  {text}"
@@ -73,7 +75,9 @@ def _last_line(stages: Stages) -> str:
     stage = next(stage for stage in stages.done if stage.verdict is stages.verdict)
     if stages.verdict is Verdict.INVALID:
         return f"FAILED: in the stage `{stage.name}`, after {extent}"
-    if stage.is_unrecovered:
+    if stage.is_interrupted:
+        why = "it was interrupted"
+    elif stage.is_unrecovered:
         why = "a member did not serve again"
     elif stage.undecided and not stage.is_cut_short:
         why = "too much was undecided"
