@@ -8,8 +8,8 @@ from random import Random
 import pytest
 from gauntlet.harness.bench import baseline, compare
 from gauntlet.harness.bench.cells import Cell, cell_of
-from gauntlet.harness.bench.conclusion import FASTER, NOISY, SAME, SLOWER, ratios
-from gauntlet.harness.bench.intervals import error_rate, paired, t_quantile, unpaired
+from gauntlet.harness.bench.conclusion import FASTER, NOISY, SAME, SLOWER, Ratio, ratios, svg_chart
+from gauntlet.harness.bench.intervals import Spread, error_rate, paired, t_quantile, unpaired
 from gauntlet.harness.bench.plan import NONE, BenchPlan
 from gauntlet.harness.bench.results import Results, Sample
 
@@ -121,3 +121,9 @@ def test_intervals_cover_as_often_as_they_say():
 
 def test_all_looks_together_stay_within_the_error_rate():
     assert 9 * (error_rate(9) + sum(error_rate(9, rounds) for rounds in range(3, 10_000))) < 0.05
+
+
+@pytest.mark.parametrize(("low", "high", "arrows"), [(0.9, 1.2, 0), (0.1, 1.2, 1), (0.9, 9, 1), (0.1, 9, 2)])
+def test_an_interval_that_leaves_the_chart_ends_in_an_arrow(low, high, arrows):
+    chart = svg_chart([Ratio(None, "put", Spread(1.1, low, high), 3)])
+    assert chart.count('z" fill=') == arrows

@@ -198,6 +198,10 @@ def svg_chart(its: Sequence[Ratio]) -> str:
             f'<circle cx="{x(speed.middle)}" cy="{y}" r="5" fill="{colour}"/>',
             f'<text x="{labels + _AXIS + 20}" y="{y + 4}" fill="{colour}">{speed} {ratio.word}</text>',
         ]
+        if speed.low < 2.0**-reach:
+            parts.append(f'<path d="M{x(speed.low)} {y - 5}l-8 5l8 5z" fill="{colour}"/>')
+        if speed.high > 2.0**reach:
+            parts.append(f'<path d="M{x(speed.high)} {y - 5}l8 5l-8 5z" fill="{colour}"/>')
     return (
         f'<svg viewBox="0 0 {labels + _AXIS + _NUMBERS} {height}" font-size="13" fill="currentColor"'
         f' role="img" aria-label="Speed ratios, with their confidence intervals">{"".join(parts)}</svg>'

@@ -80,7 +80,7 @@ class Table(NamedTuple):
 
 
 def title(results: Results) -> str:
-    return " against ".join(results.targets)
+    return " and ".join(results.targets)
 
 
 def how_to_read(results: Results) -> list[str]:

@@ -33,7 +33,7 @@ def banner(run: RunFiles) -> str:
     explanation = run.explanation() if said.verdict == "invalid" else None
     label = chip(str(explanation.get("label")), "invalid") if explanation else ""
     whole = explanation.get("text") if explanation and explanation.get("headline") else None
-    more = f"<p>{text(' '.join(said.reasons))}</p>" if said.reasons else ""
+    more = "".join(f"<p>{text(reason)}</p>" for reason in said.reasons)
     if run.diagnosis and (rows := list(run.diagnosis.rows())):
         more += facts(rows)
     if run.results.went_through:

@@ -48,7 +48,7 @@ def downtime_words(results: Results) -> str:
 
     def figure(name: str) -> str:
         resolution = max(service[f"{name}_resolution_seconds"], 0.1)
-        return f"{service[f'{name}_seconds']:.1f} s (within {resolution:.1f} s)"
+        return f"{service[f'{name}_seconds']:.1f} s (resolution {resolution:.1f} s)"
 
     if not service.get("longest_outage_seconds"):
         return "none" if any("max_outage" in check.details for check in results.checks) else ""
