@@ -43,7 +43,7 @@ def test_an_endpoint_that_nobody_serves(capsys: pytest.CaptureFixture[str]) -> N
     command = ["conformance", "--target", f"endpoints:127.0.0.1:{port}", "--case", "put_then_get"]
     assert cli.call([*command, "--toxiproxy", "embedded"]) == 3
     said = " ".join(capsys.readouterr().err.split())
-    assert f"m1 does not serve after 10 s: m1 at 127.0.0.1:{port} refuses connections" in said
+    assert f"m1 does not serve after 30 s: m1 at 127.0.0.1:{port} refuses connections" in said
 
 
 def test_the_list_says_since_when(capsys: pytest.CaptureFixture[str]) -> None:
