@@ -54,6 +54,10 @@ _FLAGS: Final = ("--bcrypt-cost=4", "--strict-reconfig-check=false")
 _QUICK_ELECTIONS: Final = ("--heartbeat-interval=20", "--election-timeout=200")  # one voter has no rivals
 _SHORT_LOG: Final = ("--snapshot-count=10",)
 _RARE_COMMITS: Final = ("--backend-batch-interval=10m",)
+# The simulator draws both settings, so a sequence that depends on etcd's defaults has to state them.
+_USUAL_COMMITS: Final = ("--backend-batch-interval=100ms",)
+_LONG_LOG: Final = ("--snapshot-count=10000",)
+_ONLY_IN_THE_LOG: Final = (*_RARE_COMMITS, *_LONG_LOG)  # a snapshot commits the database too
 _MANY_COMMITS: Final = ("--backend-batch-limit=1",)
 _SLOW_ELECTIONS: Final = ("--election-timeout=2000",)  # so long a follower that is cut off trusts its leader
 _RESPONSE_SECONDS: Final = 2.0  # for a member that is cut off; an earlier election would excuse its responses
@@ -176,14 +180,20 @@ NAMED: Final = {
         3,
         (*_SHORT_LOG, *_MANY_COMMITS),
     ),
-    "a_new_leader": NamedRecovery("another member takes the lead", _new_leader, 3),
-    "a_crash_before_a_commit": NamedRecovery("a member applies its log again", _crash, flags=_RARE_COMMITS),
-    "a_crash_after_a_commit": NamedRecovery(
-        "a member reads its database", lambda builder: _crash(builder, Wait(COMMIT_SECONDS)), flags=_SHORT_LOG
+    "a_new_leader": NamedRecovery("another member takes the lead", _new_leader, 3, _ONLY_IN_THE_LOG),
+    "a_crash_before_a_commit": NamedRecovery(
+        "a member applies its log again", _crash, flags=_ONLY_IN_THE_LOG
     ),
-    "a_loss_of_power": NamedRecovery("a member loses what it has not synced", _loss_of_power),
+    "a_crash_after_a_commit": NamedRecovery(
+        "a member reads its database",
+        lambda builder: _crash(builder, Wait(COMMIT_SECONDS)),
+        flags=(*_SHORT_LOG, *_USUAL_COMMITS),
+    ),
+    "a_loss_of_power": NamedRecovery(
+        "a member loses what it has not synced", _loss_of_power, flags=_USUAL_COMMITS
+    ),
     "maintenance": NamedRecovery(
-        "a member sends a backup, defragments and restarts", _maintenance, flags=_RARE_COMMITS
+        "a member sends a backup, defragments and restarts", _maintenance, flags=_ONLY_IN_THE_LOG
     ),
 }
 
