@@ -29,10 +29,10 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
-from gauntlet.harness.targets.crash_log import crash_excerpt
 from gauntlet.harness.targets.launch import without_planned_variables
 from gauntlet.harness.targets.links import hide_spares
 from gauntlet.harness.targets.programs import REFERENCE
+from gauntlet.harness.text.crash_log import crash_excerpt
 from gauntlet.harness.text.redaction import redact_arguments
 from gauntlet.harness.transport.channel import Dial, wire_channel
 from gauntlet.reference.mutants import mutated

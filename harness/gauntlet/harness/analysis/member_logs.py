@@ -31,9 +31,9 @@ from gauntlet.harness.targets.base import (
     RESTORED,
     START_OVER,
 )
-from gauntlet.harness.targets.crash_log import GO_CRASHES, LOGGED_CRASHES, STARTED
 from gauntlet.harness.targets.failpoints import PANIC
 from gauntlet.harness.targets.joining import with_rejections
+from gauntlet.harness.text.crash_log import GO_CRASHES, LOGGED_CRASHES, STARTED
 
 NAME: Final = "logs"
 _HARNESS: Final = ("switchboard", "toxiproxy")  # whose logs lie among those of the members

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gauntlet.harness.targets.crash_log import GO_CRASHES, LOGGED_CRASHES, STARTED
+from gauntlet.harness.text.crash_log import GO_CRASHES, LOGGED_CRASHES, STARTED
 
 _INFORMATION: Final = '"level":"info"'
 _CRASHED: Final = (*LOGGED_CRASHES, *GO_CRASHES)

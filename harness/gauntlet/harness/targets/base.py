@@ -36,7 +36,6 @@ from gauntlet.harness.targets.capabilities import PROCESS as PROCESS
 from gauntlet.harness.targets.capabilities import PROGRAMS as PROGRAMS
 from gauntlet.harness.targets.capabilities import SHELL as SHELL
 from gauntlet.harness.targets.capabilities import TRACED as TRACED
-from gauntlet.harness.targets.crash_log import crash_excerpt
 from gauntlet.harness.targets.errors import MemberDied as MemberDied
 from gauntlet.harness.targets.errors import NotServing as NotServing
 from gauntlet.harness.targets.errors import TargetError as TargetError
@@ -53,6 +52,7 @@ from gauntlet.harness.targets.parts import (
     declared_parts,
 )
 from gauntlet.harness.targets.parts import DiskCounts as DiskCounts
+from gauntlet.harness.text.crash_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.transport.tls import Tls
 

@@ -41,7 +41,6 @@ from gauntlet.harness.targets.base import (
 )
 from gauntlet.harness.targets.capabilities import LINK_CAPABILITIES
 from gauntlet.harness.targets.clock import missing_for_clocks
-from gauntlet.harness.targets.crash_log import crash_excerpt
 from gauntlet.harness.targets.data import (
     data_of,
     remove_data,
@@ -75,6 +74,7 @@ from gauntlet.harness.targets.programs import (
 )
 from gauntlet.harness.targets.programs import program as program_named
 from gauntlet.harness.targets.switchboard_client import SwitchboardClient
+from gauntlet.harness.text.crash_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.tools.watchdog import guard_directory

@@ -41,12 +41,12 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
-from gauntlet.harness.targets.crash_log import crash_excerpt
 from gauntlet.harness.targets.hidden_settings import ListenerWatch, colliding_variable, collision_error
 from gauntlet.harness.targets.launch import Launcher, without_planned_variables
 from gauntlet.harness.targets.links import CLIENT, PEER, REPLACING, Links
 from gauntlet.harness.targets.parts import Process
 from gauntlet.harness.targets.programs import MemberPlan, as_spelled
+from gauntlet.harness.text.crash_log import crash_excerpt
 from gauntlet.harness.tools.cache import is_program
 from gauntlet.harness.tools.find import etcd_version_in, find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool

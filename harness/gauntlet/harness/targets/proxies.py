@@ -34,8 +34,8 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
 )
 from gauntlet.harness.targets.capabilities import Capabilities
-from gauntlet.harness.targets.crash_log import crash_excerpt
 from gauntlet.harness.targets.programs import program
+from gauntlet.harness.text.crash_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
 from gauntlet.harness.tools.tasks import shielded
