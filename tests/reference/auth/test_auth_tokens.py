@@ -3,9 +3,12 @@ from __future__ import annotations
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from gauntlet.api.errors import RpcError
 from gauntlet.reference.auth.signed import VERIFY_ONLY, SignedTokens
 from gauntlet.reference.auth.tokens import AuthInfo, SimpleTokens
+from gauntlet.reference.server.flags import UsageError
+from gauntlet.reference.server.signed_tokens import signed_tokens
 
 
 def made(ttl: float = 300.0) -> SimpleTokens:
@@ -78,6 +81,27 @@ class Wall:
         return self.now
 
 
+def signed(revision, key, method):
+    return jwt.encode({"username": "a", "revision": revision}, jwt.Key.load(key, method), method)
+
+
+def key_file(folder, curve):
+    path = folder / "key.pem"
+    key = ec.generate_private_key(curve)
+    path.write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
+    return str(path)
+
+
+def test_a_pem_file_serves_as_an_hmac_secret(tmp_path):
+    tokens = signed_tokens({"sign-method": "HS256", "priv-key": key_file(tmp_path, ec.SECP256R1())}, Wall())
+    assert tokens.info(tokens.assign("alice", 7, "", 0, 0.0), 7, 0.0) == AuthInfo("alice", 7)
+
+
+def test_a_key_on_another_curve_is_refused_at_the_start(tmp_path):
+    with pytest.raises(UsageError, match="do not fit ES256"):
+        signed_tokens({"sign-method": "ES256", "priv-key": key_file(tmp_path, ec.SECP384R1())}, Wall())
+
+
 def test_signed_tokens_end_by_the_clock() -> None:
     wall = Wall()
     key = ec.generate_private_key(ec.SECP256R1())
@@ -94,13 +118,13 @@ def test_without_a_signing_key_none_are_made() -> None:
     with pytest.raises(RpcError) as failure:
         tokens.assign("alice", 7, "", 0, 0.0)
     assert failure.value == VERIFY_ONLY
-    assert tokens.info(jwt.encode({"username": "a", "revision": 1}, key, "ES256"), 1, 0.0) == AuthInfo("a", 1)
+    assert tokens.info(signed(1, key, "ES256"), 1, 0.0) == AuthInfo("a", 1)
 
 
 def test_a_token_signed_in_another_way_is_refused() -> None:
     key = ec.generate_private_key(ec.SECP256R1())
     tokens = SignedTokens("ES256", key.public_key(), key, 60, Wall())
-    other = jwt.encode({"username": "a", "revision": 1}, "k" * 64, "HS256")
+    other = signed(1, "k" * 64, "HS256")
     unsigned = jwt.encode({"username": "a", "revision": 1}, "", "none")
     assert tokens.info(other, 1, 0.0) is None
     assert tokens.info(unsigned, 1, 0.0) is None
@@ -110,4 +134,4 @@ def test_a_token_signed_in_another_way_is_refused() -> None:
 def test_a_signed_token_without_a_revision_that_can_be_is_refused(revision: object) -> None:
     key = ec.generate_private_key(ec.SECP256R1())
     tokens = SignedTokens("ES256", key.public_key(), key, 60, Wall())
-    assert tokens.info(jwt.encode({"username": "a", "revision": revision}, key, "ES256"), 1, 0.0) is None
+    assert tokens.info(signed(revision, key, "ES256"), 1, 0.0) is None

@@ -64,7 +64,7 @@ def test_signed_tokens(method: str, same: Any, tmp_path: Path) -> None:
     private, public = tmp_path / "private.pem", tmp_path / "public.pem"
 
     def sign(signer: Any = key, algorithm: str = method, **claims: Any) -> str:
-        return jwt.encode(claims, signer, algorithm)
+        return jwt.encode(claims, jwt.Key.load(signer, algorithm), algorithm)
 
     def script(client: Any) -> list[Any]:
         notes = switch_on(client)

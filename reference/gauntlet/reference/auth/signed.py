@@ -34,8 +34,8 @@ class SignedTokens:
         self, method: str, verify_key: Any, signing_key: Any | None, ttl: float, wall: Callable[[], float]
     ) -> None:
         self._method = method
-        self._verify_key = verify_key
-        self._signing_key = signing_key
+        self._verify_key = _key_for(method, verify_key)
+        self._signing_key = None if signing_key is None else _key_for(method, signing_key)
         self._ttl = ttl
         self._wall = wall
 
@@ -72,6 +72,13 @@ class SignedTokens:
 
     def invalidate_user(self, username: str) -> None:
         return
+
+
+def _key_for(method: str, key: Any) -> jwt.Key:
+    """Raises jwt.InvalidKeyError if it does not fit the method. As in etcd, any bytes are an HMAC secret."""
+    if method.startswith("HS"):
+        return jwt.Key.from_secret(key, method)
+    return jwt.Key.load(key, method)
 
 
 def _number(value: object) -> TypeGuard[int | float]:
