@@ -62,6 +62,7 @@ def only_once(real, self, *given):
     return not first or real(self, *given)
 
 
+@pytest.mark.integration
 def test_a_healthy_cluster_serves_everything(run):
     result, liveness = run("mixed", clients=26, rate=100, faults="kill")
     result.check()
@@ -184,6 +185,7 @@ def test_a_watch_that_stops_and_a_store_that_knows_it(run, monkeypatch, nodes):
     assert result.record.suppressed.endswith("violations suppressed as 2 known bugs")
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("ignores", [False, True])
 def test_streams_that_require_a_leader(run, monkeypatch, ignores):
     if ignores:

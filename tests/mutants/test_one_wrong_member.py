@@ -80,6 +80,7 @@ def assert_blamed(result):
     assert CULPRIT in result.record.explanation["headline"]
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("rpc", "error"), list(refusals()))
 def test_a_member_that_keeps_giving_an_error_is_named(run, monkeypatch, rpc, error):
     monkeypatch.setattr(EveryCall, "service", rpc.partition("/")[0])

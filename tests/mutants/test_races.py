@@ -67,6 +67,7 @@ OBSERVATIONS = {
 }
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("is_planted", [True, False])
 @pytest.mark.parametrize("name", RACES)
 def test_a_client_can_observe_it_at_a_distant_follower(name, is_planted, monkeypatch, tmp_path):
@@ -85,6 +86,7 @@ def test_a_client_can_observe_it_at_a_distant_follower(name, is_planted, monkeyp
     assert is_planted or cluster.result.verdict == "valid"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", CODES)
 def test_sharp_phases_find_it(name, monkeypatch, tmp_path):
     """The drawn faults and most of the load are left out, because they cost the time."""

@@ -70,6 +70,7 @@ def crossed():
             yield pytest.param(name, way, role, marks=marks)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(("name", "way", "role"), list(crossed()))
 def test_it_happens_or_the_user_is_told(tmp_path, monkeypatch, name, way, role):
     hits = []

@@ -51,6 +51,7 @@ def no_second_election(monkeypatch):
     monkeypatch.setattr(Raft, "campaign", lambda raft: None if leaders else campaign(raft))
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("election_ms", [500, 1000, 5000])
 @pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.nightly) for n in range(2, 11))])
 def test_every_default_schedule_has_a_failover(tmp_path, election_ms, seed):
@@ -62,6 +63,7 @@ def test_every_default_schedule_has_a_failover(tmp_path, election_ms, seed):
     assert happened["longest_failover_seconds"] > 0.5 * election_ms / 1000
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("name", HOLDERS)
 def test_each_fault_that_can_hold_a_leader_does(tmp_path, name):
     result = run(tmp_path, faults=name, duration=1, rate=3, flags=timing(5000))
@@ -131,6 +133,7 @@ def test_a_transfer_is_no_failover_and_a_graceful_stop_no_crash(tmp_path):
     assert str(result.record.went_through).startswith("0 failovers, 1 crash,")
 
 
+@pytest.mark.integration
 @pytest.mark.usefixtures("no_second_election")
 class TestANodeThatNeverCampaignsAgain:
     @pytest.mark.parametrize(

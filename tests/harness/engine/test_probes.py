@@ -165,6 +165,7 @@ def test_which_runs_have_probes(options, has_probes):
     assert probing.has_probes(run.plan, run.target, run.has_faults) is has_probes
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize(
     ("options", "unsent"),
     [

@@ -137,6 +137,7 @@ def undeclared_writes(result, fault):
     return sent - READS - set(declaration_of(fault).sends)
 
 
+@pytest.mark.integration
 @pytest.mark.gauntlet_expect("valid", "unknown")
 @pytest.mark.parametrize(("name", "target", "seed"), list(simulated_cases()))
 def test_it_is_in_force_at_the_first_line_and_sends_only_what_it_declares(start, name, target, seed):

@@ -33,6 +33,7 @@ def test_a_loss_at_all_members_shows_an_early_acknowledgement(start, target, nod
     assert cluster.result.verdict == "invalid"
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("given", [{}, {"syncs": 1}, {"syncs": 9999}])
 def test_the_members_go_off_together(start, given, monkeypatch):
     running, lose_power, moments = start(faults="power"), Process.lose_power, []

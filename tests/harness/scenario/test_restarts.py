@@ -18,6 +18,7 @@ def start(start, request):
     return partial(start, target=request.param)
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("how", ["stop", "kill", "by hand", "paused by hand"])
 def test_a_test_may_end_without_a_member(start, how):
     running = start()
@@ -81,6 +82,7 @@ def test_the_life_of_a_learner(start):
         cluster.add_member(learner=True)
 
 
+@pytest.mark.integration
 def test_a_lost_majority_is_restored(start):
     with start().scenario() as cluster:
         cluster.client("m3").put("k", "1")
