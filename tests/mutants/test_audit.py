@@ -19,6 +19,8 @@ from gauntlet.reference.services.kv import KvService
 from mutants.every_call import keep_refusing
 from mutants.forgetful import KEY, Forgetful
 
+pytestmark = pytest.mark.integration
+
 WORKLOAD = "mutants.forgetful:Forgetful"
 
 

@@ -25,6 +25,8 @@ from gauntlet.reference.services.kv import KvService
 from gauntlet.workloads import Workload, step
 from gauntlet.workloads.register import Register
 
+pytestmark = pytest.mark.integration
+
 ONE_MEMBER_OR_THREE = pytest.mark.parametrize("nodes", [1, pytest.param(3, marks=pytest.mark.nightly)])
 
 

@@ -28,6 +28,8 @@ from gauntlet.simulation.target import SimulatedMember
 from porcupine.search import Verdict
 from support import DEADLINE, conclusive_run, wait_until
 
+pytestmark = pytest.mark.integration
+
 QUIET = replace(SIMULATED, workload="register", duration=2.0, clients=3, rate=10.0)
 
 
