@@ -5,9 +5,8 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from gauntlet.api.errors import RpcError
-from gauntlet.reference.auth.signed import VERIFY_ONLY, SignedTokens
+from gauntlet.reference.auth.signed import INVALID_KEY, VERIFY_ONLY, SignedTokens
 from gauntlet.reference.auth.tokens import AuthInfo, SimpleTokens
-from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.signed_tokens import signed_tokens
 
 
@@ -97,9 +96,12 @@ def test_a_pem_file_serves_as_an_hmac_secret(tmp_path):
     assert tokens.info(tokens.assign("alice", 7, "", 0, 0.0), 7, 0.0) == AuthInfo("alice", 7)
 
 
-def test_a_key_on_another_curve_is_refused_at_the_start(tmp_path):
-    with pytest.raises(UsageError, match="do not fit ES256"):
-        signed_tokens({"sign-method": "ES256", "priv-key": key_file(tmp_path, ec.SECP384R1())}, Wall())
+def test_a_key_on_another_curve_fails_only_when_it_is_used(tmp_path):
+    tokens = signed_tokens({"sign-method": "ES256", "priv-key": key_file(tmp_path, ec.SECP384R1())}, Wall())
+    with pytest.raises(RpcError) as failure:
+        tokens.assign("alice", 7, "", 0, 0.0)
+    assert failure.value == INVALID_KEY
+    assert tokens.info(signed(1, ec.generate_private_key(ec.SECP256R1()), "ES256"), 1, 0.0) is None
 
 
 def test_signed_tokens_end_by_the_clock() -> None:

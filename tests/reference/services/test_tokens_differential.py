@@ -119,6 +119,17 @@ def test_signed_tokens(method: str, same: Any, tmp_path: Path) -> None:
     )
 
 
+def test_a_key_on_another_curve(same, tmp_path):
+    write_keys(tmp_path, ec.generate_private_key(ec.SECP384R1()))
+
+    def script(client):
+        notes = switch_on(client)
+        notes.append(client(AUTH + "Authenticate", pb.AuthenticateRequest(name="alice", password="pw")))
+        return notes
+
+    same(script, f"--auth-token=jwt,sign-method=ES256,priv-key={tmp_path / 'private.pem'}", "--bcrypt-cost=4")
+
+
 def test_a_member_that_can_only_check(same: Any, tmp_path: Path) -> None:
     write_keys(tmp_path, KEYS["ES256"]())
 

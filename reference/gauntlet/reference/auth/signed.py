@@ -20,6 +20,7 @@ LARGEST_REVISION = (1 << 63) - 1
 VERIFY_ONLY = RpcError(
     errors.Code.UNKNOWN, "auth: token signing attempted with verify-only key", definite=True
 )
+INVALID_KEY = RpcError(errors.Code.UNKNOWN, "key is invalid", definite=True)
 
 # Times are checked here against the clock we are given; the rest etcd does not look at.
 _OPTIONS: Any = {f"verify_{claim}": False for claim in ("exp", "nbf", "iat", "aud", "iss", "sub", "jti")}
@@ -35,7 +36,8 @@ class SignedTokens:
     ) -> None:
         self._method = method
         self._verify_key = _key_for(method, verify_key)
-        self._signing_key = None if signing_key is None else _key_for(method, signing_key)
+        self._can_sign = signing_key is not None
+        self._signing_key = _key_for(method, signing_key) if self._can_sign else None
         self._ttl = ttl
         self._wall = wall
 
@@ -46,8 +48,10 @@ class SignedTokens:
         return
 
     def assign(self, username: str, revision: int, prefix: str, index: int, now: float) -> str:
-        if self._signing_key is None:
+        if not self._can_sign:
             raise VERIFY_ONLY.fresh()
+        if self._signing_key is None:
+            raise INVALID_KEY.fresh()
         claims = {"username": username, "revision": revision, "exp": int(self._wall() + self._ttl)}
         return jwt.encode(claims, self._signing_key, self._method)
 
@@ -55,6 +59,8 @@ class SignedTokens:
         return 0
 
     def info(self, token: str, revision: int, now: float) -> AuthInfo | None:
+        if self._verify_key is None:
+            return None
         try:
             claims = jwt.decode(token, self._verify_key, algorithms=[self._method], options=_OPTIONS)
         except jwt.InvalidTokenError:
@@ -74,11 +80,17 @@ class SignedTokens:
         return
 
 
-def _key_for(method: str, key: Any) -> jwt.Key:
-    """Raises jwt.InvalidKeyError if it does not fit the method. As in etcd, any bytes are an HMAC secret."""
-    if method.startswith("HS"):
-        return jwt.Key.from_secret(key, method)
-    return jwt.Key.load(key, method)
+def _key_for(method: str, key: Any) -> jwt.Key | None:
+    """Returns None if the key does not fit the method, such as one on another curve.
+
+    etcd starts with such a key, and fails when it signs. It also takes any bytes as an HMAC secret.
+    """
+    try:
+        if method.startswith("HS"):
+            return jwt.Key.from_secret(key, method)
+        return jwt.Key.load(key, method)
+    except jwt.InvalidKeyError:
+        return None
 
 
 def _number(value: object) -> TypeGuard[int | float]:

@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-import jwt
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
@@ -46,10 +45,7 @@ def signed_tokens(options: Mapping[str, str], wall: Callable[[], float]) -> Sign
     if method not in _KINDS:
         raise UsageError(f"--auth-token: sign-method={method} is not a known method")
     verify_key, signing_key = _key_pair(method, public, private)
-    try:
-        return SignedTokens(method, verify_key, signing_key, ttl, wall)
-    except jwt.InvalidKeyError as error:  # such as one on another curve
-        raise UsageError(f"--auth-token: the keys do not fit {method} ({error})") from error
+    return SignedTokens(method, verify_key, signing_key, ttl, wall)
 
 
 def _key_pair(method: str, public: bytes, private: bytes) -> tuple[Any, Any | None]:
