@@ -63,6 +63,8 @@ def own(proxy: Running, name: str) -> float:
 async def test_watches_of_a_range_share_one_and_each_gets_its_own_view(stage: Stage) -> None:
     client = await stage.connect(stage.proxy)
     first = (await client.put(b"shared", b"0")).header.revision
+    if not stage.ours:
+        await support.until(lambda: stage.member.metric(WATCHERS), "the proxy's own watch for a lost leader")
     before = stage.member.metric(WATCHERS)
     plain, previous, deletes, past = [
         await watch(client, b"shared", **fields)
