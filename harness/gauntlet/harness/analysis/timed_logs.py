@@ -23,6 +23,7 @@ from gauntlet.checkers.environment.effects import NEVER
 from gauntlet.harness.application.output import log_of, read_output, readable
 from gauntlet.harness.records.rundir import SIMULATION, RunDirectory
 from gauntlet.harness.records.schema import FaultRecord, Members, faults_of
+from gauntlet.harness.text.crash_log import STARTED
 
 MOST_BYTES = 64_000_000  # of one log; what comes later is not on the time axis
 LONGEST_LINE = 220  # characters of a line that is shown
@@ -31,7 +32,7 @@ BINS = 240  # pieces of the time axis in which lines are counted
 _CLOCK_SLACK = 10**9  # ns by which a clock may have been set before or after the time in the fault's record
 
 INSTALLS_SNAPSHOT = b"] restored snapshot ["  # Raft's line, in the logs of etcd and of the node
-STARTS = b'"starting an etcd server"'
+STARTS = STARTED.encode()
 _HEAD = re.compile(rb'^\{"level":"(\w+)","ts":"([^"]+)"')
 _ID = re.compile(rb'"local-member-id":"([0-9a-f]+)"')
 _TELLING = re.compile(
