@@ -36,7 +36,9 @@ def fields(result):
         "guarantees": {
             each["name"]: set(each["details"].get("guarantees", ())) for each in results["checks"]
         },
-        "faults": [(each["id"], each["name"], set(each)) for each in directory.faults()],
+        # Faults that overlap may end, and so be recorded, in either order.
+        "faults": {each["id"]: (each["name"], set(each)) for each in directory.faults()},
+        "number of faults": len(directory.faults()),
         "leaders": set(map(frozenset, directory.leaders())),
         "members": set(directory.read_members()),
     }
