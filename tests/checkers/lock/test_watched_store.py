@@ -108,6 +108,16 @@ def test_a_campaign_is_not_won_before_older_keys_are_gone() -> None:
     assert judged("election", campaign(3, 2, 3.1)).details["labels"] == {"granted out of order": 1}
 
 
+@pytest.mark.parametrize(("continued", "verdict"), [(True, Verdict.VALID), (False, Verdict.UNKNOWN)])
+def test_a_grant_before_the_first_revision_of_an_epoch_is_left_to_the_one_before(continued, verdict):
+    everything = {"key": "\0", "range_end": "\0"}
+    slow_border = call("KV/Range", 1, everything, answer(4, kvs=[ONE], count=1), took=2)
+    watch = watcher({**everything, "start_revision": 5}, (3.5, {"created": True}))
+    run = run_of(GRANTS[0], slow_border, lock(2, 1, at=2), watch)
+    run.leader_changes, run.continued, run.begin_ns = (), continued, SECOND
+    assert by_name("lock")(run).verdict is verdict
+
+
 # ---- leases ----
 
 

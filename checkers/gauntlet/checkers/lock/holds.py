@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import heapq
 from bisect import bisect_left
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any
@@ -203,7 +203,7 @@ class Holders:
         self.lines = lines
         self.tally = tally
         self.known = known
-        self.is_at_a_border: Callable[[Operation], bool] = lambda _operation: False
+        self.run: Run | None = None
         for hold in held:
             line = lines.get(hold.lease)
             if hold.release is None:
@@ -220,8 +220,7 @@ class Holders:
         held = holds(ours, context.operations)
         writes = guarded_writes(context.operations, held)
         holders = cls(held, context.lines, tally, context.known)
-        if context.run is not None:
-            holders.is_at_a_border = context.run.is_at_a_border
+        holders.run = context.run
         holders.shown(writes)
         holders.granted()
         holders.exclusion()
@@ -290,7 +289,7 @@ class Holders:
         for hold in self.held:
             if hold.token is not None:
                 groups.setdefault(hold.name, []).append(hold)
-            elif not self.is_at_a_border(hold.operation):
+            elif not self._is_of_another_epoch(hold):
                 self.tally.doubt("order", "the keys' create revisions were not recorded")
         for group in groups.values():
             group.sort(key=lambda each: each.token or 0)
@@ -312,6 +311,19 @@ class Holders:
                 )
                 evidence = dict.fromkeys((other.operation, other.present_by, hold.operation))
                 fail(self.tally, "order", Code.GRANTED_OUT_OF_ORDER, text, *evidence)
+
+    def _is_of_another_epoch(self, hold: Hold) -> bool:
+        """Returns whether the epoch before or after this one has the revision of the grant, and judges it.
+
+        The read that begins an epoch can be slow, so a later call may still get an earlier revision.
+        """
+        if self.run is None:
+            return False
+        if self.run.is_at_a_border(hold.operation):
+            return True
+        if not self.run.continued or self.known is None or hold.revision is None:
+            return False
+        return hold.revision < self.known.store.first
 
     # ---- exclusion ----
 
