@@ -105,9 +105,10 @@ def test_the_headline_names_staleness_and_not_its_symptoms(seed, tmp_path):
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("target", ["reference", "simulated"])
+@pytest.mark.parametrize("target", [pytest.param("reference", marks=pytest.mark.alone), "simulated"])
 @pytest.mark.parametrize("mutant", OF_THE_READ_INDEX)
 def test_a_default_run_finds_it(mutant, target, tmp_path):
+    """On a busy machine, Gauntlet's own delay between two calls is longer than the race."""
     result = run_once(Settings(Plan(target=target, mutant=mutant, seed=1)), tmp_path)
     assert result.verdict == "invalid"
     assert "stale answer" in result.headline
