@@ -216,6 +216,15 @@ def test_the_audit_observes_with_a_current_token():
 
 
 @pytest.mark.integration
+def test_root_logs_in_again_if_the_token_that_its_clients_share_has_ended_too():
+    by_another_client = replace(call("KV/Range", key=b"a"), by_gateway=True)
+    end_tokens = call("Auth/UserChangePassword", name="root", password="root")
+    steps = [call("KV/Put", key=b"a"), SwitchAuth(True), by_another_client, end_tokens, end_tokens]
+    judgement = play([*steps, by_another_client], "reference", flags=("--bcrypt-cost=4",))
+    assert judgement.trials[0].player.outcomes[-1].count == 1
+
+
+@pytest.mark.integration
 def test_a_fault_that_keeps_requests_waiting_is_ended():
     mute = Begin("client-mute", {"members": ["m1"], "lost": "requests"})
     judgement = play([call("KV/Put", key=b"a"), mute, *[call("KV/Range", key=b"a")] * 50, End("client-mute")])

@@ -66,7 +66,10 @@ class Callers:
         except RpcError as error:
             if error.message not in OLD_TOKEN or not client.user:
                 raise
-            await self._log_in(client, user)
+            if user == ROOT:  # The token that its clients share may have ended too.
+                await client.log_in_again()
+            else:
+                await self._log_in(client, user)
             response = await self._send(client, rpc, request)
         if rpc in ("Auth/UserAdd", "Auth/UserChangePassword"):
             self._passwords[request.name] = request.password
