@@ -225,6 +225,16 @@ def test_root_logs_in_again_if_the_token_that_its_clients_share_has_ended_too():
 
 
 @pytest.mark.integration
+@pytest.mark.parametrize(("refused", "hashable"), [("Election/Leader", 2), ("Lease/LeaseRevoke", 4)])
+def test_hashes_are_compared_until_an_audit_has_used_leases_that_the_store_chose(refused, hashable):
+    steps = [call("KV/Put", key=b"a"), call(refused), Audit(), call("Maintenance/HashKV")]
+    script = Script([Entry(step, 0, 0) for step in steps], SEED, flags=draw._QUICK_ELECTIONS)
+    judgement = asyncio.run(Search(["reference", "reference"]).judge(script))
+    assert not judgement.failure
+    assert [trial.player.hashable for trial in judgement.trials] == [hashable, hashable]
+
+
+@pytest.mark.integration
 def test_a_fault_that_keeps_requests_waiting_is_ended():
     mute = Begin("client-mute", {"members": ["m1"], "lost": "requests"})
     judgement = play([call("KV/Put", key=b"a"), mute, *[call("KV/Range", key=b"a")] * 50, End("client-mute")])

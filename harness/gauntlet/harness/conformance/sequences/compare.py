@@ -44,17 +44,20 @@ def for_any_release(script: Script) -> Script:
 def first_difference(script: Script, one: Trial, other: Trial) -> Difference | None:
     """Looks no further than the first step whose effect is uncertain on either target."""
     steps = script.steps[: min(one.player.exact, other.player.exact)]
-    texts = (_texts(steps, trial.player.outcomes, script.nodes) for trial in (one, other))
+    hashable = min(one.player.hashable, other.player.hashable)
+    texts = (_texts(steps, trial.player.outcomes, script.nodes, hashable) for trial in (one, other))
     for taken, (left, right) in enumerate(zip(*texts, strict=False), start=1):
         if left != right:
             return Difference(taken, (left, right))
     return None
 
 
-def _texts(steps: Sequence[Step], outcomes: Sequence[object], nodes: int) -> Iterator[str]:
+def _texts(steps: Sequence[Step], outcomes: Sequence[object], nodes: int, hashable: int) -> Iterator[str]:
     names = Normaliser(0)
     names.shows_hashes = True
-    for step, outcome in zip(steps, outcomes, strict=False):
+    for position, (step, outcome) in enumerate(zip(steps, outcomes, strict=False)):
+        if position == hashable:
+            names.shows_hashes = False
         if isinstance(outcome, pb.LeaseGrantResponse):
             names.known_leases.add(outcome.ID)
         if isinstance(step, Call) and _is_left_open(step, nodes):

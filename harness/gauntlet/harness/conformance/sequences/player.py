@@ -64,6 +64,7 @@ class Player:
     `outcomes` has an item for each step that was taken: its response, its error, or None if it has neither.
     `began_ns` has when each began, by the history's clock.
     `exact` is the number of steps before the first whose effect is uncertain.
+    `hashable` is the number of steps before an audit put IDs of the store's choice into the history of keys.
     `complaint` says what a step has found that no check of a history can.
     `omissions` says in words what the target did not allow, or what did not happen as planned.
     `effective` has the positions of the steps whose fault took effect.
@@ -73,7 +74,7 @@ class Player:
         self._script, self._steps, self._random = script, script.steps, Random(script.seed)
         self.outcomes: list[object] = []
         self.began_ns: list[int] = []
-        self.exact = len(self._steps)
+        self.exact = self.hashable = len(self._steps)
         self.complaint = ""
         self.omissions = dict.fromkeys(script.omissions)
         self.effective: list[int] = []
@@ -194,6 +195,8 @@ class Player:
                 await ended(*(task for task, client in self._observers.items() if not client.answered))
                 await self._live.audit.look()
                 await self._live.audit.use(self._reachable(step.member))
+                if self._live.audit.has_contended:
+                    self.hashable = min(self.hashable, len(self.outcomes))
         return None
 
     def _reachable(self, member: str) -> str:

@@ -46,6 +46,11 @@ class Audit:
         return self._steps.are_out_of_step or self._has_failed
 
     @property
+    def has_contended(self) -> bool:
+        """Whether it has tried a lock or an election. Their keys have lease IDs that the store chose."""
+        return self._services is not None and self._services.has_contended
+
+    @property
     def _has_failed(self) -> bool:
         return any(trial.has_failed for trial in self._recorded)
 

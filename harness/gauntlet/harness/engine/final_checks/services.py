@@ -70,6 +70,7 @@ class Services:
         self.at = {member: pair[0] for member, pair in clients.items()}
         self._keys = (f"{run.prefix}/{area}/{number}" for number in itertools.count())
         self._expiring = ""  # the key of a short lease
+        self.has_contended = False  # for a lock or in an election
 
     def owed(self) -> Iterator[Service]:
         calls, plan = self.usage.calls, self._run.plan
@@ -268,12 +269,16 @@ class Services:
     async def _notifications(self, _member: str) -> None:
         await together(self._new_watch(member, notify=True) for member in self.at)
 
+    async def _contender(self, etcd: Client, name: str) -> ByService:
+        self.has_contended = True
+        return ByService(etcd, name, await etcd.grant(LONG_TTL))
+
     async def _campaign(self, candidate: ByService) -> None:
         await candidate.campaign(candidate.key)
 
     async def _ask_for_the_leader(self, member: str) -> None:
         etcd = self.at[member]
-        leader = ByService(etcd, next(self._keys), await etcd.grant(LONG_TTL))
+        leader = await self._contender(etcd, next(self._keys))
         await self._campaign(leader)
         await etcd.call("Election/Leader", v3electionpb.LeaderRequest(name=leader.name.encode()))
         await etcd.revoke(leader.lease)
@@ -281,7 +286,7 @@ class Services:
     async def _observe(self, member: str) -> None:
         """The leader, its next values, and its successor."""
         name = next(self._keys)
-        first, second = [ByService(etcd, name, await etcd.grant(LONG_TTL)) for etcd in self._pairs[member]]
+        first, second = [await self._contender(etcd, name) for etcd in self._pairs[member]]
         if second.etcd.user:  # A read says if the token is outdated, where Observe would only end.
             await second.etcd.range(name)
         await self._campaign(first)
@@ -313,7 +318,7 @@ class Services:
         member: str,
     ) -> None:
         name = next(self._keys)
-        holder, waiter = [ByService(etcd, name, await etcd.grant(LONG_TTL)) for etcd in self._pairs[member]]
+        holder, waiter = [await self._contender(etcd, name) for etcd in self._pairs[member]]
         await acquire(holder)
         waiting = asyncio.create_task(acquire(waiter))
         try:
