@@ -91,7 +91,7 @@ OF_THE_CLUSTER = frozenset(("target", "credentials", "shell", *names_in(Scope.ST
 SCENARIO_DEFAULTS = {"workload": NO_WORKLOAD, "rate": 50.0, "clients": 6, "unattended": True, "shared": False}
 
 
-class UnmetNeedWarning(UserWarning, HarnessError):
+class UnmetNeedWarning(HarnessError, UserWarning):
     """A user's workload or fault runs without something that it declared."""
 
 

@@ -97,6 +97,11 @@ def test_a_filter_that_names_that_warning_makes_it_an_error(tmp_path):
         cluster.run(workload=SmallQuota)
 
 
+def test_that_warning_has_the_attributes_of_every_error_of_the_harness():
+    warning = UnmetNeedWarning("it needs a flag")
+    assert (str(warning), warning.detail, warning.telling) == ("it needs a flag", "", "")
+
+
 def test_the_flags_of_a_built_in_workload_are_only_logged(tmp_path, caplog):
     [watch] = Plan(workload="watch").workloads()
     seed = next(seed for seed in range(100) if needs_of_workload(watch, seed).flags)
