@@ -95,8 +95,8 @@ def real(probes, back, writes, limit):
         (KeepAlive(1, 30, 15, 9), 1, False, errno.ECONNRESET, 30),
         (KeepAlive(1, 30, 15, 9), 50, False, errno.ECONNRESET, 60),
         (KeepAlive(1, 30, 15, 9), NEVER, False, errno.ETIMEDOUT, 165),
-        (KeepAlive(), 1, True, errno.ECONNRESET, 1.4),
-        (KeepAlive(), NEVER, True, errno.ETIMEDOUT, 924.6),
+        (KeepAlive(), 1, True, errno.ECONNRESET, 1.6),
+        (KeepAlive(), NEVER, True, errno.ETIMEDOUT, 924.8),
     ],
 )
 def test_a_dead_connection_ends(probes, back, writes, error, seconds):
@@ -109,7 +109,7 @@ def test_a_dead_connection_ends(probes, back, writes, error, seconds):
 def test_linux_ends_it_in_the_same_way():
     options = itertools.product((0, 1, 1), (1, 2, 3), (1, 2), (1, 2, 3), (0.5, 1.5, 2.5, 4.5, NEVER))
     cases = [(KeepAlive(*probes), back, False, 10.5) for *probes, back in Random(1).sample([*options], 40)]
-    cases += [(KeepAlive(), back, True, 10.5) for back in (0.1, 1.0, 2.3, 4.5, NEVER)]
+    cases += [(KeepAlive(), back, True, 10.5) for back in (0.1, 0.3, 0.6, 1.0, 2.3, 4.5, NEVER)]
     with ThreadPoolExecutor(len(cases)) as pool:
         for case, (error, seconds) in zip(cases, pool.map(lambda case: real(*case), cases), strict=True):
             assert simulated(*case) == (error, pytest.approx(seconds, abs=0.6)), case

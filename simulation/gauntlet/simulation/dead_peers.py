@@ -13,7 +13,10 @@ from typing import Final
 
 from gauntlet.simulation.world import SECOND
 
-RETRANSMISSIONS: Final = tuple(accumulate(min(SECOND // 5 << doubled, 120 * SECOND) for doubled in range(16)))
+_TAIL_LOSS_PROBE: Final = SECOND // 5
+_BACKOFF: Final = [min(SECOND // 5 << doubled, 120 * SECOND) for doubled in range(16)]
+
+RETRANSMISSIONS: Final = tuple(accumulate([_TAIL_LOSS_PROBE, *_BACKOFF]))
 """In ns after the first try. The last is the time-out (`tcp_retries2`)."""
 
 
