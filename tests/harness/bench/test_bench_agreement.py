@@ -1,11 +1,11 @@
 """The load generator beside others that people trust, in turns on one member.
 
 It wants a machine that does nothing else; the tool `h2load` is in Debian's package nghttp2-client, and etcd's
-own is built by Go. That one takes about as much CPU as a single member, and on two cores would measure
-itself. So it is compared behind a slow link, where nobody waits for a core, and on a core of its own against
-three members of etcd that share the other one. There the members' core is the limit, and what a put costs
-them depends on its client. So each rate is multiplied by the members' CPU time for one put: both tools must
-report a rate that keeps them equally busy.
+own is built by Go. The members have one core and the tools another, since a tool that needs more CPU would
+take it from the members. etcd's tool takes about as much as a single member, and would measure itself. So it
+is compared behind a slow link, where nobody waits for a core, and against three members of etcd. There the
+members' core is the limit, and what a put costs them depends on its client. So each rate is multiplied by the
+members' CPU time for one put: both tools must report a rate that keeps them equally busy.
 """
 
 from __future__ import annotations
@@ -134,11 +134,9 @@ def test_it_agrees(
     async def run() -> None:
         options = TargetOptions(tmp_path / "members", nodes=nodes, proxied=bool(delay_ms))
         async with AsyncExitStack() as stack:
-            if nodes > 1:
-                pin(0)
+            pin(0)
             target = await stack.enter_async_context(create_target(store, options))
-            if nodes > 1:
-                pin(1)
+            pin(1)
             generators = await stack.enter_async_context(Generators(1, tmp_path))
             if delay_ms:
                 slow = Toxic("latency", UPSTREAM, {"latency": delay_ms})
