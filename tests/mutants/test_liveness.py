@@ -8,7 +8,7 @@ import pytest
 from gauntlet.api import errors
 from gauntlet.checkers import Tally
 from gauntlet.checkers.etcd.watches import Delivery
-from gauntlet.checkers.service.silence import Promptness, stalled_watches
+from gauntlet.checkers.service.silence import Promptness, lost_responses, stalled_watches
 from gauntlet.harness.engine.final_checks.steps import FinalChecks
 from gauntlet.harness.known_bugs.shows import ABANDONED
 from gauntlet.harness.testing import Plan, Settings, run_once
@@ -164,6 +164,37 @@ def test_lost_responses(run, monkeypatch, nodes):
     )
     _, liveness = run("watch", duration=8, clients=9, nodes=nodes)
     assert {each["code"] for each in liveness.findings} == {"responses-lost"}
+
+
+@pytest.mark.nightly
+def test_a_write_that_reaches_its_member_in_a_snapshot_is_owed_no_response(run):
+    """The seed draws a short log and a lossy network, so followers fall behind without a fault."""
+    _, liveness = run("mixed", faults="all", duration=20, rate=2000, clients=30, keys=8, seed=1445523704)
+    assert not liveness.findings
+    assert liveness.details["guarantees"]["responds"]["excuses"]["a recovery from a snapshot"] >= 3
+
+
+@pytest.mark.parametrize(
+    ("rpc", "member", "after", "is_excused"),
+    [
+        ("KV/Put", "m1", 0.5, True),
+        ("KV/Put", "m1", -0.1, False),
+        ("KV/Put", "m1", 1.6, False),
+        ("KV/Put", "m2", 0.5, False),
+        ("KV/Range", "m1", 0.5, False),
+    ],
+)
+def test_only_a_snapshot_of_its_member_during_a_write_excuses_it(rpc, member, after, is_excused, monkeypatch):
+    calls = (2, 5, 8)
+    timed_out = {"error": {"code": "DEADLINE_EXCEEDED", "message": "Deadline Exceeded"}}
+    lost = [call(rpc, at, {"key": "a"}, took=1.5) | timed_out for at in calls]
+    history = run_of(*lost, *(call("KV/Range", n / 10, {"key": "b"}, answer(2)) for n in range(100)))
+    writes = {each.id for each in history.history if rpc == "KV/Put" and not each.is_ok}
+    monkeypatch.setattr("gauntlet.checkers.service.silence.observed_writes", lambda _run: writes)
+    snapshots = {"m1": [], member: [int((at + after) * 1e9) for at in calls]}
+    clients, tally = {each.client for each in history.history}, Tally(("responds",))
+    lost_responses(history, clients, Promptness(history), tally, snapshots.get)
+    assert bool(tally.findings) is not is_excused
 
 
 @ONE_MEMBER_OR_THREE

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import defaultdict
-from collections.abc import Collection, Hashable, Sequence
+from collections.abc import Callable, Collection, Hashable, Sequence
 from typing import Final, cast
 
 from gauntlet.checkers.codes import Code
@@ -68,17 +68,30 @@ class Promptness:
         return bisect_left(ticks, end_ns // TICK) - bisect_right(ticks, start_ns // TICK)
 
 
-def lost_responses(run: Run, clients: Collection[Hashable], prompt: Promptness, tally: Tally) -> None:
-    """Of reads of one key, and of writes that took effect: raft may drop a proposal, but not its result."""
+def lost_responses(
+    run: Run,
+    clients: Collection[Hashable],
+    prompt: Promptness,
+    tally: Tally,
+    snapshots: Callable[[str], Sequence[int]] = lambda _member: (),
+) -> None:
+    """Of reads of one key, and of writes that took effect: raft may drop a proposal, but not its result.
+
+    A member responds to a write when it applies the entry, and so never to one that reaches it in a snapshot.
+    `snapshots` returns the times at which a member installed one.
+    """
     interrupted, applied = environment(run).interrupted, observed_writes(run)
     lost: list[Operation] = []
     for each in (each for each in run.history if each.client in clients):
         member, begun = str(each.tags.get("member", ANY)), each.call_time_ns
         back = each.return_time_ns or begun
         excuse = interrupted(member, begun, back)
+        may_be_lost = not excuse and error_of(each).get("code") == "DEADLINE_EXCEEDED"
+        if may_be_lost and each.id in applied and any(begun <= at <= back for at in snapshots(member)):
+            excuse = "a recovery from a snapshot"
         if each.is_ok or _reached_a_member(each):
             tally.saw("responds", excuse=excuse)
-        if not excuse and error_of(each).get("code") == "DEADLINE_EXCEEDED":
+        if may_be_lost and not excuse:
             owed = each.id in applied or (isinstance(each.call, Range) and not each.call.end)
             lost += [each] * (owed and prompt.between(member, begun, back) >= RESPONSE_TICKS)
     if len({each.call_time_ns // APART for each in lost}) >= LOSSES:

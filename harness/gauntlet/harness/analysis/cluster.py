@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from gauntlet.checkers.verdict import CheckResult
@@ -26,3 +26,5 @@ class Cluster:
     scripted: bool = False
     max_outage: float = 0.0
     """The longest outage that the user allows, in seconds, if it is above 0."""
+    snapshots: Callable[[str], Sequence[int]] = lambda _member: ()
+    """Returns the times at which a member installed a snapshot, if the run has its log."""

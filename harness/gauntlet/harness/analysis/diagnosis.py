@@ -18,7 +18,7 @@ from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.analysis.member_logs import last_error
 from gauntlet.harness.analysis.parts import APPLICATION
-from gauntlet.harness.analysis.timed_logs import INSTALLS_SNAPSHOT, STARTS, Logs, read_logs
+from gauntlet.harness.analysis.timed_logs import STARTS, Logs, read_logs
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.records.rundir import RunDirectory
@@ -70,11 +70,6 @@ def diagnose_run(directory: RunDirectory, run: Run, checks: Sequence[CheckResult
     members = members_of(directory)
     logs = cache(lambda: read_logs(directory.path, members))
 
-    def snapshots(member: str) -> list[int]:
-        return [
-            line.at_ns for line in logs().lines if line.member == member and INSTALLS_SNAPSHOT in line.raw
-        ]
-
     def dated(check: CheckResult) -> CheckResult:
         if check.name != LOGS or not check.findings:
             return check
@@ -85,7 +80,7 @@ def diagnose_run(directory: RunDirectory, run: Run, checks: Sequence[CheckResult
         return replace(check, details={"findings": findings}, explanation=first)
 
     hashes = members.hashes.members if members.hashes else {member: {} for member in members.versions}
-    return diagnose(run, list(map(dated, checks)), hashes, snapshots)
+    return diagnose(run, list(map(dated, checks)), hashes, lambda member: logs().snapshots(member))
 
 
 def add_diagnosis(directory: RunDirectory, results: Results, run: Run) -> None:

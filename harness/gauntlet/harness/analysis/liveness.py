@@ -47,7 +47,7 @@ def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     if (members.trials or members.border) and members.workload:
         prompt, clients = Promptness(run), frozenset(members.workload.clients)
         if run.knows_members:  # elsewhere one endpoint may lead to several members
-            lost_responses(run, clients, prompt, tally)
+            lost_responses(run, clients, prompt, tally, cluster.snapshots)
             needless_unavailability(run, prompt, tally)
             stalled_watches(run, frozenset(members.workload.prompt_readers), prompt, tally)
             stalled_observers(run, frozenset(members.workload.prompt_readers), prompt, tally)

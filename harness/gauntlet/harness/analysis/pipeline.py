@@ -5,7 +5,7 @@ from __future__ import annotations
 import gc
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -37,6 +37,7 @@ from gauntlet.harness.analysis.member_logs import (
 )
 from gauntlet.harness.analysis.parts import APPLICATION, exit_hints, parts
 from gauntlet.harness.analysis.resolution import resolution_of
+from gauntlet.harness.analysis.timed_logs import read_logs
 from gauntlet.harness.analysis.undecided import why_undecided
 from gauntlet.harness.analysis.unexamined import reservations
 from gauntlet.harness.analysis.verdict import decide
@@ -196,6 +197,7 @@ def judge(
     asked, kernel = planned_checks(directory), choose().name
     checked: dict[str, CheckResult] = {}
     left_out, interrupted = (stored.get("schedule") or {}).get("refused") or {}, state == INTERRUPTED
+    logs = cache(lambda: read_logs(directory.path, members_of(directory)))
     cluster = Cluster(
         members_of(directory),
         faults_of(directory),
@@ -206,6 +208,7 @@ def judge(
         stored.get("unmet_needs", ()),
         plan.scripted and not stored.get("faults_are_drawn"),
         plan.max_outage,
+        cache(lambda member: logs().snapshots(member)),
     )
     beside = (*BESIDE, *(name for each in cluster.faults for name in each.checks))
     beside += Sizes.checks * bool(plan.episodes and not plan.profile)

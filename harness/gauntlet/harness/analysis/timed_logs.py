@@ -126,6 +126,10 @@ class Logs:
             members[member].append([piece, len(lines), warnings, self._text(first)[:110]])
         return {"width_us": width / 1000, "members": members}
 
+    def snapshots(self, member: str) -> list[int]:
+        """Returns the times at which the member installed a snapshot."""
+        return [line.at_ns for line in self.lines if line.member == member and INSTALLS_SNAPSHOT in line.raw]
+
     def last(self, process: str, most: int) -> list[Shown]:
         lines = [line for line in self.lines if line.member == process][-most:]
         return [Shown(line.at_ns, process, line.warns, self._text(line), 1) for line in lines]
