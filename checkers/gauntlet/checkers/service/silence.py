@@ -75,7 +75,9 @@ def lost_responses(
     tally: Tally,
     snapshots: Callable[[str], Sequence[int]] = lambda _member: (),
 ) -> None:
-    """Of reads of one key, and of writes that took effect: raft may drop a proposal, but not its result.
+    """Reports requests that keep timing out while their member promptly responds to others.
+
+    Only reads of one key count, and writes that took effect, since Raft may drop a proposal.
 
     A member responds to a write when it applies the entry, and so never to one that reaches it in a snapshot.
     `snapshots` returns the times at which a member installed one.
