@@ -5,6 +5,7 @@ import json
 import re
 import subprocess
 import sys
+from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
@@ -105,6 +106,37 @@ def test_the_simulated_disk_sees_every_write(tmp_path):
                 assert content(tmp_path / "copy") == content(tmp_path / f"{name}.data")
 
     asyncio.run(work())
+
+
+@pytest.mark.integration
+def test_a_full_send_buffer_blocks_a_writer_within_a_step(monkeypatch):
+    """Otherwise a leader encodes its whole backlog in one step, and looks like an endless loop."""
+    value, send_buffer = b"v" * 500_000, 4 << 20
+    step, totals = protocol.Child.step, []
+
+    def counted(child, data):
+        frames, due = step(child, data)
+        written = Counter()
+        for kind, socket, _, payload in frames:
+            if kind == b"W":
+                written[socket] += len(payload)
+        totals.extend(written.values())
+        return frames, due
+
+    async def work():
+        async with simulated_cluster(3, 1, etcd="3.7.4") as cluster:
+            await cluster.kill("m3")
+            await asyncio.sleep(5)
+            for number in range(24):
+                await cluster.client("m1").put(b"%d" % number, value)
+            await cluster.restart("m3")
+            await cluster.healthy()
+            return await cluster.client("m3").get(b"23")
+
+    monkeypatch.setattr(protocol.Child, "step", counted)
+    assert asyncio.run(work()).kvs[0].value == value
+    largest_message = 1 << 20
+    assert send_buffer <= max(totals) <= send_buffer + largest_message
 
 
 @pytest.mark.integration

@@ -14,9 +14,14 @@ import (
 	"time"
 )
 
+// The simulator can say that a send buffer is full only in the next step. Until then a socket takes as many
+// bytes as Linux's largest buffer does by default. Without a limit, one step could encode gigabytes.
+const sendBuffer = 4 << 20
+
 var (
 	sockets   = map[uint32]*socket{}
 	listeners = map[uint32]*listener{}
+	writtenTo []*socket // in this step
 )
 
 // A condition wakes all who wait for it. Waiters check again what they waited for.
@@ -68,6 +73,7 @@ type socket struct {
 	id               uint32
 	local            net.Addr // of a dialer, once it is connected
 	received         bytes.Buffer
+	written          int // bytes, in this step
 	eof, full        bool
 	err              error
 	reading, writing direction
@@ -87,14 +93,31 @@ func (s *socket) Read(buffer []byte) (int, error) {
 }
 
 func (s *socket) Write(data []byte) (int, error) {
-	if err := s.writing.until(func() bool { return !s.full || s.err != nil }); err != nil {
+	if err := s.writing.until(func() bool { return s.hasRoom() || s.err != nil }); err != nil {
 		return 0, err
 	}
 	if s.err != nil {
 		return 0, s.err
 	}
+	if s.written == 0 {
+		writtenTo = append(writtenTo, s)
+	}
+	s.written += len(data)
 	emit('W', s.id, 0, data)
 	return len(data), nil
+}
+
+func (s *socket) hasRoom() bool { return !s.full && s.written < sendBuffer }
+
+// resetSendBuffers is called when a step begins: the simulator has taken what was written in the last one.
+func resetSendBuffers() {
+	for _, s := range writtenTo {
+		if s.written >= sendBuffer {
+			s.writing.wake()
+		}
+		s.written = 0
+	}
+	writtenTo = writtenTo[:0]
 }
 
 func (s *socket) Close() error {

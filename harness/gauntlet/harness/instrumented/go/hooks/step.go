@@ -133,6 +133,7 @@ func Run(etcd func()) {
 				os.Exit(0)
 			}()
 		}
+		resetSendBuffers()
 		dispatch(input)
 		if settle() && collected() {
 			settle()
