@@ -71,6 +71,40 @@ def test_a_ttl_counts_down_again_after_an_election(ttl: int, found: set[str]) ->
     assert codes("lease", own_run(NEW_STORE, grant(100, 100), asked, elections=(4, 50))) == found
 
 
+def on(member: str, line: Line) -> Line:
+    response = line["response"]
+    header = {**response["header"], "raft_term": 2}
+    return {**line, "member": member, "response": {**response, "header": header}}
+
+
+def read_at_revision(at: float, revision: int) -> Line:
+    return call("KV/Range", at, {"key": "a"}, answer(revision))
+
+
+@pytest.mark.parametrize(
+    ("granted_on", "meanwhile", "asked_at", "ttl", "allowed"),
+    [
+        ("m1", [], 2.3, 3, True),
+        ("m1", [], 2.3, 4, False),
+        ("m2", [], 2.3, 4, True),
+        ("m2", [], 2.3, 6, False),
+        ("m2", [], 7.0, 4, True),
+        ("m2", [], 7.3, 4, False),
+        ("m2", [on("m1", read_at_revision(1.1, 2))], 2.3, 4, False),
+        ("m2", [on("m1", read_at_revision(1.3, 2))], 2.3, 4, True),
+        ("m2", [on("m1", read_at_revision(1.1, 1))], 2.3, 4, True),
+        ("m2", [on("m3", read_at_revision(1.1, 2))], 2.3, 4, True),
+        ("m2", [on("m3", time_to_live(1.1, 4))], 2.3, 4, False),
+        ("m2", [on("m3", time_to_live(1.3, 4))], 2.3, 4, True),
+    ],
+)
+def test_a_ttl_begins_when_the_leader_applies_the_grant(granted_on, meanwhile, asked_at, ttl, allowed):
+    """m1 leads. The grant of 5 s returns at 1.1 s, with revision 1."""
+    run = own_run(NEW_STORE, on(granted_on, grant()), *meanwhile, on("m2", time_to_live(asked_at, ttl)))
+    run.leaders = [(-10 * SECOND, "m1")]
+    assert codes("lease", run) == (set() if allowed else {"ttl-too-long"})
+
+
 def test_a_new_leader_spreads_the_ends_of_many_leases() -> None:
     others = (call("Lease/LeaseGrant", 1, {"TTL": 5}, answer(1, ID=100 + n, TTL=5)) for n in range(1600))
     run = own_run(NEW_STORE, grant(), *others, time_to_live(4, 8), elections=(4,))

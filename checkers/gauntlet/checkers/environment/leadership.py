@@ -6,7 +6,7 @@ leader of a later term had been elected when it was sent.
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import defaultdict
 from collections.abc import Iterator
 from functools import cached_property
@@ -47,6 +47,41 @@ class Leadership:
         """The headers of acknowledged writes, in the order in which those were sent."""
         headers = {header.id: header for header in self._run.headers if header.raft_term}
         return [headers[each.id] for each in self._commits if each.id in headers]
+
+    @cached_property
+    def _advances(self) -> dict[tuple[str, int], list[Header]]:
+        """By member and cluster ID: the headers with a higher revision than all that arrived before."""
+        advances: dict[tuple[str, int], list[Header]] = defaultdict(list)
+        for member, headers in self._shown.items():
+            for header in headers:
+                earlier = advances[member, header.cluster_id]
+                if not earlier or header.revision > earlier[-1].revision:
+                    earlier.append(header)
+        return advances
+
+    @cached_property
+    def _writes_by_id(self) -> dict[int, Header]:
+        return {header.id: header for header in self._writes}
+
+    def applied_by_the_leader(self, operation_id: int) -> int | None:
+        """Returns a time by which the leader had applied an acknowledged write, or NEVER if nothing shows it.
+
+        A follower may apply a write, and respond, before the leader does. The leader has caught up once it
+        shows a later revision. Returns None if the response had no header with a term.
+        """
+        write = self._writes_by_id.get(operation_id)
+        if write is None:
+            return None
+        if not self._run.knows_members:
+            return NEVER
+        applied = write.back
+        members = {*self._shown, *(leader for _, leader in self._run.leaders)} - {write.member, ANY}
+        for member in members:
+            if self.while_leading(member, Span(write.back, write.back)):
+                shown = self._advances.get((member, write.cluster_id), [])
+                later = bisect_right(shown, write.revision, key=lambda header: header.revision)
+                applied = max(applied, shown[later].back if later < len(shown) else NEVER)
+        return applied
 
     def is_current(self, member: str, call: int, back: int) -> bool:
         """Do terms prove that the member's leader was the cluster's from `call` to `back`?"""

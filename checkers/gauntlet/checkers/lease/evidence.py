@@ -78,7 +78,11 @@ class Observation:
 @dataclass(slots=True)
 class Renewal:
     """A grant or keep-alive: the TTL (seconds) counts from a moment between `call` and `back`. `overslept`:
-    it was answered by a member that had stood still, and may have been deposed; then it is not `sure`."""
+    it was answered by a member that had stood still, and may have been deposed; then it is not `sure`.
+
+    A grant's TTL begins when the leader applies it, which can be after a follower's response. `applied` is
+    the time by which the leader had done so, if the history can tell.
+    """
 
     operation: Operation
     call: int
@@ -88,6 +92,7 @@ class Renewal:
     is_grant: bool
     overslept: bool = False
     firm: bool = True
+    applied: int | None = None
 
 
 @dataclass(slots=True)
@@ -205,8 +210,9 @@ def _lease_call(operation: Operation, evidence: Evidence, environment: Environme
                 evidence.of(number).alive.append(Observation(operation, begin, back, True))
             elif number and not isinstance(answer, c.Refused):
                 ttl = call.ttl if answer is None or answer.ttl is None else answer.ttl
-                sure = operation.is_ok
-                evidence.of(number).renewals.append(Renewal(operation, begin, back, ttl, sure, True))
+                applied = environment.leadership.applied_by_the_leader(operation.id)
+                grant = Renewal(operation, begin, back, ttl, operation.is_ok, True, applied=applied)
+                evidence.of(number).renewals.append(grant)
         case c.KeepAlive():
             lease = evidence.of(call.id)
             if answer is None:

@@ -520,13 +520,31 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
     if not line.all_changes:  # a new leader adds an election time-out to the whole TTL
         most += (line.bounds.extension + line.bounds.unknown_extension) / SECOND
     elif ours:
-        latest = max(min(each.back, back) for each in line.lease.renewals if each.call <= back)
-        end = latest + int(longest * SECOND * (1 + line.bounds.drift))
+        end = _latest_start(line, back) + int(longest * SECOND * (1 + line.bounds.drift))
         most = min(most, (end - operation.call_time_ns) / SECOND)
     if answer.ttl > int(most):  # whole seconds, cut off towards zero, as etcd does
         text = f"{about} leaves it more than the {most:.3f} s that the last renewal allows."
         named = [grants[longest], operation] if longest in grants else [operation]
         tally.accuse("ttl", Code.TTL_TOO_LONG, text, *named, evidence=Outlived(line, operation.call_time_ns))
+
+
+def _latest_start(line: Timeline, moment: int) -> int:
+    """Returns the latest time from which the TTL can count at that moment, under an unchanged leader.
+
+    The leader starts a grant's TTL when it applies the grant (`lessor.Grant`). It has done so when it shows a
+    later revision or tells of the lease, and at most `late` after a follower's response.
+    """
+    renewals = [each for each in line.lease.renewals if each.call <= moment]
+    latest = max(each.back for each in renewals)
+    grant = max((each for each in renewals if each.is_grant and each.sure), key=lambda each: each.back)
+    if grant.applied is not None:
+        told = (
+            each.back
+            for each in line.lease.alive
+            if each.firm and each.call >= grant.back and _from_memory(each.operation)
+        )
+        latest = max(latest, min(grant.applied, grant.back + line.bounds.late, *told))
+    return min(latest, moment)
 
 
 def _most_under_an_excuse(line: Timeline, operation: Operation, granted: int) -> int:
