@@ -7,6 +7,7 @@ from pathlib import Path
 import psutil
 import pytest
 from gauntlet.harness.cli.terminal.result import body, headline
+from gauntlet.harness.engine.nemesis.failover import FailoverWatch
 from gauntlet.harness.engine.prepare import prepare
 from gauntlet.harness.faults.failover import HOLDING
 from gauntlet.harness.faults.network import Isolate
@@ -16,6 +17,7 @@ from gauntlet.harness.records.schema import faults_of, members_of
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, Plan, Settings, run_once
 from gauntlet.reference.raft.log import Log
 from gauntlet.reference.raft.raft import Raft, Role
+from gauntlet.workloads.client import Client
 
 LIGHT = {"target": "simulated", "workload": "register", "rate": 8, "clients": 3, "seed": 1}
 HOLDERS = sorted({kind.name() for kind in HOLDING} - {"crash-at"})  # the simulator has no failpoints
@@ -126,6 +128,38 @@ def test_a_fault_that_comes_late_lasts_as_long_as_planned(tmp_path, monkeypatch)
     assert result.record.went_through.failovers == 1
 
 
+@pytest.fixture
+def lost_logins(monkeypatch):
+    """As the quorum is awaited, Gauntlet has no token, and its logins get no response for 20 s."""
+    await_quorum, authenticate = FailoverWatch.await_quorum, Client._authenticate
+
+    async def await_quorum_without_tokens(watch, *arguments, **options):
+        now = asyncio.get_running_loop().time
+        until = now() + 20
+
+        async def authenticate_late(client, *credentials):
+            await asyncio.sleep(until - now())
+            return await authenticate(client, *credentials)
+
+        monkeypatch.setattr(Client, "_authenticate", authenticate_late)
+        for client in watch._trials.connections.watchers.values():
+            client.refused("etcdserver: invalid auth token")
+            client._connection.token = None
+        await await_quorum(watch, *arguments, **options)
+
+    monkeypatch.setattr(FailoverWatch, "await_quorum", await_quorum_without_tokens)
+
+
+@pytest.mark.integration
+@pytest.mark.usefixtures("lost_logins")
+def test_a_quorum_is_not_blamed_for_gauntlets_lost_logins(tmp_path):
+    result = run(tmp_path, faults="isolate", duration=1, rate=3, auth=True, flags=timing(500))
+    result.check()
+    (trial,) = members_of(result.directory).quorums
+    assert trial.served
+    assert trial.seconds >= 20
+
+
 def test_a_transfer_is_no_failover_and_a_graceful_stop_no_crash(tmp_path):
     result = run_file(
         tmp_path, ("move-leader", ["follower"], 2), ("restart", ["leader"], 1), ("kill", ["follower"], 1)
@@ -154,6 +188,12 @@ class TestANodeThatNeverCampaignsAgain:
         (fault,) = faults_of(result.directory)
         assert deadline <= seconds_in_force(fault) < deadline + 1.5
         assert (result.verdict, fault.evidence.took_effect) == ("invalid", True)
+
+    @pytest.mark.usefixtures("lost_logins")
+    def test_lost_logins_only_delay_the_verdict(self, tmp_path):
+        result = run(tmp_path, faults="pause", duration=1, rate=3, seed=2, auth=True)
+        assert result.verdict == "invalid", result.describe()
+        assert "no failover" in headline(result)
 
     def test_a_compaction_beside_the_fault_is_no_excuse(self, tmp_path):
         fault = "[[phase.fault]]\nmembers = ['leader']\nseconds = 14\n"

@@ -5,6 +5,7 @@ Rules:
    that does not exist, so it goes through the log and changes nothing.
 2. They get the deadline of an election. It begins anew whenever the faults change, and while the members
    get on: their terms rise, or they apply entries. On Gauntlet's own cluster a slow control prolongs it too.
+   So does a time in which Gauntlet has a token for none of them, because its logins may have been lost.
 3. However they get on, the wait ends after `ROUNDS` deadlines, or after that of a recovery.
 4. A failure is a violation only if nothing got on, the control was prompt, and the election timeout is known.
 5. Members that are no quorum owe nothing. Nothing follows from a request that the store refuses.
@@ -92,14 +93,14 @@ class FailoverWatch:
         due = max(since, self._settled_at()) + deadline
         while True:
             async with control.measuring():
-                outcome, got_on = await self._ask_until(due, quorum, active, with_write)
+                outcome, got_on, lacked_tokens = await self._ask_until(due, quorum, active, with_write)
             if outcome is _Outcome.OTHER_FAULTS:
                 return False
             if outcome is _Outcome.SERVED:
                 break
             if outcome is _Outcome.REFUSED or not await self._is_a_quorum(quorum):
                 return True
-            may_be_slow = got_on or (waits_for_the_machine and not control.was_prompt)
+            may_be_slow = got_on or lacked_tokens or (waits_for_the_machine and not control.was_prompt)
             if not may_be_slow or self._clock.seconds() >= limit:
                 break
             due = self._clock.seconds() + deadline
@@ -120,13 +121,13 @@ class FailoverWatch:
 
     async def _ask_until(
         self, due: float, quorum: list[str], active: Collection[Fault], with_write: bool
-    ) -> tuple[_Outcome, bool]:
-        """Returns the outcome, and whether the members got on meanwhile.
+    ) -> tuple[_Outcome, bool, bool]:
+        """Returns the outcome, whether the members got on meanwhile, and whether all lacked a token at times.
 
         A request that a member has passed to the old leader is lost, so each is sent beside the earlier ones.
         """
         requests: list[asyncio.Task[_Outcome]] = []
-        outcome, before = _Outcome.SILENT, None
+        outcome, before, lacked_tokens = _Outcome.SILENT, None, False
         # Until then the statuses may be from before the fault, and the members apply what was committed.
         settled = self._clock.seconds() + self._deadlines.election / 10
         try:
@@ -137,9 +138,11 @@ class FailoverWatch:
                 await asyncio.sleep(self._pause)
                 outcomes = {request.result() for request in waiting if request.done()}
                 if survivors(self._target, active) != quorum:
-                    return _Outcome.OTHER_FAULTS, False
+                    return _Outcome.OTHER_FAULTS, False, lacked_tokens
                 if _Outcome.SERVED in outcomes:
-                    return _Outcome.SERVED, True
+                    return _Outcome.SERVED, True, lacked_tokens
+                if all(self._trials.connections.watchers[name].needs_token for name in quorum):
+                    lacked_tokens = True
                 if _Outcome.REFUSED in outcomes:
                     outcome = _Outcome.REFUSED
                 if is_last or (outcome is _Outcome.REFUSED and self._members.current() in quorum):
@@ -148,7 +151,7 @@ class FailoverWatch:
                     before = self._progress(quorum)
         finally:
             await ended(*requests)
-        return outcome, self._progress(quorum) != before
+        return outcome, self._progress(quorum) != before, lacked_tokens
 
     async def _ask(self, member: str, with_write: bool) -> _Outcome:
         """A store with only a part of etcd's API, or a run with only some calls, gets a read for a write."""
