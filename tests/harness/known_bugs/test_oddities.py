@@ -89,3 +89,29 @@ def test_a_peer_stays_inactive_only_after_a_request_beside_the_streams(tmp_path,
     trial = {"service": "Cluster/MemberAdd request", "error": f"UNAVAILABLE: {error}"}
     finding = Finding("serves", Code.SERVICE_UNAVAILABLE, "", [trial], part="m1")
     assert recognise(affecting(["3.7.4"]), run_of(GRANT), lives=Lives(tmp_path))(finding, ()) == bug
+
+
+@pytest.mark.parametrize(
+    ("version", "name", "member", "read_at", "link", "bug"),
+    [
+        ("3.7.4", "power", "m1", 10, "pipeline", "ignored read timeout"),
+        ("3.4.23", "power", "m1", 10, "pipeline", None),
+        ("3.7.4", "kill", "m1", 10, "pipeline", None),
+        ("3.7.4", "power", "m2", 10, "pipeline", None),
+        ("3.7.4", "power", "m1", 1, "pipeline", None),
+        ("3.7.4", "power", "m1", 39, "pipeline", None),
+        ("3.7.4", "power", "m1", 10, "streamMsg", None),
+    ],
+)
+def test_responses_are_lost_by_a_bug_only_without_a_stream_after_a_power_loss(
+    tmp_path, version, name, member, read_at, link, bug
+):
+    dropped = {"msg": "dropped internal Raft message since sending buffer is full", "remote-peer-name": link}
+    lines = [{"level": "info", "msg": "starting an etcd server"}, {"level": "warn", **dropped}]
+    (tmp_path / "m1.log").write_text(
+        "".join(json.dumps(line, separators=(",", ":")) + "\n" for line in lines)
+    )
+    run = run_of(call("KV/Put", read_at, {"key": "a"}))
+    run.direct, run.faults = True, [fault(name, member, 2, 3) | {"effects": ["restart"]}]
+    finding = Finding.of("responds", Code.RESPONSES_LOST, "", *run.history)
+    assert recognise(affecting([version]), run, lives=Lives(tmp_path))(finding, run.history) == bug

@@ -101,7 +101,7 @@ def lost_responses(
             f"{len(lost)} requests got no response, while their member promptly responded to later ones."
             " No election and no fault of that member or its leader explains it."
         )
-        tally.fail(Finding.of("responds", Code.RESPONSES_LOST, text, *lost[:LOSSES], brief=text[:-1]))
+        tally.fail(Finding.of("responds", Code.RESPONSES_LOST, text, *lost[:LOSSES], brief=text[:-1]), *lost)
 
 
 def _reached_a_member(operation: Operation) -> bool:

@@ -24,6 +24,7 @@ class Life:
     snapshots_received: int = 0
     snapshots_installed: int = 0
     had_a_peer_request_fail: bool = False  # beside the streams, and took the peer for inactive
+    dropped_messages_without_a_stream: bool = False  # so many waited to be sent as single requests
 
     def read(self, line: str) -> None:
         if self.has_crashed:
@@ -44,6 +45,8 @@ class Life:
             self.started_below_its_compaction = True
         elif '"peer became inactive' in line and " on stream " not in line:
             self.had_a_peer_request_fail = True
+        elif '"dropped internal Raft message' in line and '"remote-peer-name":"pipeline"' in line:
+            self.dropped_messages_without_a_stream = True
         elif '"ready to serve client requests"' in line:
             self.has_served = True
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from gauntlet.api.errors import UNHEALTHY
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.description import SECOND, environment
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
@@ -16,6 +16,7 @@ from gauntlet.checkers.timeline.known import known_store
 from gauntlet.harness.known_bugs import shows
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
 from gauntlet.harness.known_bugs.preconditions import got_a_snapshot
+from gauntlet.harness.targets.deadlines import KEEP_ALIVE_SECONDS
 from porcupine.history import Operation
 
 ENDLESS_TTL: Final = (
@@ -67,6 +68,19 @@ def _peer_request_failed(occasion: Occasion) -> bool:
     return any(environment(occasion.run).of({Effect.RESTART, Effect.PARTITION, Effect.UNDECLARED}))
 
 
+def _had_no_stream_after_a_power_loss(occasion: Occasion) -> bool:
+    """A member has dropped messages for lack of a stream, and the finding's requests came soon after it had
+    lost power. Its peers keep reading their dead streams until a keep-alive probe ends those."""
+    calls = [operation.call_time_ns for operation in occasion.operations]
+    return bool(calls) and any(
+        any(life.dropped_messages_without_a_stream for life in occasion.lives.of(cause.member))
+        for cause in environment(occasion.run).of({Effect.RESTART})
+        if cause.fault == "power"
+        and cause.start <= min(calls)
+        and max(calls) <= cause.end + KEEP_ALIVE_SECONDS * SECOND
+    )
+
+
 def _hash_of_the_compacted_revision(occasion: Occasion) -> bool:
     """The finding is about a HashKV that was refused as compacted, at exactly the compacted revision."""
     run = occasion.run
@@ -107,6 +121,13 @@ ODDITIES: Final[tuple[KnownBug, ...]] = (
         "3.4-",
         _keeps_saying_unhealthy,
         _peer_request_failed,
+    ),
+    KnownBug(
+        "ignored read timeout",
+        "peers keep their dead streams from a member that has lost power, so it drops messages under load",
+        "3.5-",
+        shows.codes(Code.RESPONSES_LOST),
+        _had_no_stream_after_a_power_loss,
     ),
     KnownBug(
         "etcd#14325",
