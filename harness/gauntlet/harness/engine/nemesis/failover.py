@@ -33,7 +33,7 @@ from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.targets.examination.sighting import listed_members
 from gauntlet.harness.targets.health import NOT_PERMITTED
 from gauntlet.harness.tools.tasks import ended
-from gauntlet.workloads.client import Avoided
+from gauntlet.workloads.client import OLD_TOKEN, Avoided
 
 ROUNDS: Final = 4
 _REQUESTS_IN_A_DEADLINE: Final = 40
@@ -141,7 +141,7 @@ class FailoverWatch:
                     return _Outcome.OTHER_FAULTS, False, lacked_tokens
                 if _Outcome.SERVED in outcomes:
                     return _Outcome.SERVED, True, lacked_tokens
-                if all(self._trials.connections.watchers[name].needs_token for name in quorum):
+                if all(map(self._lacks_a_token, quorum)):
                     lacked_tokens = True
                 if _Outcome.REFUSED in outcomes:
                     outcome = _Outcome.REFUSED
@@ -164,8 +164,14 @@ class FailoverWatch:
         except Avoided:
             return _Outcome.REFUSED
         except RpcError as error:
+            if error.message in OLD_TOKEN and self._lacks_a_token(member):
+                return _Outcome.SILENT  # its login is still under way
             return _Outcome.REFUSED if error.code in _REFUSALS else _Outcome.SILENT
         return _Outcome.SERVED
+
+    def _lacks_a_token(self, member: str) -> bool:
+        client = self._trials.connections.watchers.get(member)
+        return client is not None and client.needs_token
 
     def _progress(self, quorum: Sequence[str]) -> list[tuple[int, int]]:
         statuses = (self._members.statuses.get(name) for name in quorum)
