@@ -16,12 +16,12 @@ from gauntlet.checkers.timeline.known import known_store
 from gauntlet.harness.known_bugs import shows
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
 from gauntlet.harness.known_bugs.preconditions import got_a_snapshot
-from gauntlet.harness.targets.deadlines import KEEP_ALIVE_SECONDS
 from porcupine.history import Operation
 
 ENDLESS_TTL: Final = (
     9_223_372_036  # s: Go's longest duration, for a lease whose time its member does not count
 )
+DEAD_STREAM: Final = 35 * SECOND  # until it is replaced: etcd's first keep-alive probe comes after 30 s
 
 
 def _endless_ttl(finding: Finding, operations: Sequence[Operation]) -> bool:
@@ -77,7 +77,7 @@ def _had_no_stream_after_a_power_loss(occasion: Occasion) -> bool:
         for cause in environment(occasion.run).of({Effect.RESTART})
         if cause.fault == "power"
         and cause.start <= min(calls)
-        and max(calls) <= cause.end + KEEP_ALIVE_SECONDS * SECOND
+        and max(calls) <= cause.end + DEAD_STREAM
     )
 
 
