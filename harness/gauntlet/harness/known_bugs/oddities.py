@@ -75,9 +75,7 @@ def _had_no_stream_after_a_power_loss(occasion: Occasion) -> bool:
     return bool(calls) and any(
         any(life.dropped_messages_without_a_stream for life in occasion.lives.of(cause.member))
         for cause in environment(occasion.run).of({Effect.RESTART})
-        if cause.fault == "power"
-        and cause.start <= min(calls)
-        and max(calls) <= cause.end + DEAD_STREAM
+        if cause.fault == "power" and cause.start <= min(calls) and max(calls) <= cause.end + DEAD_STREAM
     )
 
 
