@@ -68,7 +68,7 @@ class AlteredArena(Arena):
                 relay = Relay(address, self._alter)
                 self._relays[address] = (relay, await relay.start())
             addresses[name] = self._relays[address][1]
-        return Place(addresses, place.version, pages=place.addresses)
+        return Place(addresses, place.version, pages=place.addresses, version_suffix=place.version_suffix)
 
     async def close(self) -> None:
         for relay, _ in self._relays.values():

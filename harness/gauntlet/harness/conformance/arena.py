@@ -122,7 +122,10 @@ class Arena:
         assert self.version is not None
         await self._log_in(target)
         tls = {name: member.tls for name, member in target.members.items() if member.tls}
-        place = partial(Place, target.tested_endpoints, self.version, traits=self._traits, tls=tls)
+        suffix = "" if self.version is NEWEST else self.version_text.lstrip("v.0123456789")
+        place = partial(
+            Place, target.tested_endpoints, self.version, traits=self._traits, tls=tls, version_suffix=suffix
+        )
         if claim := await self._claim_once(target):
             return place(claim.connect, self._token, guard=claim.guard)
         return place(target.connect, self._token, whole=self.whole, restart=partial(_restart, target))

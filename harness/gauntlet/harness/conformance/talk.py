@@ -101,6 +101,7 @@ class Place:
         None  # kills the members, and waits until they serve again
     )
     tls: Mapping[str, Tls] = field(default_factory=dict)  # for HTTP, by the members that ask for it
+    version_suffix: str = ""  # what follows the numbers, such as `-alpha.0` or `+build`
 
     def client(self) -> EtcdClient:
         """A new one of the first member, for calls beside those of a case."""
@@ -113,6 +114,7 @@ class Talk:
     def __init__(self, place: Place, prefix: bytes, base: int, lease_base: int) -> None:
         self.place = place
         self.version, self.traits = place.version, place.traits
+        self.version_text = f"{place.version}{place.version_suffix}"
         self.prefix = prefix
         self.base = base
         self.record: list[Exchange] = []

@@ -44,7 +44,7 @@ async def version_names_server_and_cluster(t: Talk) -> None:
     expect("status", answer.status, 200)
     expect("content-type", answer.headers.get("content-type"), "application/json")
     body = answer.json()
-    expect("etcdserver", body["etcdserver"], str(t.version))
+    expect("etcdserver", body["etcdserver"], t.version_text)
     expect("etcdcluster", body["etcdcluster"], f"{t.version[0]}.{t.version[1]}.0")
 
 
@@ -149,7 +149,7 @@ async def metrics_know_the_leader(t: Talk) -> None:
 
 @case("http")
 async def metrics_name_the_version(t: Talk) -> None:
-    line = f'etcd_server_version{{server_version="{t.version!s}"}}'
+    line = f'etcd_server_version{{server_version="{t.version_text}"}}'
     expect("value", await value(t, line), 1.0)
 
 

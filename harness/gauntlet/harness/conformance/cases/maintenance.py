@@ -22,7 +22,7 @@ SNAPSHOT = "/etcdserverpb.Maintenance/Snapshot"
 @case("maintenance")
 async def status_of_a_single_member(t: Talk) -> None:
     answer = await t.call(pb.StatusRequest())
-    expect("version", answer.version, str(t.version))
+    expect("version", answer.version, t.version_text)
     expect("leader", answer.leader, answer.header.member_id)
     expect("isLearner", answer.isLearner, False)
     expect("errors", list(answer.errors), [])

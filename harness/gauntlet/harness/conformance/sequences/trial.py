@@ -100,7 +100,7 @@ async def try_script(
             directory = RunDirectory.open(directory.path)
         version = next(iter(cluster.versions.values()), "")
         if as_etcd and Version.find(version):
-            directory.update_plan(bugs_of=str(Version.find(version)))
+            directory.update_plan(bugs_of=version)
         if plan.spec.features.virtual_time:
             results = judge(directory)
         else:  # other sequences go on meanwhile
