@@ -60,6 +60,24 @@ def test_releases(text, found_on, first, last):
 
 
 @pytest.mark.parametrize(
+    ("text", "releases"),
+    [
+        ("3.8.0-alpha.0,3.7.0,3.7.0-rc.0", ["3.7.0-rc.0", "3.7.0", "3.8.0-alpha.0"]),
+        ("3.7.0-rc.0..3.7.2", ["3.7.0-rc.0", "3.7.0", "3.7.1", "3.7.2"]),
+        ("3.7.0-rc.0..3.7.0-beta.0", ["3.7.0-beta.0", "3.7.0-rc.0"]),
+    ],
+)
+def test_pre_releases_come_before_their_release(text, releases):
+    assert releases_in(text, "") == releases
+
+
+def test_the_default_range_of_a_pre_release():
+    assert releases_in("", "3.7.0-rc.0")[:3] == ["3.7.0-rc.0", "3.7.0", "3.7.1"]
+    with pytest.raises(HarnessError, match=r"no other release of 3\.99 than 3\.99\.0-alpha\.0 is known"):
+        releases_in("", "3.99.0-alpha.0")
+
+
+@pytest.mark.parametrize(
     "text", ["3.5.1", "3.5..3.6", "3.5.1..3.6.1", "a..b", "3.5.1..", "3.5.1..3.5.2..3.5.3", "3.5.1x,3.5.2"]
 )
 def test_what_is_no_range_is_refused(text):
@@ -72,6 +90,7 @@ def test_what_is_no_range_is_refused(text):
     [
         ("3.5.1,3.5.2,3.5.3", ["introduced in 3.5.2", "fixed in 3.5.3"]),
         ("3.5.0,3.5.2,3.5.12", ["introduced after 3.5.0, by 3.5.2", "fixed after 3.5.2, by 3.5.12"]),
+        ("3.5.1-rc.0,3.5.2", ["introduced after 3.5.1-rc.0, by 3.5.2", "still in 3.5.2"]),
         ("3.5.2,3.6.3", ["already in 3.5.2", "fixed after 3.5.2, by 3.6.3"]),
     ],
 )

@@ -20,7 +20,7 @@ from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.records.formats import HUNT_FORMAT
 from gauntlet.harness.records.rundir import RunDirectory, write_lines
-from gauntlet.harness.settings.spec import NEWEST, Version
+from gauntlet.harness.settings.spec import NEWEST, Version, release_order
 from porcupine.files import read_document
 
 MEASURED: Final = "bisect.json"  # in the finding's folder, for `git bisect run`: its checkout moves
@@ -40,26 +40,35 @@ class Bisection:
 
 def releases_in(text: str, found_on: str) -> list[str]:
     """`A..B` or a list with commas, in order. By default from `found_on` to the newest of its series, or from
-    the first if it is the newest."""
+    the first if it is the newest. A range has no pre-releases but its ends."""
     if not text:
-        own = Version.parse(found_on)
-        newest = max(own, Version.parse(NEWEST.get(f"{own[0]}.{own[1]}", found_on)))
-        first = found_on if own < newest else f"{own[0]}.{own[1]}.0"
-        text = f"{first}..{'.'.join(map(str, newest))}"
+        series = "{}.{}".format(*Version.parse(found_on))
+        newest = max(found_on, NEWEST.get(series, found_on), key=release_order)
+        first = min(found_on, f"{series}.0", key=release_order) if found_on == newest else found_on
+        if first == newest:
+            raise HarnessError(f"no other release of {series} than {found_on} is known: give --releases")
+        text = f"{first}..{newest}"
     words = [word.strip().removeprefix("v") for word in text.split(".." if ".." in text else ",")]
-    versions = sorted({Version.parse(word) for word in words if word.count(".") == 2 and Version.find(word)})
+    versions = {release_order(word) for word in words if _is_whole_version(word)}
     if len(versions) < 2 or len(versions) != len(words) or (".." in text and len(words) > 2):
         raise HarnessError(
             f"--releases takes a range such as 3.5.0..3.5.36, or several with commas; not {text}"
         )
+    words.sort(key=release_order)
     if ".." not in text:
-        return sorted(words, key=Version.parse)
-    (major, minor, low), last = versions
+        return words
+    (major, minor, low), last = map(Version.parse, words)
     if last[:2] != (major, minor):
         raise HarnessError(
             f"--releases {text}: fixes are backported, so a range has to stay in one series; or list releases"
         )
-    return [f"{major}.{minor}.{patch}" for patch in range(low, last[2] + 1)]
+    between = [f"{major}.{minor}.{patch}" for patch in range(low, last.patch)]
+    return list(dict.fromkeys([words[0], *between, words[-1]]))
+
+
+def _is_whole_version(word: str) -> bool:
+    version = Version.find(word)
+    return version is not None and word.startswith(str(version))
 
 
 async def bisect(releases: Sequence[str], found_on: str, attempt: Try) -> Bisection:

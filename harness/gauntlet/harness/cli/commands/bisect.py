@@ -119,7 +119,8 @@ def _conclusion(result: Bisection, releases: list[str], found_on: str) -> tuple[
 def _between(before: str, candidates: list[str]) -> str:
     """A list of releases may have gaps."""
     old, new = Version.parse(before), Version.parse(candidates[-1])
-    if old[:2] == new[:2] and old[2] + len(candidates) == new[2]:
+    are_final = (str(old), str(new)) == (before, candidates[-1])  # pre-releases have gaps that do not show
+    if are_final and old[:2] == new[:2] and old[2] + len(candidates) == new[2]:
         return f"in {' or '.join(candidates)}"
     return f"after {before}, by {candidates[-1]}"
 
