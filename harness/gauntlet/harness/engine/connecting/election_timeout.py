@@ -15,7 +15,7 @@ from gauntlet.harness.targets.deadlines import ASSUMED_ELECTION_TIMEOUT
 from gauntlet.workloads.client import Avoided
 from gauntlet.workloads.registry import checks
 
-LEAST_TTL: Final = 1.5  # election timeouts; etcd raises a shorter TTL to that, rounded up to a second
+_FEWEST_TICKS: Final = 5  # etcd refuses an election timeout of fewer heartbeats
 
 
 async def election_timeout(run: PreparedRun, facts: Facts, members: Mapping[str, EtcdClient]) -> float | None:
@@ -65,4 +65,14 @@ async def _by_least_ttl(members: Mapping[str, EtcdClient]) -> float | None:
         except (RpcError, Avoided):
             return None
         granted = max(granted, lease.TTL)
-    return granted / LEAST_TTL if granted > 1 else None
+    return longest_timeout(granted) if granted > 1 else None
+
+
+def longest_timeout(least_ttl: int) -> float:
+    """Returns the longest election timeout with which etcd has this least TTL. Both are in seconds.
+
+    etcd counts the timeout in whole heartbeats, or ticks. Its least TTL is `3 * ticks // 2` heartbeats,
+    rounded up to a second (`NewServer` in etcdserver/server.go). The division takes half a tick from an odd
+    number, which weighs most for the fewest ticks: the TTL is then only 1.4 timeouts.
+    """
+    return least_ttl * _FEWEST_TICKS / (3 * _FEWEST_TICKS // 2)
