@@ -11,12 +11,13 @@ import sys
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import requests
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.toxiproxy import gojson
-from gauntlet.harness.toxiproxy.adapter import Toxiproxy, ToxiproxyError
+from gauntlet.harness.toxiproxy.adapter import Toxiproxy, ToxiproxyError, ToxiproxyRefused
 from gauntlet.harness.toxiproxy.launch import ToxiproxySpecError, check_spec, start_toxiproxy
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
@@ -156,6 +157,36 @@ def test_launch(tmp_path: Path, run: Run, kind: str) -> None:
         api.close()
         with pytest.raises(ToxiproxyError):
             await start_toxiproxy(server.url, tmp_path / "log3")
+
+    run(main())
+
+
+@pytest.mark.integration
+def test_our_own_server_does_not_get_the_users_token(
+    tmp_path: Path, run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    program = tmp_path / "toxiproxy-server"
+    program.write_text('#!/bin/sh\necho "token: ${TOXIPROXY_AUTH_TOKEN-none}"\n')
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    monkeypatch.setenv("TOXIPROXY_AUTH_TOKEN", "of-the-user")
+
+    async def main() -> None:
+        with pytest.raises(ToxiproxyError, match="token: none"):
+            await start_toxiproxy("real", tmp_path / "log")
+
+    run(main())
+
+
+def test_a_users_server_that_asks_for_a_token_is_refused_with_advice(
+    tmp_path: Path, run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refusal = ToxiproxyRefused(401, "missing or invalid auth token")
+    monkeypatch.setattr(Toxiproxy, "version", Mock(side_effect=refusal))
+
+    async def main() -> None:
+        with pytest.raises(ToxiproxySpecError, match="start it without TOXIPROXY_AUTH_TOKEN"):
+            await start_toxiproxy("http://127.0.0.1:1", tmp_path / "log")
 
     run(main())
 

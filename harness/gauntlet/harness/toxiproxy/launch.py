@@ -13,6 +13,7 @@ import os
 import secrets
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -25,6 +26,7 @@ from gauntlet.harness.tools.spawn import Child, spawn, tail
 from gauntlet.harness.toxiproxy.adapter import (
     Toxiproxy,
     ToxiproxyError,
+    ToxiproxyRefused,
     ToxiproxyTooOld,
     ToxiproxyUnreachable,
 )
@@ -32,6 +34,8 @@ from gauntlet.harness.toxiproxy.adapter import (
 _LOOPBACK = ("127.0.0.1", "localhost", "::1")
 
 OURS = ("auto", "real", "embedded")  # servers that we start
+# Since 2.13, a server that has this variable refuses every request without its value.
+TOKEN_VARIABLE = "TOXIPROXY_AUTH_TOKEN"  # noqa: S105 - the name of a variable
 
 
 class ToxiproxySpecError(ToolError):
@@ -125,7 +129,9 @@ async def restart_toxiproxy(server: ToxiproxyServer, timeout: float = 60.0) -> N
 
 
 def _spawn(command: Sequence[str], log: Path) -> Child:
-    return spawn(command, log, env={"LOG_LEVEL": "error", **os.environ})  # else megabytes a minute
+    environment = {"LOG_LEVEL": "error", **os.environ}  # else megabytes a minute
+    environment.pop(TOKEN_VARIABLE, None)
+    return spawn(command, log, env=environment)
 
 
 async def _version(host: str, port: int, timeout: float, child: Child | None, log: Path) -> str:
@@ -143,6 +149,13 @@ async def _version(host: str, port: int, timeout: float, child: Child | None, lo
             except ToxiproxyUnreachable:
                 if child is None or loop.time() > deadline:
                     raise
+            except ToxiproxyRefused as error:
+                if error.status != HTTPStatus.UNAUTHORIZED:
+                    raise
+                raise ToxiproxySpecError(
+                    f"the Toxiproxy at {host}:{port} asks for a token, and Gauntlet sends none:"
+                    f" start it without {TOKEN_VARIABLE}, or leave --toxiproxy out"
+                ) from error
             await asyncio.sleep(0.02)
     finally:
         api.close()
