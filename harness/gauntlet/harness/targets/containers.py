@@ -48,10 +48,11 @@ from gauntlet.harness.targets.parts import Process
 from gauntlet.harness.targets.programs import MemberPlan, as_spelled
 from gauntlet.harness.text.crash_log import crash_excerpt
 from gauntlet.harness.tools.cache import is_program
-from gauntlet.harness.tools.find import etcd_version_in, find_toxiproxy
+from gauntlet.harness.tools.find import architecture_variables, etcd_version_in, find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.toxiproxy.adapter import Toxiproxy, ToxiproxyUnreachable
+from gauntlet.harness.toxiproxy.launch import TOKEN_VARIABLE
 
 T = TypeVar("T")
 
@@ -262,6 +263,7 @@ class ContainerCluster(Target):
             inside,
             networks[names[0]],
             others[names[0]],
+            {TOKEN_VARIABLE: ""},  # which an image may set
         )
         for name in names[1:]:
             await self._in_thread(networks[name].connect, proxy.id, others[name])
@@ -305,7 +307,7 @@ class ContainerCluster(Target):
             if launcher.withheld:  # None removes a variable that the image sets.
                 names_of_flags = (variable_of(flag.setting) for flag in parse_flags(flags))
                 environment = dict.fromkeys((*launcher.withheld, *names_of_flags))
-            environment |= launch.env
+            environment |= architecture_variables() | launch.env
             container = await self._in_thread(
                 self._run,
                 image,
@@ -440,7 +442,9 @@ def _version_of(image: str) -> str:
     """Of the etcd in it, as that says itself."""
     from testcontainers.core.docker_client import DockerClient
 
-    said = DockerClient().client.containers.run(image, ["--version"], entrypoint=["etcd"], remove=True)
+    said = DockerClient().client.containers.run(
+        image, ["--version"], entrypoint=["etcd"], environment=architecture_variables(), remove=True
+    )
     return etcd_version_in(said.decode("utf-8", "replace")) or ""
 
 

@@ -27,7 +27,7 @@ from gauntlet.harness.settings.spec import Kind, TargetSpec, Version
 from gauntlet.harness.targets.base import TargetError, TargetOptions, TargetSpecError
 from gauntlet.harness.tools.build import WITH_FAILPOINTS, check_version, install_with_failpoints
 from gauntlet.harness.tools.cache import ToolError, cached
-from gauntlet.harness.tools.find import find_etcd, is_etcd
+from gauntlet.harness.tools.find import find_etcd, is_etcd, on_this_architecture
 from gauntlet.harness.tools.python import python_command
 
 if TYPE_CHECKING:
@@ -165,8 +165,8 @@ class Reference(Program):
 
 
 class Etcd(Program):
-    """An unmodified upstream binary, 3.4 to 3.7, or any program that takes etcd's flags. `name` is a version
-    or a path."""
+    """An unmodified upstream binary, 3.4 or later, or any program that takes etcd's flags. `name` is a
+    version or a path."""
 
     def __init__(self, name: str) -> None:
         super().__init__(name, "" if "/" in name else name)
@@ -175,7 +175,9 @@ class Etcd(Program):
         found = find_etcd(self.name, say)
         self.executable, self.version = [str(found.path)], found.version
         self.is_etcd = Version.find(self.name) is not None or is_etcd(found.path)
-        tool = "etcdctl" if self.release == (3, 4) else "etcdutl"
+        tool = "etcdutl"
+        if self.release == (3, 4):
+            self.executable, tool = on_this_architecture(found.path), "etcdctl"
         if (beside := found.path.with_name(tool)).exists():
             self.etcdutl = [str(beside)]
 

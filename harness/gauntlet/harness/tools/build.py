@@ -107,7 +107,7 @@ def install_with_failpoints(version: str, say: Say) -> Path:
         say(f"{purpose}: building")
         run_go([go, "run", GOFAIL, "enable", *marked], module, purpose)
         run_go([go, "mod", "edit", f"-replace={server}={copy}"], module, purpose)
-        run_go([go, "build", "-trimpath", "-o", str(folder / "etcd"), server], module, purpose)
+        _compile(go, module, server, folder / "etcd", purpose)
     return _built(WITH_FAILPOINTS, version, "etcd", say)
 
 
@@ -142,8 +142,26 @@ def _build_in_wrapper(
     with building(tool, version) as folder, _wrapper(go, queries, purpose, say) as module:
         for program, package in packages.items():
             say(f"{purpose}: building {program}")
-            run_go([go, "build", "-trimpath", "-o", str(folder / program), package], module, purpose)
+            _compile(go, module, package, folder / program, purpose)
     return _built(tool, version, next(iter(packages)), say)
+
+
+def _compile(go: str, module: Path, package: str, program: Path, purpose: str) -> None:
+    def in_module(*arguments: str) -> str:
+        return run_go([go, *arguments], module, purpose)
+
+    tags = [f"-tags={tag}" for tag in needed_tags(in_module)]
+    in_module("build", "-trimpath", "-o", str(program), *tags, package)
+
+
+def needed_tags(go: Callable[..., str]) -> list[str]:
+    """Returns the build tags without which a module's dependencies do not compile. `go` runs Go in it.
+
+    From Go 1.27 on, golang.org/x/net v0.54.0 lacks a constant that gRPC uses, unless a tag selects the HTTP/2
+    code that it has for an older Go. etcd 3.6.13 and 3.8.0-alpha.0 require that version.
+    """
+    version = go("list", "-m", "-e", "-f", "{{.Version}}", "golang.org/x/net").strip()
+    return ["http2legacy"] if version == "v0.54.0" else []
 
 
 @contextmanager

@@ -16,6 +16,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.settings.spec import Version, release_order
 
 _LAST_LINES = 20  # of what a program printed, to find out why it failed
 
@@ -37,12 +38,14 @@ def cached(tool: str, version: str, program: str) -> Path | None:
 
 
 def versions(tool: str) -> list[str]:
+    """Returns the cached versions, the oldest first. A pre-release comes before its release."""
     folder = cache_folder() / tool
     if not folder.is_dir():
         return []
-    return sorted(
+    names = sorted(
         entry.name for entry in folder.iterdir() if entry.is_dir() and not entry.name.startswith(".")
     )
+    return sorted(names, key=lambda name: release_order(name) if Version.find(name) else ())
 
 
 def is_program(path: Path) -> bool:

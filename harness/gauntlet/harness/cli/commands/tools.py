@@ -49,7 +49,7 @@ def list_tools(as_json: bool) -> int:
         click.echo(json.dumps([asdict(program) for program in programs], indent=2, default=str))
         return 0
     for program in programs:
-        click.echo(f"{program.path.name:<18} {program.version:<10} {program.origin:<15} {program.path}")
+        click.echo(f"{program.path.name:<18} {program.version:<14} {program.origin:<15} {program.path}")
     if not programs:
         click.echo(f"nothing yet; programs are looked for on PATH and in {cache_folder()}")
     return 0
