@@ -3,11 +3,15 @@
 import json
 import shlex
 import subprocess
+from contextlib import nullcontext
+from unittest.mock import Mock
 
 import pytest
 from gauntlet.harness.cli.commands.simulate import simulate
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.hunt.draw import drawn, with_seed
+from gauntlet.harness.instrumented import overlay
+from gauntlet.harness.instrumented.build import Build, Go
 from gauntlet.harness.instrumented.coverage import Profile
 from gauntlet.harness.instrumented.patch import NO_PROOF, Patch
 from gauntlet.harness.plan import Plan
@@ -42,6 +46,56 @@ def test_refusals_leave_nothing_behind(command, words, tmp_path, monkeypatch, ca
     assert call(command.split()) == 3
     assert words in capsys.readouterr().err
     assert not (tmp_path / "gauntlet-runs").exists()
+
+
+GO = """#!/bin/sh
+case "$1 $2" in
+"env GOTOOLCHAIN") echo {setting} ;;
+"env GOROOT") echo /nowhere ;;
+*) if [ -e go.mod ]; then cat go.mod
+   elif [ "$GOTOOLCHAIN" = go1.27.0+auto ]; then echo go version go1.27.0 linux/amd64
+   else echo go version {installed} linux/amd64; fi ;;
+esac
+"""
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("installed", "setting", "of_the_module", "selected"),
+    [
+        ("go1.26.8", "auto", "", "go1.26.8"),
+        ("go1.28rc1", "local", "", "go1.28rc1"),
+        ("go1.28.0", "path", "", "go1.28.0"),
+        ("go1.100.2", "local", "", "go1.100.2"),
+        ("devel go1.29-0a1b2c Mon", "local", "", "go1.29-0a1b2c"),
+        ("go1.28rc1", "auto", "", "go1.27.0"),
+        ("go1.19.8", "auto", "", "go1.27.0"),
+        ("go1.26.8", "auto", "go1.28.1", "go1.28.1"),
+    ],
+)
+def test_a_newer_go_is_tried_unless_a_tested_one_will_do(
+    installed, setting, of_the_module, selected, tmp_path, monkeypatch
+):
+    (program := tmp_path / "bin/go").parent.mkdir()
+    program.write_text(GO.format(installed=installed, setting=setting))
+    program.chmod(0o755)
+    monkeypatch.setenv("PATH", str(program.parent), prepend=":")
+    monkeypatch.setattr(overlay, "SUPPORTED", ("1.25", "1.26", "1.27"))
+    if of_the_module:
+        (tmp_path / "go.mod").write_text(f"go version {of_the_module} linux/amd64")
+    go = Go(tmp_path, "etcd")
+    go.select(tmp_path)
+    assert go.version == selected
+
+
+@pytest.mark.parametrize(("version", "is_untested"), [("go1.26.8", False), ("go1.99rc1", True)])
+def test_a_build_says_that_its_go_is_untested_before_it_can_fail(version, is_untested, tmp_path, monkeypatch):
+    go, said = Mock(version=version, side_effect=ToolError("it does not compile")), []
+    monkeypatch.setattr(Build, "module", lambda _: nullcontext((go, [])))
+    monkeypatch.setenv("GAUNTLET_CACHE", str(tmp_path))
+    with pytest.raises(ToolError, match="does not compile"):
+        Build("3.7.4").binary(said.append)
+    assert any(f"trying {version}, which is untested" in line for line in said) == is_untested
 
 
 def test_the_command_of_a_hunted_run_gives_its_plan():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import sys
 import tempfile
@@ -16,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from gauntlet.harness.instrumented import overlay
-from gauntlet.harness.tools.build import Say, check_version, find_go, has_module, run_go
+from gauntlet.harness.tools.build import Say, check_version, find_go, has_module, needed_tags, run_go
 from gauntlet.harness.tools.cache import ToolError, ask, building, cache_folder, one_at_a_time
 from gauntlet.harness.tools.find import etcd_version_in
 
@@ -101,6 +102,9 @@ class Build:
         say(f"{self}: fetching the modules")
         path, began = folder / "etcd", time.monotonic()
         with self.module() as (go, flags), ThreadPoolExecutor(1) as pool:
+            if not overlay.fits(go.version):
+                newest = overlay.SUPPORTED[-1]
+                say(f"{self}: trying {go.version}, which is untested; the newest tested Go is {newest}")
             say(f"{self}: building it once, which takes a minute or two")
             if self.coverage:
                 covered = f"-coverpkg={MODULE},go.etcd.io/etcd/...,go.etcd.io/raft/..."
@@ -146,9 +150,8 @@ class Build:
                 go("get", f"{SERVER}@v{self.source}")
                 go.select(go.module)
             server = Path(go("list", "-m", "-f", "{{.Dir}}", SERVER).strip())
-            tags = "-tags=" + ",".join(
-                ["faketime"] * self.simulated + ["etcd35"] * (server / "wal/wal.go").exists()
-            )
+            ours = {"faketime": self.simulated, "etcd35": (server / "wal/wal.go").exists()}
+            tags = "-tags=" + ",".join([*(tag for tag, applies in ours.items() if applies), *needed_tags(go)])
             listed = go("list", tags, "-f", '{{.ImportPath}} {{join .GoFiles " "}}', *overlay.PACKAGES)
             files = {
                 package: [go.root / "src" / package / name for name in names]
@@ -160,13 +163,23 @@ class Build:
 
 class Go:
     """The installed Go, and after `select` the toolchain that it has chosen. That one gets another path: Go
-    refuses overlays for a toolchain in its module cache."""
+    refuses overlays for a toolchain in its module cache.
+
+    A Go that may download toolchains starts from a tested one. A toolchain that is newer than the tested ones
+    is tried if GOTOOLCHAIN leaves no choice, or if etcd asks for it. An older one is refused.
+    """
 
     def __init__(self, work: Path, purpose: str) -> None:
         self.root, self.module, self._purpose = work / "go", work / "module", purpose
         self.version = ""
         self._program, self._settings = find_go(purpose), {"GOWORK": "off"}
-        self._fitting(Path("/"), "+auto")  # an old Go cannot even fetch the modules
+        installed = self._version_in(Path("/"))
+        if overlay.fits(installed):
+            return
+        if self._in(Path("/"), "env", "GOTOOLCHAIN").strip().endswith("auto"):
+            self._settings["GOTOOLCHAIN"] = f"go{overlay.SUPPORTED[-1]}.0+auto"
+        elif _series(installed) < _series(overlay.SUPPORTED[0]):
+            raise overlay.unsupported(installed)
 
     def __call__(self, *arguments: str) -> str:
         return self._in(self.module, *arguments)
@@ -174,22 +187,22 @@ class Go:
     def _in(self, folder: Path, *arguments: str) -> str:
         return run_go([self._program, *arguments], folder, self._purpose, **self._settings)
 
-    def _fitting(self, folder: Path, later: str = "") -> str:
-        """The version that Go selects there. If the overlay does not fit it, and Go may download toolchains,
-        it is told to take the newest that fits."""
-        version = self._in(folder, "version").removeprefix("go version ").partition(" ")[0]
-        if not overlay.fits(version) and self._in(folder, "env", "GOTOOLCHAIN").strip().endswith("auto"):
-            self._settings["GOTOOLCHAIN"] = (version := f"go{overlay.SUPPORTED[-1]}.0") + later
-        if not overlay.fits(version):
-            raise overlay.unsupported(version)
-        return version
+    def _version_in(self, folder: Path) -> str:
+        """Returns the version that Go selects in the folder, such as `go1.26.8` or `go1.28rc1`."""
+        printed = self._in(folder, "version").removeprefix("go version ").removeprefix("devel ")
+        return printed.partition(" ")[0]
 
     def select(self, module: Path) -> None:
         """As Go would for building that module."""
-        self.version = self._fitting(module)
+        self.version = self._version_in(module)
         self.root.symlink_to(self._in(module, "env", "GOROOT").strip())
         self._program = str(self.root / "bin" / "go")
         self._settings |= {"GOROOT": str(self.root), "GOTOOLCHAIN": "local"}
+
+
+def _series(go_version: str) -> list[int]:
+    """Returns the major and the minor number of a version of Go."""
+    return [int(number) for number in re.findall(r"\d+", go_version)[:2]]
 
 
 def _replacements(go: Go, server: Path) -> Iterator[str]:
