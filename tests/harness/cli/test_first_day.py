@@ -9,6 +9,7 @@ import pytest
 import yaml
 from gauntlet.harness import cli
 from gauntlet.harness.cli.first_day import FIRST_DAY
+from gauntlet.harness.instrumented.overlay import SUPPORTED
 from gauntlet.harness.testing import HarnessError, Settings, run_once
 
 
@@ -109,6 +110,14 @@ def test_a_job_for_simulated_etcd_installs_go(ci, file, tmp_path):
     assert re.search(
         "setup-go|golang-go", str(yaml.safe_load((tmp_path / file / "gauntlet.yml").read_text()))
     )
+
+
+def test_the_github_job_names_a_tested_go_and_caches_by_gauntlets_version(tmp_path):
+    assert cli.call(["init", "--install-from", "x", "--target", "simulated:etcd:3.7.4"]) == 0
+    steps = yaml.safe_load((tmp_path / ".github/workflows/gauntlet.yml").read_text())["jobs"]["gauntlet"]
+    inputs = {step.get("uses", "").partition("@")[0]: step.get("with") for step in steps["steps"]}
+    assert inputs["actions/setup-go"]["go-version"] == SUPPORTED[-1]
+    assert "'chaos/requirements.txt', 'chaos/*.whl'" in inputs["actions/cache"]["key"]
 
 
 def test_a_frozen_clock_is_named(monkeypatch, tmp_path):

@@ -13,6 +13,7 @@ from pathlib import Path
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.init import wheel
 from gauntlet.harness.init.settings import with_settings
+from gauntlet.harness.instrumented.overlay import SUPPORTED
 from gauntlet.harness.provision.cluster import provide
 from gauntlet.harness.settings.config import FILE, Config, read_config
 from gauntlet.harness.settings.options import Options
@@ -42,12 +43,13 @@ NEEDS: dict[Kind | None, str] = {
     Kind.ENDPOINTS: "a route to that cluster, and its credentials in etcdctl's variables",
 }
 SIMULATED_ETCD = "Go, which builds that etcd: the job installs it"
-# A line of each job, and what goes before it for Go. Any recent Go fetches the toolchain that etcd asks for.
+# A line of each job, and what goes before it for Go. GitHub's action forbids Go to fetch another toolchain,
+# so that job names a tested one. In GitLab's job, any recent Go fetches one.
 GO = {
     "github": (
         b"      - name: Install Gauntlet",
         b"      - uses: actions/setup-go@v7\n        with:\n"
-        b"          go-version: stable\n          cache: false\n",
+        b'          go-version: "%b"\n          cache: false\n' % SUPPORTED[-1].encode(),
     ),
     "gitlab": (
         b"    - " + INSTALL,

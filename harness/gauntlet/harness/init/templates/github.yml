@@ -22,7 +22,8 @@ jobs:
         uses: actions/cache@v5
         with:
           path: ~/.cache/gauntlet
-          key: gauntlet-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('pyproject.toml') }}
+          # The key changes with the store, and with Gauntlet's version.
+          key: gauntlet-${{ runner.os }}-${{ runner.arch }}-${{ hashFiles('pyproject.toml', 'chaos/requirements.txt', 'chaos/*.whl') }}
       - name: Install strace, for the disk faults
         run: command -v strace || { sudo apt-get update && sudo apt-get install -y strace; }
       - name: Install Gauntlet
