@@ -151,7 +151,7 @@ def test_examine_changes_no_state_and_says_what_it_cannot_see(deployed):
     before, examined = hashes(), deployed.gauntlet("examine")
     assert (examined.returncode, hashes()) == (0, before)
     assert "VALID: 3 members agree" in examined.stdout
-    assert "not fixed yet" in examined.stdout
+    assert "no fix known" in examined.stdout
     assert (
         "users, roles, keys (the user needs the role root)"
         in deployed.gauntlet("examine", user="canary-user:1").stdout
@@ -187,6 +187,9 @@ class Flapping:
 
     def __init__(self, member_id, period, behind=0):
         self.name, self.member_id, self._period, self._behind = f"m{member_id}", member_id, period, behind
+
+    async def require_root(self):
+        pass
 
     async def read(self, state, _suspects):
         await asyncio.sleep(self._period * self.member_id)

@@ -732,6 +732,13 @@ def test_without_any_part_of_its_precondition_the_symptom_is_invalid(reference: 
         assert not (bug.url and any(bug.url in hint for hint in hints))
 
 
+def test_an_auth_status_keeps_a_member_from_starting_as_a_list_of_alarms_does(tmp_path):
+    bug, case = BY_REFERENCE["etcd#14429"], CASES["etcd#14429"]
+    parts = [*case.common, call("Auth/AuthStatus", 0.1, {}, answer(1)), RESTART]
+    result, hints = judged(bug, case.check, parts, tmp_path)
+    assert (result.verdict, any(bug.url in hint for hint in hints)) == (Verdict.INVALID, True)
+
+
 def test_a_change_without_a_login_under_no_space_stays_invalid_and_names_the_bug(tmp_path):
     bug = BY_REFERENCE["etcd#22386"]
     root = [

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.known_bugs.matching import affecting, failing
-from gauntlet.harness.known_bugs.table import BY_REFERENCE
+from gauntlet.harness.known_bugs.table import BY_REFERENCE, GRAVE
 from gauntlet.harness.records import earlier
 from gauntlet.harness.settings.spec import TargetSpec, Version
 from gauntlet.harness.targets import TargetOptions, create_target
@@ -67,18 +67,21 @@ def test_a_newer_etcd_inherits_the_unfixed_bugs():
 @pytest.mark.parametrize(
     ("reference", "version", "fixed_in"),
     [
-        ("etcd#18667", "3.7.0-alpha.0", "3.7.0-rc.0"),
-        ("etcd#18667", "3.7.0-beta.0", "3.7.0-rc.0"),
+        ("etcd#18667", "3.7.0-alpha.0", "3.7.0"),
+        ("etcd#18667", "3.7.0-beta.0", "3.7.0"),
         ("etcd#18667", "3.7.0-rc.0", None),
         ("etcd#18667", "3.7.0", None),
         ("etcd#20221", "3.6.0-rc.5", "3.6.2"),
         ("etcd#20221", "3.6.2-vendor.1", None),
-        ("etcd#20221", "v3.7.0-alpha.0", "3.7.0-beta.0"),
+        ("etcd#20221", "v3.7.0-alpha.0", "3.7.0"),
         ("etcd#13554", "3.6.0-alpha.0", None),
         ("etcd#22209", "3.7.0-beta.0", ""),
         ("update of a removed member", "3.5.30", "3.5.31"),
         ("update of a removed member", "3.5.31", None),
         ("etcd#20693", "3.4.38", None),
+        ("etcd#11408", "3.4.23", "3.5.0"),
+        ("ignored read timeout", "3.7.4", "3.7.5"),
+        ("ignored read timeout", "3.6.18", None),
         ("etcd#22386", "3.5.35", "3.5.36"),
         ("etcd#22386", "3.5.36", None),
     ],
@@ -88,7 +91,7 @@ def test_which_release_fixes_a_bug(reference, version, fixed_in):
 
 
 def test_the_spans_of_every_bug_are_in_order():
-    for bug in BY_REFERENCE.values():
+    for bug in (*BY_REFERENCE.values(), *GRAVE):
         spans = [span.partition("-") for span in bug.versions.split()]
         bounds = [Version.parse(bound) for first, _, fixed in spans for bound in (first, fixed) if bound]
         assert bounds == sorted(bounds), bug.reference

@@ -37,7 +37,7 @@ Asks = Callable[[str, Any], bool]
 class KnownBug:
     """A bug explains a finding only if the finding has its symptom and the run shows its precondition.
 
-    A bug that only conformance cases show has neither."""
+    A bug that only conformance cases show, or that is only listed, has neither."""
 
     reference: str
     title: str
@@ -75,14 +75,17 @@ class KnownBug:
         return self.fixed_in(version) is not None
 
     def fixed_in(self, version: str) -> str | None:
-        """The first later release without the bug. Empty if there is none; None if this one lacks the bug."""
+        """Returns the first later release without the bug, and never a pre-release.
+
+        It is empty if no fix is known, and None if this version lacks the bug.
+        """
         if Version.find(version) is None:
             return None
         order = release_order(version)
         for span in self.versions.split():
             first, _, fixed = span.partition("-")
             if _bound(first) <= order and (not fixed or order < _bound(fixed)):
-                return fixed
+                return fixed and str(Version.parse(fixed))
         return None
 
     @property
@@ -90,6 +93,8 @@ class KnownBug:
         """Empty for a bug that has no number."""
         if self.reference.startswith("CVE-"):
             return f"https://www.cve.org/CVERecord?id={self.reference}"
+        if self.reference.startswith("GHSA-"):
+            return f"https://github.com/etcd-io/etcd/security/advisories/{self.reference}"
         number = self.reference.partition("etcd#")[2]
         return number and f"https://github.com/etcd-io/etcd/issues/{number}"
 

@@ -123,7 +123,7 @@ ODDITIES: Final[tuple[KnownBug, ...]] = (
     KnownBug(
         "ignored read timeout",
         "peers keep their dead streams from a member that has lost power, so it drops messages under load",
-        "3.5-",
+        "3.5-3.5.37 3.6-3.6.18 3.7-3.7.5 3.8-3.8.0",  # 3.8.0-alpha.0 is older than the fix
         shows.codes(Code.RESPONSES_LOST),
         _had_no_stream_after_a_power_loss,
     ),

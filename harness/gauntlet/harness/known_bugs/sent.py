@@ -63,12 +63,18 @@ unknown_alarm_action = rpc(
 unknown_alarm = rpc(
     "Maintenance/Alarm", where=lambda request: _is_unknown(request.get("alarm"), pb.AlarmType.keys())
 )
-listing_alarms = rpc("Maintenance/Alarm", where=lambda request: "action" not in request)
+_listing_alarms = rpc("Maintenance/Alarm", where=lambda request: "action" not in request)
+_auth_status = rpc("Auth/AuthStatus")
 alarm_none = rpc("Maintenance/Alarm", where=lambda request: request == {"action": "ACTIVATE"})
 _no_space = rpc(
     "Maintenance/Alarm",
     where=lambda request: (request.get("action"), request.get("alarm")) == ("ACTIVATE", "NOSPACE"),
 )
+
+
+def read_of_alarms_or_auth_status(operation: Operation) -> bool:
+    """It is an entry of the Raft log that never touches the database."""
+    return _listing_alarms(operation) or _auth_status(operation)
 
 
 def name_too_long(operation: Operation) -> bool:

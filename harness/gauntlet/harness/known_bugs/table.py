@@ -34,6 +34,10 @@ LOST_BESIDE_KEYS: Final = (
     *(Code.ALARM_NOT_LISTED, Code.ALARM_LISTED_WITHOUT_CAUSE),
 )
 
+LISTED_ON: Final = "2027-01-04"
+LISTED_UP_TO: Final = ("3.4.45", "3.5.37", "3.6.18", "3.7.5")
+"""The newest release of each series that this table was checked against on that day."""
+
 KEEPS_ABANDONED_KEY: Final = KnownBug(
     "etcd#13330",
     "with authentication on, a cancelled Lock call leaves its key, which blocks later waiters",
@@ -571,10 +575,12 @@ KNOWN_BUGS: Final = (
     ),
     KnownBug(
         "etcd#14429",
-        "a member that takes a snapshot just after a list of alarms, and then stops, does not start again",
-        "3.5.3-3.5.5",
+        "a member that takes a snapshot just after a list of alarms or an AuthStatus does not start again",
+        "3.5.3-3.5.5 3.6-3.6.0-rc.0",  # builds of main had it while they reported 3.6.0-alpha.0
         shows.log(r"failed to recover v\w backend from snapshot|ConsistentIndex .* must be >= last snapshot"),
-        preconditions.all_of(preconditions.after(sent.listing_alarms), preconditions.restarted),
+        preconditions.all_of(
+            preconditions.after(sent.read_of_alarms_or_auth_status), preconditions.restarted
+        ),
         counts=True,
     ),
     KnownBug(
@@ -671,9 +677,48 @@ KNOWN_BUGS: Final = (
     ),
 )
 
+# No check looks for these, so they are no part of KNOWN_BUGS, and neither explain nor suppress a finding.
+_ONLY_LISTED: Final = (
+    KnownBug(
+        "lost rename of a defragmentation",
+        "a loss of power just after a defragmentation can bring back the old database, without later writes",
+        "3.4-3.5.37 3.6-3.6.18 3.7-3.7.5",
+    ),
+    KnownBug(
+        "empty range end",
+        "a read with an explicitly empty range end returns all later keys, by the permission for one key",
+        "3.4-3.5.37 3.6-3.6.18 3.7-3.7.5",
+    ),
+    KnownBug(
+        "etcd#11613",
+        "a defragmentation reuses the file of an interrupted one, and corrupts the database",
+        "3.4-3.4.4",
+    ),
+    KnownBug(
+        "etcd#11652",
+        "a member that restarts applies changes of users and roles twice, and then diverges",
+        "3.4-3.4.8",
+    ),
+    KnownBug(
+        "etcd#20995",
+        "removed members can stay in the database, and come back with an upgrade to 3.6",
+        "3.4-3.5.26",
+    ),
+    KnownBug(
+        "GHSA-3wh4-j44w-pg92",
+        "with --listen-client-http-urls, gRPC accepts revoked client certificates",
+        "3.4.25-3.5 3.5.8-3.5.32 3.6-3.6.13 3.7-3.7.0",
+    ),
+    KnownBug(
+        "CVE-2021-28235",
+        "with debugging on, the passwords of logins can be read",
+        "3.4-3.4.25 3.5-3.5.8",
+    ),
+)
 _ALSO_GRAVE: Final = ("CVE-", "GHSA-", "etcd#21681", "etcd#15247", "etcd#18089", "etcd#19179", "etcd#13541")
-GRAVE: Final = tuple(
-    bug for bug in KNOWN_BUGS if bug.counts or bug.spoils or bug.reference.startswith(_ALSO_GRAVE)
+GRAVE: Final = (
+    *(bug for bug in KNOWN_BUGS if bug.counts or bug.spoils or bug.reference.startswith(_ALSO_GRAVE)),
+    *_ONLY_LISTED,
 )
 """The bugs that `examine` lists. They lose or corrupt data, bypass permissions, or crash a member."""
 BY_REFERENCE: Final = {bug.reference: bug for bug in KNOWN_BUGS}

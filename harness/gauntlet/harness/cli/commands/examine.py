@@ -29,6 +29,7 @@ def examine(as_json: bool, **values: str) -> int:
     """
     from gauntlet.checkers.verdict import EXIT_CODES
     from gauntlet.harness.analysis.examination import examine_alone, grave_bugs, verdict_of
+    from gauntlet.harness.known_bugs.table import LISTED_ON
     from gauntlet.harness.targets.examination import table
     from gauntlet.harness.tools.tasks import run_until_interrupted
     from msgspec import to_builtins
@@ -45,10 +46,20 @@ def examine(as_json: bool, **values: str) -> int:
     if not versions:
         lines.append("the store is not identified as etcd, so no known bugs are listed")
     for version, own in groupby(bugs, lambda bug: bug.version):
-        lines.append(f"grave known bugs of etcd {version}:")
+        caveat = "" if _is_listed(version) else "; the list does not cover this release, which may have fixes"
+        lines.append(f"grave known bugs of etcd {version}, as of {LISTED_ON}{caveat}:")
         for bug in own:
-            fix = f"fixed in {bug.fixed_in}" if bug.fixed_in else "not fixed yet"
+            fix = f"fixed in {bug.fixed_in}" if bug.fixed_in else "no fix known"
             number = "" if " " in bug.reference else f"{bug.reference}, "
             lines.append(f"  {bug.title} ({number}{fix})")
     click.echo("\n".join(map(printable, [*lines, headline])))
     return EXIT_CODES[verdict]
+
+
+def _is_listed(version: str) -> bool:
+    """Returns whether the table of known bugs was checked against this release or a later patch of it."""
+    from gauntlet.harness.known_bugs.table import LISTED_UP_TO
+    from gauntlet.harness.settings.spec import Version
+
+    own = Version.parse(version)
+    return any(own[:2] == newest[:2] and own <= newest for newest in map(Version.parse, LISTED_UP_TO))

@@ -43,6 +43,7 @@ _PAUSE_SECONDS: Final = 0.1  # at the most between two readings, or as long as a
 _HASH_SECONDS: Final = 2.0  # for members to reach one revision and one compaction
 _COUNTERS: Final = (State.REVISION, State.AUTH_REVISION)
 _OF_HASHES: Final = (State.KEYS, State.COMPACTION)
+_RIGHTS: Final = (State.USERS, State.ROLES)
 _NOUNS: Final = {State.LEASES: "lease", State.USERS: "user", State.ROLES: "role"}
 
 Reading = dict[str, Items]  # by member
@@ -73,12 +74,12 @@ async def compare_state(readers: Sequence[StateReader]) -> Comparison:
 async def _lasting_differences(
     readers: Sequence[StateReader], state: State, found: Comparison
 ) -> list[Difference]:
+    if state in _RIGHTS:
+        await together(reader.require_root() for reader in readers)
     reading = await _read_all(readers, state)
     if state is State.AUTHENTICATION:
         found.has_auth = any(items[ENABLED] or not items[ADMITS] for items in reading.values())
-    if state in (State.USERS, State.ROLES) and any(
-        len(items) > 2 * MOST_DETAILED for items in reading.values()
-    ):
+    if state in _RIGHTS and any(len(items) > 2 * MOST_DETAILED for items in reading.values()):
         found.unread[state] = ONLY_NAMES
     suspects = {item for item in set().union(*reading.values()) if _differs(reading, item)}
     if not suspects:

@@ -1,6 +1,17 @@
 """Reads the replicated state of one member, apart from its keys, and changes none of it.
 
 Each kind of state is a table of items. It may hold the names of users, so it stays in memory.
+
+`AuthStatus` and the reads of users and roles are entries of the Raft log, as a login is. Some releases
+mishandle entries that change nothing. They leave the consistent index behind, so that a member which takes a
+snapshot at such an entry does not start again.
+
+Rules:
+1. Alarms are read from `Status`. The call `Alarm` is such an entry in etcd 3.5.3 and 3.5.4.
+2. `AuthStatus` is one too in those releases, and most of 3.4 panics as it applies it. The survey says whether
+   it may be sent.
+3. In 3.5.3 every denied entry is one, at every member. So users and roles are read only after each member has
+   shown, outside the log, that it would not deny them.
 """
 
 from __future__ import annotations
@@ -11,7 +22,7 @@ from collections.abc import Collection, Hashable
 from typing import Any, Final, Self
 
 from gauntlet.api import errors
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.records.examination import State
 from gauntlet.harness.targets.examination.sighting import Call, is_denial
@@ -33,6 +44,8 @@ _SECONDS: Final = 5.0
 _ATTEMPTS: Final = 3
 _AT_ONCE: Final = 20  # requests
 _GONE: Final = (errors.USER_NOT_FOUND, errors.ROLE_NOT_FOUND)
+_NO_RESPONSE: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
+_HASH: Final = "Maintenance/HashKV"
 
 
 class Unreadable(Exception):
@@ -52,13 +65,20 @@ class Unreadable(Exception):
 
 
 class StateReader:
-    """`key` is one that may be read. `has_auth_status` is false if the cluster may have a member of 3.4,
-    which would panic as it applied that request."""
+    """`key` is one that may be read. `why_no_auth_status` is empty if that request may be sent."""
 
-    def __init__(self, name: str, member_id: int, call: Call, key: bytes, has_auth_status: bool) -> None:
+    def __init__(self, name: str, member_id: int, call: Call, key: bytes, why_no_auth_status: str) -> None:
         self.name, self.member_id = name, member_id
-        self._call, self._key, self._has_auth_status = call, key, has_auth_status
+        self._call, self._key, self._why_no_auth_status = call, key, why_no_auth_status
         self._turns = asyncio.Semaphore(_AT_ONCE)
+
+    async def require_root(self) -> None:
+        """Raises Unreadable if the member denies this user what needs the role root.
+
+        It asks for the hash of a future revision, which the member refuses at once, after it has checked the
+        user. That takes no entry of the log and no scan.
+        """
+        await self._ask(_HASH, pb.HashKVRequest(revision=1 << 62))
 
     async def read(self, state: State, suspects: Collection[Any] | None = None) -> Items:
         """Returns items that are no older than this call. With `suspects`, it may leave the others out."""
@@ -76,7 +96,7 @@ class StateReader:
             case State.LEASES:
                 leases = (await self._ask("Lease/LeaseLeases", pb.LeaseLeasesRequest())).leases
                 return dict.fromkeys((lease.ID for lease in leases), True)
-            case State.ALARMS:  # the call Alarm can keep etcd 3.5.4 from starting again (etcd#14429)
+            case State.ALARMS:
                 return dict.fromkeys(ALARM.findall(" ".join((await self._status()).errors)), True)
         members = (await self._ask("Cluster/MemberList", pb.MemberListRequest())).members
         return {member.ID: _describe(member) for member in members}
@@ -102,8 +122,8 @@ class StateReader:
         return await self._ask("Maintenance/Status", pb.StatusRequest())
 
     async def _auth_status(self) -> Any:
-        if not self._has_auth_status:
-            raise Unreadable("not every member is known to run 3.5 or later")
+        if self._why_no_auth_status:
+            raise Unreadable(self._why_no_auth_status)
         return await self._ask("Auth/AuthStatus", pb.AuthStatusRequest())
 
     async def _authentication(self) -> Items:
@@ -138,12 +158,14 @@ class StateReader:
         return items
 
     async def _ask(self, rpc: str, request: Message, attempts: int = _ATTEMPTS) -> Any:
-        """Returns the response, or None for a user or a role that is gone."""
+        """Returns the response, or None for a user or a role that is gone, and for a refused revision."""
         try:
             async with self._turns:
                 response = await self._call(rpc, request, _SECONDS)
         except RpcError as error:
             if error in _GONE and rpc.endswith("Get"):
+                return None
+            if rpc == _HASH and not (is_denial(error) or error.code in _NO_RESPONSE):
                 return None
             reason = Unreadable.of(self.name, error)
             if reason.is_failure and attempts > 1:

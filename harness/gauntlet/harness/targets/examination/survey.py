@@ -18,6 +18,7 @@ from typing import Final
 from gauntlet.api.errors import AUTH_FAILED, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.known_bugs.table import BY_REFERENCE
 from gauntlet.harness.records.examination import (
     STATUS_DENIED,
     Endpoint,
@@ -26,6 +27,7 @@ from gauntlet.harness.records.examination import (
     Problem,
     Responder,
     Severity,
+    State,
 )
 from gauntlet.harness.settings.spec import Version
 from gauntlet.harness.targets.base import Member, Target
@@ -129,13 +131,16 @@ class Survey:
             found.name_of(contact.member_id) if contact.member_id else contact.endpoint
             for contact in self._contacts
         ]
+        why_no_auth_status = _why_no_auth_status(found)
         for name, contact in zip(names, self._contacts, strict=True):
             label = name if names.count(name) == 1 else f"{name} ({contact.member_id:x})"
             call = partial(lookout.call_within, contact.client)
-            reader = StateReader(label, contact.member_id, call, lookout.key, _has_auth_status(found))
+            reader = StateReader(label, contact.member_id, call, lookout.key, why_no_auth_status)
             readers[reader] = contact.client
         found.comparison = await compare_state(list(readers))
         found.comparison.voters = len(found.voters)
+        if why_no_auth_status and len(readers) > 1:  # they were only compared by whom they admit
+            found.comparison.unread.setdefault(State.AUTHENTICATION, why_no_auth_status)
         if with_keys and len(readers) > 1:
             size = max(contact.first.known_status.dbSizeInUse for contact in self._contacts)
             await compare_keys(found.comparison, readers, size)
@@ -155,13 +160,24 @@ class Survey:
         return members or dict(clients)
 
 
-def _has_auth_status(found: Examination) -> bool:
-    """Returns whether no member can be of 3.4. Members differ by one minor release at the most."""
+def _why_no_auth_status(found: Examination) -> str:
+    """Returns why `AuthStatus` could harm this cluster, or an empty string if it cannot.
+
+    It can make any member of 3.4 panic, also one that was not reached. Members differ by one minor release at
+    the most, so one of 3.6 rules those out. The bug etcd#14429 harms only the member that gets the request,
+    and no release that has it denies its status.
+    """
     responders = [responder for endpoint in found.endpoints for responder in endpoint.responders]
     releases = {responder.id: (Version.find(responder.version) or ())[:2] for responder in responders}
-    if any(release >= (3, 6) for release in releases.values()):
-        return True
-    return bool(found.members) and all(releases.get(member.id) == (3, 5) for member in found.members)
+    are_all_of_3_5 = found.members and all(releases.get(member.id) == (3, 5) for member in found.members)
+    if not (are_all_of_3_5 or any(release >= (3, 6) for release in releases.values())):
+        return "not every member is known to run 3.5 or later"
+    for responder in responders:
+        if BY_REFERENCE["etcd#14429"].affects(responder.version):
+            return f"asking can keep etcd {responder.version} from starting again"
+        if not (Version.find(responder.version) or responder.hides_status):
+            return f"{found.name_of(responder.id)} has not told its release, and asking harms some"
+    return ""
 
 
 async def _of_storage(found: Examination, target: Target) -> list[Problem]:
