@@ -45,8 +45,8 @@ def test_the_verdict_counts_the_runs_that_a_default_limit_cut_short(tmp_path, gi
 
 
 def test_each_release_is_installed_by_itself():
-    lines = report("proxy:etcd:3.6.17,v3.7.4,3.7,reference", "etcd", "reads")
-    assert [line.split()[-1] for line in lines if "tools install" in line] == ["etcd@3.6.17", "etcd@3.7.4"]
+    lines = report("proxy:etcd:3.6.17,v3.7.5,3.7,reference", "etcd", "reads")
+    assert [line.split()[-1] for line in lines if "tools install" in line] == ["etcd@3.6.17", "etcd@3.7.5"]
 
 
 @pytest.mark.integration

@@ -15,8 +15,10 @@ from gauntlet.harness.targets import (
     TargetOptions,
     TargetSpecError,
     create_target,
+    programs,
 )
 from gauntlet.harness.targets.base import COMMANDS, PACKETS
+from gauntlet.harness.tools.find import Program
 
 
 @pytest.fixture
@@ -54,6 +56,25 @@ def test_a_program_for_each_member(tmp_path: Path) -> None:
     one = create_target("etcd:3.7.4", options)
     assert (one.programs, PROGRAMS in one.capabilities) == (("3.7.4",), False)
     assert create_target("etcd:3.7.4,reference,3.7.4", options).programs == ("3.7.4", "reference")
+
+
+@pytest.mark.parametrize(
+    ("spec", "installed", "program"),
+    [
+        ("etcd:3.7", "", "3.7.5"),
+        ("etcd:3.7", "3.7.1", "3.7.5"),
+        ("etcd:3.7", "3.7.4", "3.7.4"),
+        ("simulated:etcd:3.7", "3.7.4", "3.7.4"),
+        ("etcd:3.7", "3.7.4 3.7.5", "3.7.5"),
+        ("etcd:3.7.5", "3.7.4", "3.7.5"),
+    ],
+)
+def test_a_series_needs_no_new_release_on_a_machine_that_has_the_former_one(
+    anywhere: TargetOptions, monkeypatch: pytest.MonkeyPatch, spec: str, installed: str, program: str
+) -> None:
+    found = [Program(Path("etcd"), version, "cache") for version in installed.split()]
+    monkeypatch.setattr(programs, "known_programs", lambda: found)
+    assert create_target(spec, anywhere).programs == (program,)
 
 
 @pytest.mark.parametrize(

@@ -14,8 +14,10 @@ from gauntlet.harness.errors import unknown
 from gauntlet.harness.settings.features import Features
 from gauntlet.harness.settings.own_targets import accepted_options, registered_targets, split_own_target
 
-# What `etcd:3.6` stands for: the newest patch releases that Gauntlet has been run against.
-NEWEST: Final = {"3.4": "3.4.23", "3.5": "3.5.36", "3.6": "3.6.17", "3.7": "3.7.4"}
+# What `etcd:3.6` stands for: the newest patch releases that Gauntlet follows.
+NEWEST: Final = {"3.4": "3.4.23", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
+# What it stood for in earlier releases of Gauntlet, and still does on a machine that has only that one.
+FORMERLY_NEWEST: Final = {"3.5.37": "3.5.36", "3.6.18": "3.6.17", "3.7.5": "3.7.4"}
 _PROXIES: Final = ("grpc", "gateway")
 _PROXY: Final = re.compile(r"proxy:(?:(grpc|gateway)(?:@([^:,]+))?:)?")
 _VERSION: Final = re.compile(r"v?([0-9]+)(?:\.([0-9]+))?(?:\.([0-9]+))?(?:[-+][\w.+-]*)?")

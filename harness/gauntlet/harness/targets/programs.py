@@ -23,11 +23,11 @@ from typing import TYPE_CHECKING
 
 from gauntlet.harness.instrumented.build import Binary, Build, is_checkout
 from gauntlet.harness.settings.member_settings import parse_flags
-from gauntlet.harness.settings.spec import Kind, TargetSpec, Version
+from gauntlet.harness.settings.spec import FORMERLY_NEWEST, Kind, TargetSpec, Version
 from gauntlet.harness.targets.base import TargetError, TargetOptions, TargetSpecError
 from gauntlet.harness.tools.build import WITH_FAILPOINTS, check_version, install_with_failpoints
 from gauntlet.harness.tools.cache import ToolError, cached
-from gauntlet.harness.tools.find import find_etcd, is_etcd, on_this_architecture
+from gauntlet.harness.tools.find import find_etcd, is_etcd, known_programs, on_this_architecture
 from gauntlet.harness.tools.python import python_command
 
 if TYPE_CHECKING:
@@ -220,11 +220,23 @@ def programs_of(spec: TargetSpec, options: TargetOptions) -> list[Program]:
             f"{spec.text} names {len(words)} programs for {members} members: one for all, or one for each"
         )
     known = {word: program(word, options.mutant) for word in words}
-    if spec.simulated or options.lock_delays or options.coverage:
-        known |= {word: Instrumented(Build(word, spec.simulated, options.coverage)) for word in spec.etcds}
-    found = [known[word] for word in words] if len(words) > 1 else [known[words[0]]] * members
-    check_together(found[:members])
-    return found
+    check_together(known[word] for word in words[:members])
+    for word in spec.etcds:
+        name = installed_instead(word, spec)
+        if spec.simulated or options.lock_delays or options.coverage:
+            known[word] = Instrumented(Build(name, spec.simulated, options.coverage))
+        elif name != word:
+            known[word] = program(name)
+    return [known[word] for word in words] if len(words) > 1 else [known[words[0]]] * members
+
+
+def installed_instead(word: str, spec: TargetSpec) -> str:
+    """Returns this program of the target, unless the target names only its series, and the machine has only
+    the release that the series stood for before. So `etcd:3.7` needs no new download after an upgrade."""
+    if word not in FORMERLY_NEWEST or word in spec.text:
+        return word
+    installed = {found.version for found in known_programs()}
+    return FORMERLY_NEWEST[word] if FORMERLY_NEWEST[word] in installed and word not in installed else word
 
 
 def program(word: str, mutant: str = "") -> Program:

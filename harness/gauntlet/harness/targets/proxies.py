@@ -34,7 +34,7 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
 )
 from gauntlet.harness.targets.capabilities import Capabilities
-from gauntlet.harness.targets.programs import program
+from gauntlet.harness.targets.programs import installed_instead, program
 from gauntlet.harness.text.crash_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
@@ -64,7 +64,7 @@ class ProxiedTarget(Target):
         self.configure(options)
         self.members, self.spares = self._behind.members, self._behind.spares
         self.versions, self.waiting = self._behind.versions, self._behind.waiting
-        self._proxy = program(self.spec.proxy_program)
+        self._proxy = program(installed_instead(self.spec.proxy_program, self.spec))
         self._addresses: dict[str, str] = {}
         self._tls: dict[str, Tls | None] = {}  # for clients, by the addresses that lead to a proxy
         self._children: dict[str, Child] = {}
