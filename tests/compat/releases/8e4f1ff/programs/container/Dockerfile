@@ -1,0 +1,3 @@
+FROM scratch
+COPY etcd /usr/local/bin/etcd
+CMD ["etcd"]
