@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+from pathlib import Path
+
 import jwt
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -8,6 +10,11 @@ from gauntlet.api.errors import RpcError
 from gauntlet.reference.auth.signed import INVALID_KEY, VERIFY_ONLY, SignedTokens
 from gauntlet.reference.auth.tokens import AuthInfo, SimpleTokens
 from gauntlet.reference.server.signed_tokens import signed_tokens
+
+HAS_KEY_CLASS = hasattr(jwt, "Key")
+needs_key_class = pytest.mark.skipif(
+    not HAS_KEY_CLASS, reason="earlier releases of PyJWT judge keys otherwise"
+)
 
 
 def made(ttl: float = 300.0) -> SimpleTokens:
@@ -81,7 +88,8 @@ class Wall:
 
 
 def signed(revision, key, method):
-    return jwt.encode({"username": "a", "revision": revision}, jwt.Key.load(key, method), method)
+    prepared = jwt.Key.load(key, method) if HAS_KEY_CLASS else key
+    return jwt.encode({"username": "a", "revision": revision}, prepared, method)
 
 
 def key_file(folder, curve):
@@ -91,11 +99,24 @@ def key_file(folder, curve):
     return str(path)
 
 
+@needs_key_class
 def test_a_pem_file_serves_as_an_hmac_secret(tmp_path):
     tokens = signed_tokens({"sign-method": "HS256", "priv-key": key_file(tmp_path, ec.SECP256R1())}, Wall())
     assert tokens.info(tokens.assign("alice", 7, "", 0, 0.0), 7, 0.0) == AuthInfo("alice", 7)
 
 
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+@pytest.mark.parametrize("method", ["HS256", "ES256"])
+def test_tokens_work_with_a_pyjwt_that_takes_only_raw_keys(method, tmp_path, monkeypatch):
+    monkeypatch.delattr(jwt, "Key", raising=False)
+    path = key_file(tmp_path, ec.SECP256R1())
+    if method == "HS256":
+        Path(path).write_text("k" * 64)
+    tokens = signed_tokens({"sign-method": method, "priv-key": path}, Wall())
+    assert tokens.info(tokens.assign("alice", 7, "", 0, 0.0), 7, 0.0) == AuthInfo("alice", 7)
+
+
+@needs_key_class
 def test_a_key_on_another_curve_fails_only_when_it_is_used(tmp_path):
     tokens = signed_tokens({"sign-method": "ES256", "priv-key": key_file(tmp_path, ec.SECP384R1())}, Wall())
     with pytest.raises(RpcError) as failure:

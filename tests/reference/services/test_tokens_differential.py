@@ -64,7 +64,8 @@ def test_signed_tokens(method: str, same: Any, tmp_path: Path) -> None:
     private, public = tmp_path / "private.pem", tmp_path / "public.pem"
 
     def sign(signer: Any = key, algorithm: str = method, **claims: Any) -> str:
-        return jwt.encode(claims, jwt.Key.load(signer, algorithm), algorithm)
+        key = jwt.Key.load(signer, algorithm) if hasattr(jwt, "Key") else signer
+        return jwt.encode(claims, key, algorithm)
 
     def script(client: Any) -> list[Any]:
         notes = switch_on(client)

@@ -80,12 +80,15 @@ class SignedTokens:
         return
 
 
-def _key_for(method: str, key: Any) -> jwt.Key | None:
-    """Returns None if the key does not fit the method, such as one on another curve.
+def _key_for(method: str, key: Any) -> Any:
+    """Returns the key as PyJWT takes it, or None if it does not fit the method, such as one on another curve.
 
-    etcd starts with such a key, and fails when it signs. It also takes any bytes as an HMAC secret.
+    etcd starts with such a key, and fails when it signs. It also takes any bytes as an HMAC secret, which
+    PyJWT before 2.16 does not do with a PEM file.
     """
     try:
+        if not hasattr(jwt, "Key"):  # PyJWT before 2.16; later releases deprecate raw keys
+            return jwt.get_algorithm_by_name(method).prepare_key(key)
         if method.startswith("HS"):
             return jwt.Key.from_secret(key, method)
         return jwt.Key.load(key, method)
