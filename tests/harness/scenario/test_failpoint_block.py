@@ -89,6 +89,32 @@ def test_a_point_stays_armed_across_a_restart_until_it_panics(running):
 
 
 @pytest.mark.nightly
+def test_a_sleep_that_acts_once_ends_with_its_block(running):
+    with running.scenario() as cluster:
+        client = cluster.client()
+        watches = [client.watch("k") for _ in range(8)]
+        with cluster.failpoint("m1", point="beforeSendWatchResponse", terms='1*sleep("2s")') as armed:
+            client.put("k", "1")
+            cluster.wait_until(armed.hits)
+        for watch in watches:
+            watch.take(timeout=1.9)  # less than one more sleep
+    assert armed.proof == ["m1 hit beforeSendWatchResponse 1 time"]
+
+
+@pytest.mark.nightly
+def test_a_text_that_gofail_cannot_read_at_a_start_is_refused_there(running):
+    with running.scenario() as cluster:
+        with cluster.failpoint("m1", point="defragOpenFileError", terms='return("free=0")') as armed:
+            with pytest.raises(RpcError, match="free=0"):
+                defragment(cluster)
+            assert armed.hits() == 1
+            with pytest.raises(ScenarioError, match="leave = out of the text"):
+                cluster.restart_member("m1")
+        cluster.restart_member("m1")
+        assert cluster.client().put("k", "1")
+
+
+@pytest.mark.nightly
 def test_a_member_that_would_sleep_for_an_hour_is_restarted(running):
     with running.scenario() as cluster, cluster.failpoint("m1", point=POINT, terms='sleep("1h")') as armed:
         with suppress(RpcError):

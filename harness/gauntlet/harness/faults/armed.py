@@ -5,7 +5,8 @@ Rules:
 2. A hit is a pass at which the member panicked, slept, returned or printed. gofail counts them for one
    process, and the log has the panic.
 3. In a scenario the point is armed again when its member restarts, until it has panicked.
-4. Disarming wakes nobody, so the fault lasts until the last sleep that began is over.
+4. Disarming wakes nobody, so the fault lasts until the last sleep that began is over. gofail lets one
+   goroutine sleep at a time. Those that wait behind it cannot be seen, and sleep after the fault has ended.
 """
 
 from __future__ import annotations

@@ -195,6 +195,11 @@ class LocalProcess(
         return 0 if self.pid is None else open_files(self.pid)
 
     def start(self) -> None:
+        for point, terms in self.armed_at_start.items():
+            if "=" in terms:  # gofail would end the process as it reads the variable
+                raise TargetError(
+                    f"{self._member.name} cannot start with {point} armed as {terms}: leave = out of the text"
+                )
         options = self._cluster.options
         environment = {name: value for name, value in os.environ.items() if not name.startswith("ETCD_")}
         launch = self._cluster.launch_of(self._member)
