@@ -15,8 +15,10 @@ from gauntlet.harness.engine import fault_choice
 from gauntlet.harness.engine.load import probing
 from gauntlet.harness.engine.observer import LOAD, Observer, Stop
 from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.faults import known_faults
 from gauntlet.harness.faults.plan import sharp_faults
-from gauntlet.harness.records.schema import faults_of, members_of
+from gauntlet.harness.judge import read_run
+from gauntlet.harness.records.schema import faults_of, members_of, sharp_phases_of
 from gauntlet.harness.run import conclude, record
 from gauntlet.harness.testing import ClusterUnderTest, Plan, Settings, run_once
 from gauntlet.harness.tools.runner import Runner
@@ -71,18 +73,34 @@ def default_run(tmp_path_factory):
 def test_sharp_phases_take_effect_and_count_as_no_faults(default_run):
     default_run.check()
     faults = faults_of(default_run.directory)
-    sharp = [fault for fault in faults if fault.sharp]
+    sharp = sharp_phases_of(default_run.directory)
     assert [(fault.id, fault.evidence.took_effect, fault.effects) for fault in sharp] == [
         (id, True, []) for id in ("s1", "s2", "s3")
     ]
-    counted = [fault for fault in faults if not (fault.sharp or fault.evidence.refused)]
+    counted = [fault for fault in faults if not fault.evidence.refused]
     assert default_run.record.faults["total"] == len(counted)
+    assert default_run.report.read_text().count("<b>sharp phase: ") == 3
+
+
+def test_scripts_and_checks_find_every_recorded_fault_in_the_catalog(default_run):
+    saved = [json.loads(line) for line in default_run.directory.faults_file.read_text().splitlines()]
+    assert read_run(default_run.directory).faults == saved
+    assert set() < {fault["name"] for fault in saved} <= known_faults().keys()
+
+
+@pytest.mark.integration
+def test_a_long_run_has_each_sharp_phase_in_one_epoch(tmp_path):
+    result = run_once(Settings.of(LIGHT | {"workload": "register", "epoch": 8}), tmp_path)
+    assert len(result.directory.epochs()) > 1
+    assert [phase.id for phase in sharp_phases_of(result.directory)] == ["s1", "s2", "s3"]
+    assert result.record.resolution.sharp_phases == 3
+    assert not any("slight" in epoch.faults_file.read_text() for epoch in result.directory.epochs())
 
 
 def test_the_workload_takes_no_step_in_a_sharp_phase(default_run):
     workload = members_of(default_run.directory).workload.clients
     calls = [line for line in lines_of(default_run) if "call_ns" in line]
-    for phase in (fault for fault in faults_of(default_run.directory) if fault.sharp):
+    for phase in sharp_phases_of(default_run.directory):
         drained = (phase.start_ns + phase.end_ns) // 2
         during = [line for line in calls if drained < line["call_ns"] < phase.end_ns]
         assert len(during) > 50

@@ -96,8 +96,8 @@ class Environment:
             for member, start, end in run.stalls
         ]
         """Nobody caused these, so they excuse nothing. They can be the circumstances of a known bug."""
-        self.own_faults = sum(CARRIED not in record and "sharp" not in record for record in run.faults)
-        """Their number, without those of other epochs and the slight delays of sharp phases."""
+        self.own_faults = sum(CARRIED not in record for record in run.faults)
+        """The number of faults, without those of other epochs."""
         self._knows_members = run.knows_members
         self._windows: dict[tuple[frozenset[Effect], str], Windows] = {}
         self._interruptions: dict[str, Windows] = {}

@@ -28,7 +28,7 @@ def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
     for."""
     done, refused, in_vain = [], [], []
     for fault, whole in zip(cluster.faults, run.faults, strict=True):
-        if fault.carried or fault.sharp:
+        if fault.carried:
             continue
         if fault.evidence.refused:
             refused.append(fault)

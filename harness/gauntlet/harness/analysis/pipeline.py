@@ -67,6 +67,7 @@ from gauntlet.harness.records.schema import (
     members_of,
     requested_faults_of,
     results_of,
+    sharp_phases_of,
     stalls_of,
 )
 from gauntlet.harness.records.versions import gauntlet_version
@@ -243,7 +244,7 @@ def judge(
         has_parts = APPLICATION in checked and (bool(run.processes) if plan.scripted else plan.relayed)
         weakened, hints = weakened_rules(facts, run), _hints(facts, run, checked.values())
         happened = went_through(directory, run, cluster, facts)
-        resolution = resolution_of(run, cluster)
+        resolution = resolution_of(run, cluster, sharp_phases_of(directory))
         if lend:
             lend(run)
         # Only a diagnosis needs the history again. Otherwise the collector's first act would be to walk it.

@@ -13,13 +13,13 @@ from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.run import CARRIED
 from gauntlet.harness.analysis.cluster import Cluster
-from gauntlet.harness.records.schema import Resolution
+from gauntlet.harness.records.schema import FaultRecord, Resolution
 from porcupine.history import Operation
 
 _MS: Final = 1_000_000
 
 
-def resolution_of(run: Run, cluster: Cluster) -> Resolution | None:
+def resolution_of(run: Run, cluster: Cluster, sharp_phases: Sequence[FaultRecord]) -> Resolution | None:
     """Looks at the successful calls of the load. Returns None for a run without any."""
     if run.load is None:
         return None
@@ -33,9 +33,9 @@ def resolution_of(run: Run, cluster: Cluster) -> Resolution | None:
     if not latencies:
         return None
     sharp = [
-        Span(fault.start_ns, fault.end_ns or fault.start_ns)
-        for fault in cluster.faults
-        if fault.sharp and not (fault.carried or fault.evidence.refused or fault.evidence.error)
+        Span(phase.start_ns, phase.end_ns or phase.start_ns)
+        for phase in sharp_phases
+        if not (phase.evidence.refused or phase.evidence.error)
     ]
     writes = [operation for operation in served if c.effective(c.answer_of(operation))]
     if sharp:

@@ -16,6 +16,7 @@ Rules:
 9. The replacement of a hung Toxiproxy is recorded with the faults of its phase (replacements.py).
 10. A fault lasts as planned from when it is in force, however late that is.
 11. If the quorum that the faults leave does not serve in time, all are healed at once, and none begins again.
+12. The delay of a sharp phase is started and healed like a fault, but is not among the `records` (sharp.py).
 """
 
 from __future__ import annotations
@@ -72,6 +73,7 @@ class Injector:
         self._active: dict[str, Fault] = {}
         self._begun: dict[str, int] = {}  # ns, by the ID of an active fault
         self._written = 0  # of the records
+        self._gauntlet_write_sharp_phase: Callable[[dict[str, Any]], None] = lambda _record: None
         self._no_failover: TargetError | None = None
         self._replacements = Replacements(context)
 
@@ -92,7 +94,8 @@ class Injector:
     def in_force(self, now: int) -> list[dict[str, Any]]:
         """Returns the records of its faults that have not been healed, as if they ended now."""
         cut = {"applied": True, "took_effect": False, "cut short": True}
-        return [record_of(fault, self._begun[fault.id], now, cut) for fault in self._active.values()]
+        faults = (fault for fault in self._active.values() if not declaration_of(type(fault)).sharp)
+        return [record_of(fault, self._begun[fault.id], now, cut) for fault in faults]
 
     async def _wait(self, seconds: float) -> bool:
         """False if the schedule is over."""
@@ -300,7 +303,11 @@ class Injector:
         del self._active[fault.id], self._begun[fault.id]
         if self._context.reserved.get(fault.changes) == fault.id:
             del self._context.reserved[fault.changes]
-        self.records.append(record_of(fault, start, clock.ns(), evidence))
+        record = record_of(fault, start, clock.ns(), evidence)
+        if declaration_of(type(fault)).sharp:
+            self._gauntlet_write_sharp_phase(redact_json(record))
+        else:
+            self.records.append(record)
 
 
 def _outlasted(

@@ -51,8 +51,6 @@ def record_of(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -
     ]
     if declaration_of(type(fault)).stops_gracefully:
         record["graceful"] = True
-    if declaration_of(type(fault)).sharp:
-        record["sharp"] = True
     if stops:
         record["stops"] = stops
     if is_built_in(type(fault)) and (in_force_ns := ns(fault._gauntlet_in_force_at)) is not None:

@@ -7,8 +7,8 @@ Rules:
 3. A named fault that has not taken effect yet, and that was refused or overlapped others, gets one more turn
    right after its phase, alone.
 4. The fault that waits for a failover is always owed, and gets a second turn if it was refused.
-5. Sharp phases take place only in a run with probes, and count as no fault that took effect. They use up to
-   half of the quiet that they begin. What they need beyond that is added, so that they displace no fault.
+5. Sharp phases take place only in a run with probes. They use up to half of the quiet that they begin. What
+   they need beyond that is added, so that they displace no fault.
 """
 
 from __future__ import annotations
@@ -131,7 +131,7 @@ class Schedule(Injector):
         return not any(turn["evidence"]["took_effect"] or turn["id"].endswith(SECOND_TURN) for turn in turns)
 
     def _took_effect(self) -> bool:
-        return any(record["evidence"]["took_effect"] and "sharp" not in record for record in self.records)
+        return any(record["evidence"]["took_effect"] for record in self.records)
 
     def _in_time(self, phase: Phase, left: float) -> Phase:
         """What of it can end in so many seconds, and leave some quiet behind it."""

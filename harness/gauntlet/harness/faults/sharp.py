@@ -5,8 +5,8 @@ idle cluster calls are short, but so is the time for which a member lags. A shar
 and a member that is some milliseconds behind.
 
 Rules:
-1. The delays are too slight to explain anything, so these faults excuse nothing. They do not count among the
-   faults of the run, and nobody can name them.
+1. The delays are too slight to explain anything, so they are no faults of the run. They are saved in a file
+   of their own, no check sees them, and nobody can name them.
 2. They are drawn apart, with the IDs s1, s2 and so on, so they change nothing else in a seed's schedule.
 3. The first comes before all other faults, and two more before the last ones. A long run repeats those.
 """

@@ -40,7 +40,7 @@ from gauntlet.harness.known_bugs.fitting import kind_of
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
 from gauntlet.harness.records.runs import RunSummary, summary
-from gauntlet.harness.records.schema import Ending, Played, faults_of, members_of, results_of
+from gauntlet.harness.records.schema import Ending, Played, faults_of, members_of, results_of, sharp_phases_of
 from gauntlet.harness.run import RunResult, record
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
 from gauntlet.harness.tools.launcher import end_with
@@ -210,8 +210,9 @@ def outcome_of(plan: Plan, path: Path) -> Outcome:
 
 
 def _begun(run: RunDirectory) -> tuple[str, ...]:
-    """Returns the IDs of the faults that began, as `--only` takes them."""
-    begun = (fault for fault in faults_of(run) if not (fault.evidence.refused or fault.unplanned))
+    """Returns the IDs of the faults and sharp phases that began, as `--only` takes them."""
+    records = sorted([*faults_of(run), *sharp_phases_of(run)], key=lambda record: record.end_ns or 0)
+    begun = (fault for fault in records if not (fault.evidence.refused or fault.unplanned))
     return tuple(dict.fromkeys(fault.id.removesuffix(SECOND_TURN) for fault in begun))
 
 

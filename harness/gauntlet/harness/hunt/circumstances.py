@@ -32,7 +32,7 @@ def circumstances(
         yield from (f"- {label}: {as_text(text)}" for label, text in diagnosis.rows())
     faults = [
         fault
-        for fault in sorted(run.faults(), key=lambda fault: fault["start_ns"])
+        for fault in sorted([*run.faults(), *run.sharp_phases()], key=lambda fault: fault["start_ns"])
         if not fault["evidence"].get("refused") and since_ns <= fault["end_ns"] and fault["start_ns"] <= at_ns
     ]
     if faults:

@@ -18,7 +18,7 @@ from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.records.schema import FaultRecord, faults_of
+from gauntlet.harness.records.schema import FaultRecord, faults_of, sharp_phases_of
 from gauntlet.harness.settings.spec import Version
 from gauntlet.workloads.client import READS
 
@@ -101,7 +101,7 @@ def stock_script(run: RunDirectory, about: Explanation, lines: Sequence[Line], u
     members = [f"m{number}" for number in range(1, plan.nodes + 1)]
     try:
         etcd = [*plan.env, "etcd", *_stock_flags(run, members, versions[0])]
-        return script(etcd, members, faults_of(run), about, lines, until_ns)
+        return script(etcd, members, [*faults_of(run), *sharp_phases_of(run)], about, lines, until_ns)
     except Incomplete:
         return []
 

@@ -60,6 +60,11 @@ def fault(record: dict[str, Any]) -> dict[str, Any]:
     return {"words": words, **record, "evidence": {"took_effect": evidence["bit"], **evidence}}
 
 
+def is_sharp_phase(record: Mapping[str, Any]) -> bool:
+    """Returns whether a line of faults.jsonl is a sharp phase, which 0.5.0 saved in that file."""
+    return "sharp" in record
+
+
 def members(record: dict[str, Any]) -> dict[str, Any]:
     named = re.search(r"(\w+) does not serve", str(record.get("unhealthy") or record.get("faults_broke_off")))
     return {"unserved_member": named[1] if named else "", **record}

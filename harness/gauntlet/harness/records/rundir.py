@@ -4,6 +4,7 @@
     history.jsonl   what clients asked and were told, a line for each call and each message of a stream, in
                     the order in which they ended (`gauntlet.checkers.history`)
     faults.jsonl    one fault a line: when, on whom, and the evidence that it bit
+    sharp.jsonl     one sharp phase a line, with the fields of a fault; only if the run had any
     leaders.jsonl   who led when, and when several said that they lead
     members.json    what became of the members: versions, who ended by itself, their hashes at the end; and
                     the machine: cores, load, and the wall-clock time of second 0
@@ -92,6 +93,7 @@ class RunDirectory:
     history_file = _MaybeCompressed("history.jsonl")
     checkpoint_file = _Entry("checkpoint.json")
     faults_file = _Entry("faults.jsonl")
+    sharp_phases_file = _Entry("sharp.jsonl")
     leaders_file = _Entry("leaders.jsonl")
     members_file = _Entry("members.json")
     watches_file = _Entry(earlier.WATCHES)
@@ -360,7 +362,15 @@ class RunDirectory:
 
     def faults(self) -> list[dict[str, Any]]:
         """Each with its ``words`` for people."""
-        return list(map(earlier.fault, self._whole(self.faults_file)))
+        records = self._whole(self.faults_file)
+        return [earlier.fault(record) for record in records if not earlier.is_sharp_phase(record)]
+
+    def sharp_phases(self) -> list[dict[str, Any]]:
+        """Returns the records of the run's sharp phases, whose delays are too slight to count as faults."""
+        if records := self._whole(self.sharp_phases_file):
+            return records
+        among_faults = filter(earlier.is_sharp_phase, self._whole(self.faults_file))
+        return [record for record in among_faults if CARRIED not in record]
 
     def leaders(self, type: str = "leader") -> list[dict[str, Any]]:
         """The records of one type, `leader`, `rivals` or `stall`; none where nobody looked."""

@@ -73,7 +73,6 @@ class FaultRecord(Struct):
     ignored: str = ""  # a clause, if its `causes` declared nothing, or its `members` were not used
     in_force_ns: int | None = None  # when it began to act, if that is known
     graceful: bool = False  # its members were asked to end, so a leader could hand over
-    sharp: bool = False  # it is the slight delay of a sharp phase, and does not count among the run's faults
 
     def __post_init__(self) -> None:
         self.words = self.words or self.name
@@ -567,7 +566,15 @@ class Results(Struct):
             )
         if self.absent:
             caveats.append(f"down from the start, and so not examined: {', '.join(self.absent)}")
+        if self.unjudged_gap:
+            caveats.append(self.unjudged_gap)
         return caveats + self.never_injected + self.reservations + self.not_undone
+
+    @property
+    def unjudged_gap(self) -> str:
+        """A clause if a test's own clients have missed a change between two watches, and have no names."""
+        details = next((check.details for check in self.checks if check.name == "application"), {})
+        return printable(details.get("unjudged_gap", ""))
 
     @property
     def never_injected(self) -> list[str]:
@@ -598,6 +605,10 @@ def members_of(run: RunDirectory) -> Members:
 
 def faults_of(run: RunDirectory) -> list[FaultRecord]:
     return _typed(run.faults(), list[FaultRecord], run.faults_file)
+
+
+def sharp_phases_of(run: RunDirectory) -> list[FaultRecord]:
+    return _typed(run.sharp_phases(), list[FaultRecord], run.sharp_phases_file)
 
 
 def stalls_of(run: RunDirectory) -> list[Stall]:

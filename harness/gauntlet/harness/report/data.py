@@ -26,7 +26,15 @@ from gauntlet.harness.analysis.diagnosis import diagnosis_in
 from gauntlet.harness.analysis.pipeline import history_of, scenario_clients
 from gauntlet.harness.analysis.timed_logs import Logs, read_logs
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.records.schema import FaultRecord, Members, Results, faults_of, members_of, results_of
+from gauntlet.harness.records.schema import (
+    FaultRecord,
+    Members,
+    Results,
+    faults_of,
+    members_of,
+    results_of,
+    sharp_phases_of,
+)
 from porcupine.history import Operation
 
 Record = dict[str, Any]
@@ -144,6 +152,7 @@ class RunFiles:
     begin_ns: int = 0
     """Where the charts begin: an epoch has the times of its run."""
     diagnosis: Diagnosis | None = None
+    sharp_phases: list[FaultRecord] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         self.begin_ns, last = self.history.begin_ns, max(self.history.end, default=1)
@@ -153,7 +162,12 @@ class RunFiles:
             if not fault.carried or (fault.start_ns < last and (fault.end_ns or 0) > self.begin_ns)
         )
         self.faults = sorted(during, key=lambda fault: fault.start_ns)
-        self.end_ns = max([last, *(fault.end_ns or 0 for fault in self.faults)])
+        self.end_ns = max([last, *(fault.end_ns or 0 for fault in self.disturbances)])
+
+    @property
+    def disturbances(self) -> list[FaultRecord]:
+        """The faults and the sharp phases, in the order in which they began."""
+        return sorted([*self.faults, *self.sharp_phases], key=lambda record: record.start_ns)
 
     @property
     def span_ns(self) -> int:
@@ -176,7 +190,13 @@ def load_run(path: Path, history: Log | None = None) -> RunFiles:
         del read
     diagnosis = diagnosis_in(run.read_results()) if run.results_file.exists() else None
     return RunFiles(
-        path, *records, history, members=members, logs=read_logs(path, members), diagnosis=diagnosis
+        path,
+        *records,
+        history,
+        members=members,
+        logs=read_logs(path, members),
+        diagnosis=diagnosis,
+        sharp_phases=sharp_phases_of(run),
     )
 
 
@@ -318,5 +338,5 @@ def fault_spans(run: RunFiles) -> list[Record]:
             "took_effect": fault.evidence.took_effect,
             "unplanned": fault.unplanned,
         }
-        for fault in run.faults
+        for fault in run.disturbances
     ]

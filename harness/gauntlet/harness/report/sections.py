@@ -76,11 +76,10 @@ def _numbers(run: RunFiles) -> str:
         (f"{len(log.clients.known):,}", "clients" if run.source else "clients and streams"),
         (f"{len(log.keys.known):,}", "keys"),
     ]
-    faults = [fault for fault in run.faults if not fault.sharp]
-    if done := sum(not (fault.evidence.refused or fault.unplanned) for fault in faults):
+    if done := sum(not (fault.evidence.refused or fault.unplanned) for fault in run.faults):
         shown += [
             (f"{done}", "fault" if done == 1 else "faults"),
-            (f"{sum(fault.evidence.took_effect for fault in faults)}", "took effect"),
+            (f"{sum(fault.evidence.took_effect for fault in run.faults)}", "took effect"),
         ]
     if run.unit:
         shown.append((f"{run.end_ns // COUNTED_NS:,}", f"{run.unit}s"))
@@ -115,6 +114,7 @@ def _files(run: RunFiles) -> str:
     records = [
         directory.history_file,
         directory.faults_file,
+        directory.sharp_phases_file,
         directory.leaders_file,
         directory.members_file,
         directory.results_file,
@@ -180,9 +180,12 @@ def _card(run: RunFiles, number: int, record: Record) -> str:
         ("called", when),
         ("key", record.get("key")),
     ]
-    if run.faults:
+    if run.disturbances:
         rows.append(
-            ("faults then", ", ".join(active(to_builtins(run.faults), record["call_ns"], stop)) or "none")
+            (
+                "faults then",
+                ", ".join(active(to_builtins(run.disturbances), record["call_ns"], stop)) or "none",
+            )
         )
     return (
         f'<div class="cardlet"><p class="what"><span class="number">{number}</span>'
@@ -224,7 +227,7 @@ def _operations(named: list[Record]) -> Iterator[_Event]:
 
 
 def _faults(run: RunFiles) -> Iterator[_Event]:
-    for fault in run.faults:
+    for fault in run.disturbances:
         if fault.evidence.refused:
             continue
         yield _Event(fault.since_ns, 0, "fault", "fault", f"{text(fault.words)}: begins")

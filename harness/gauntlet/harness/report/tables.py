@@ -187,11 +187,11 @@ def _errors(run: RunFiles) -> str:
 
 
 def _faults(run: RunFiles) -> str:
-    if not run.faults:
+    if not (faults := run.disturbances):
         return "" if run.source else '<section id="faults"><h2>Faults</h2><p class="lead">None.</p></section>'
     recovery = recovery_seconds(run.faults)
-    items = "".join(_fault(run, fault, recovery.get(fault.id)) for fault in run.faults[:MOST_FAULTS])
-    rest = len(run.faults) - MOST_FAULTS
+    items = "".join(_fault(run, fault, recovery.get(fault.id)) for fault in faults[:MOST_FAULTS])
+    rest = len(faults) - MOST_FAULTS
     more = f'<p class="note">And {rest:,} more, in faults.jsonl.</p>' if rest > 0 else ""
     return f'<section id="faults"><h2>Faults</h2><ol class="faults">{items}</ol>{more}</section>'
 

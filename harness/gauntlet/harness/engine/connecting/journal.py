@@ -5,13 +5,14 @@ from __future__ import annotations
 import asyncio
 import errno
 import shutil
-from typing import Final
+from typing import Any, Final
 
 from gauntlet.harness.engine.load.own_delay import OwnDelay
 from gauntlet.harness.engine.long_runs.epoch_files import Epochs, Notes
 from gauntlet.harness.engine.observer import Observer, View
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import RunClock
+from gauntlet.harness.records.lines import encode
 from gauntlet.harness.records.schema import Border, Clients, Incident, Machine, Members
 from gauntlet.harness.targets.errors import NotServing, TargetError
 from gauntlet.harness.targets.roster import death_in
@@ -93,6 +94,11 @@ class Journal:
         if isinstance(error, NotServing):
             self.members.broke_off_unserved, self.members.unserved_member = True, error.member
         self.observer.say(f"the schedule of faults broke off: {error}")
+
+    def note_sharp_phase(self, record: dict[str, Any]) -> None:
+        """Records a sharp phase in the epoch in which it has ended."""
+        with self.epochs.current.directory.sharp_phases_file.open("a", encoding="utf-8") as file:
+            file.write(encode(record) + "\n")
 
     def note_no_recovery(self, error: TargetError) -> None:
         """Records that the healed cluster does not serve, unless a member's death is the reason."""

@@ -64,7 +64,12 @@ class Epoch:
         """calls, faults: those that are under way."""
         self.history.flush()
         directory = self.directory
-        unwritten = {directory.history_file: calls, directory.faults_file: faults, directory.leaders_file: ()}
+        unwritten = {
+            directory.history_file: calls,
+            directory.faults_file: faults,
+            directory.leaders_file: (),
+            directory.sharp_phases_file: (),
+        }
         directory.write_checkpoint(members.to_json(), unwritten)
 
     def close(self) -> None:
@@ -148,8 +153,9 @@ class Epochs:
         """Makes a run that began as a whole its own first epoch."""
         if not (epoch := self.current).number:
             root, epoch.directory, epoch.number = self.root, self._new_directory(False), 1
-            for path in (root.history_file, root.faults_file, root.leaders_file):
-                path.rename(epoch.directory.path / path.name)
+            for path in (root.history_file, root.faults_file, root.leaders_file, root.sharp_phases_file):
+                if path.exists():
+                    path.rename(epoch.directory.path / path.name)
             root.checkpoint_file.unlink(missing_ok=True)
 
     def end(self, members: Members, load_seconds: float) -> None:

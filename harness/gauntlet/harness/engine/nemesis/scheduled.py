@@ -25,6 +25,7 @@ class Scheduled(Nemesis):
             schedule.before_last_heal, schedule.ends_with_a_fault = self._end_load_early, True
         if live.load.has_probes:
             schedule._gauntlet_sharp_load = live.load
+            schedule._gauntlet_write_sharp_phase = live.journal.note_sharp_phase
         schedule.punctual = is_punctual(plan)
         schedule.owed = owed_faults(plan, faults)
         if application and application.recovery:
