@@ -388,11 +388,12 @@ class _AfterTheTest:
         crash = attempt.look_for_crash() if attempt else ""
         results = attempt.results if attempt else []
         missed = [clause for result in results for clause in result.record.never_injected]
-        if entries or unused or missed or crash or expected_verdicts(item):
+        gaps = [result.record.unjudged_gap for result in results if result.record.unjudged_gap]
+        if entries or unused or missed or gaps or crash or expected_verdicts(item):
             from gauntlet.harness.plugin import strictness
 
             _note_ignored(item, unused)
-            strictness.after_call(item, entries, crash, [*unused, *missed])
+            strictness.after_call(item, entries, crash, [*unused, *missed], gaps)
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_runtest_makereport(

@@ -28,6 +28,7 @@ from porcupine.search import Verdict
 NAME: Final = "application"
 RECOVERED: Final = "recovered"
 NOT_JUDGED: Final = "not_judged"  # in the details of a scenario: a clause for each such lock
+UNJUDGED_GAP: Final = "unjudged_gap"  # likewise: a clause on the first gap between clients without names
 HOLDERS: Final = "holders"  # in the details of an epoch: `Run.holders` of the next
 
 
@@ -47,7 +48,14 @@ def check_application(run: Run, tally: Tally) -> CheckResult:
             idle[NOT_JUDGED] = [_not_judged(guard) for guard in guards]
         return tally.result(NAME, "", idle, nothing="no application was recorded: there is nothing to check")
     traffic = Traffic(run)
-    findings = [*_lapses(run, tally), *staleness.stale_views(traffic, tally)]
+    findings = list(_lapses(run, tally))
+    unjudged_gaps = []
+    for gap in staleness.stale_views(traffic, tally):
+        if not isinstance(gap.evidence, staleness.UnnamedClients):
+            findings.append(gap)
+        elif not tally.excuses(gap):
+            tally.remark(gap)
+            unjudged_gaps.append(gap)
     for note in (*lost_updates(traffic), *repeated_writes(traffic)):
         tally.remark(note)
     named = Locks(traffic, guards)
@@ -64,6 +72,11 @@ def check_application(run: Run, tally: Tally) -> CheckResult:
         result.details[NOT_JUDGED] = [_not_judged(guard) for guard in unjudged]
     elif run.scenario and not result.exercised:
         result.details[NOT_JUDGED] = [f"on one side of the restore, {result.summary}"]
+    if unjudged_gaps:
+        result.details[UNJUDGED_GAP] = (
+            f"a watch gap was not judged: {unjudged_gaps[0].brief}, which is a bug if both are the same"
+            " client; name each client with endpoints_of(NAME)"
+        )
     if run.end_ns < UNLIMITED:
         result.details[HOLDERS] = [
             each for lock in named.values() for each in lock.handed_on(run.end_revision)

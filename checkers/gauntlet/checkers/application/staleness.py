@@ -19,6 +19,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
 from itertools import accumulate
 from typing import Final, NamedTuple
@@ -46,6 +47,9 @@ FIX: Final = (
     " the keys again and watch from the revision after the list's."
 )
 _FIX_AFTER_LIST: Final = "Usual fix: watch from the revision after the one in the list's header."
+_MAY_BE_SEVERAL: Final = (
+    "These may be different clients of the test: name each with endpoints_of() to have it judged."
+)
 _WHY_LATE: Final = {
     Code.SILENT_CONNECTION_KEPT: "Its connection had gone silent, as when a host dies, and it did not notice."
     " Usual fix: turn on keep-alive pings (clientv3: DialKeepAliveTime), or give the watch a timeout.",
@@ -53,6 +57,10 @@ _WHY_LATE: Final = {
     " (clientv3: WithRequireLeader), and watch on another member when that fails.",
     Code.CHANGE_LEARNED_LATE: "If that is too long, use all endpoints, and shorten pings and back-offs.",
 }
+
+
+class UnnamedClients:
+    """The evidence of a gap that is a violation only if a test's clients without names are one client."""
 
 
 class _Delay(NamedTuple):
@@ -272,6 +280,8 @@ class _View:
                 if excuse not in noted:
                     tally.remark(self._finding(old, new, never or skipped, excuse))
                 noted.add(excuse)
+            elif self.traffic.is_unnamed(self.knowledge.process):
+                yield replace(self._finding(old, new, never, _MAY_BE_SEVERAL), evidence=UnnamedClients())
             elif self.traffic.known.tells(never[0].revision):
                 yield self._finding(old, new, never)
             else:
@@ -289,10 +299,6 @@ class _View:
 
     def _excuse(self, old: Watch | None, new: Watch, never: Sequence[Change]) -> str:
         """Returns why the application may be correct anyway, or nothing."""
-        if self.traffic.is_unnamed(self.knowledge.process):
-            return (
-                "These may be different clients of the test: name each with endpoints_of() to have it judged."
-            )
         if self._skips_by_choice:
             return "It skips changes of these keys without any fault too."
         if old and not old.is_broken:

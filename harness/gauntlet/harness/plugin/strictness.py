@@ -7,10 +7,11 @@
 | an undeclared crash of a member                   | it fails            | `SilentPassWarning`    |
 | an unused value of its own mark                   | it fails            | `SilentPassWarning`    |
 | a requested fault that was never injected         | it fails            | `SilentPassWarning`    |
+| an undeclared watch gap of clients without names  | it fails            | `SilentPassWarning`    |
 | another verdict than it has declared              | it fails            | it fails               |
 
-The mark gauntlet_expect declares verdicts, and a crash counts as invalid. Tests that were written for earlier
-releases have to keep passing, so no filter turns a `SilentPassWarning` into an error.
+The mark gauntlet_expect declares verdicts. A crash counts as invalid, and so does such a gap. Tests that were
+written for earlier releases have to keep passing, so no filter turns a `SilentPassWarning` into an error.
 """
 
 from __future__ import annotations
@@ -25,8 +26,13 @@ from gauntlet.harness.settings.pytest_layers import fails_unseen, is_strict
 from gauntlet.harness.settings.pytest_options import expected_verdicts
 
 
-def after_call(item: pytest.Item, entries: Sequence[Entry], crash: str, unused: Sequence[str]) -> None:
-    """Raises if the test has to fail. `entries` are its verdicts that are not valid."""
+def after_call(
+    item: pytest.Item, entries: Sequence[Entry], crash: str, unused: Sequence[str], gaps: Sequence[str]
+) -> None:
+    """Raises if the test has to fail.
+
+    `entries` are its verdicts that are not valid. `gaps` has a clause for each run with an unjudged gap.
+    """
     expected, is_strict_project = expected_verdicts(item), is_strict(item.config)
     is_exact = is_strict_project or bool(expected)
     if is_exact and (undeclared := _undeclared(item, entries)):
@@ -35,11 +41,13 @@ def after_call(item: pytest.Item, entries: Sequence[Entry], crash: str, unused: 
         if is_exact:
             raise RunFailed(crash)
         _warn(item, crash)
-    if expected and "valid" not in expected and not (entries or crash):
+    has_declared_gap = bool(gaps) and "invalid" in expected
+    if expected and "valid" not in expected and not (entries or crash or has_declared_gap):
         pytest.fail(f"the test expects {' or '.join(expected)}, and got no such verdict", pytrace=False)
-    if unused and is_strict_project:
-        pytest.fail("\n".join(unused), pytrace=False)
-    for sentence in unused:
+    problems = [*unused] if has_declared_gap else [*unused, *gaps]
+    if problems and is_strict_project:
+        pytest.fail("\n".join(problems), pytrace=False)
+    for sentence in problems:
         _warn(item, sentence)
 
 
