@@ -46,6 +46,15 @@ def test_wrong_marks_fail_the_collection(run, marks, why):
     assert why in result.stderr.str()
 
 
+def test_shards_hold_each_test_once_and_are_equally_large(run):
+    source = "@pytest.mark.parametrize('n', range(8))\ndef test_it(n): pass"
+    listed = [run(source, "--shard", f"{number}/3", "--collect-only", "-q").outlines for number in (1, 2, 3)]
+    shards = [[line.partition("::")[2] for line in lines if "::" in line] for lines in listed]
+    assert sorted(map(len, shards)) == [2, 3, 3]
+    assert sorted(name for shard in shards for name in shard) == [f"test_it[{n}]" for n in range(8)]
+    assert "4/3 is not like 2/5" in run(source, "--shard", "4/3").stderr.str()
+
+
 def test_only_a_smoke_test_starts_a_process_in_the_first_tier(run):
     result = run("def test_a(): os.system('true')\n@pytest.mark.smoke\ndef test_b(): test_a()", "--tier=unit")
     result.assert_outcomes(passed=1, failed=1)

@@ -37,17 +37,21 @@ jobs:
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
-        part: [mutants, simulation, harness, node, checkers, alone, clients, packages]
+        shard: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25]
+        include:
+          - shard: 1 # the next releases of etcd and Toxiproxy
+            go: stable
     steps:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/set-up
         with:
           tier: nightly
-      - name: One part of the nightly tier
-        run: .ci/run nightly ${{ matrix.part }}
+          go: ${{ matrix.go }}
+      - name: One shard of the nightly tier
+        run: .ci/run nightly ${{ matrix.shard }}
         env:
           GAUNTLET_JOBS: 4

@@ -72,7 +72,8 @@ INSTEAD: dict[str, tuple[str, str]] = {
     "tox": ("", "CI runs it before this test"),
     "tox -e integration": ("", "it has this test"),
     "tox -e nightly": ("", "more than an hour"),
-    "tox -e nightly -- node clients": ("", "parts of the same"),
+    "tox -e nightly -- 3 7-9": ("python scripts/nightly.py --list 3 7-9", "shards of the same"),
+    "python scripts/compare_digests.py main": ("python scripts/compare_digests.py --help", "it has tests"),
     "tox -e docs": ("", "CI runs it"),
     "pip install /path/to/gauntlet pytest": ("pip install --quiet $PWD pytest", "the path is any clone"),
     **{

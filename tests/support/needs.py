@@ -19,13 +19,14 @@ from gauntlet.harness.tools.cache import cached, versions
 from gauntlet.harness.tools.find import etcd_version, find_toxiproxy
 
 RELEASE = "3.7"  # what the reference node follows
+MEASURE = "3.7.4"  # what the model is compared with, even where a later release is installed
 
 
 @cache
 def find_etcd() -> Path | None:
     if named := os.environ.get("GAUNTLET_TEST_ETCD"):
         return Path(named)  # whoever names one means that one, whatever its release
-    return _in_cache("etcd", RELEASE) or _etcd_on_path(RELEASE)
+    return cached("etcd", MEASURE, "etcd") or _in_cache("etcd", RELEASE) or _etcd_on_path(RELEASE)
 
 
 def _in_cache(tool: str, release: str = "3") -> Path | None:
@@ -59,7 +60,7 @@ PROGRAMS: dict[str, tuple[Callable[[], object], str]] = {
     "etcd 3.4": (partial(_etcd_on_path, "3.4"), "apt-get install etcd-server etcd-client, on Debian 12"),
     "any etcd": (lambda: find_etcd() or _on_path("etcd"), "gauntlet tools install etcd@3.7.4"),
     "etcd with failpoints": (
-        partial(_in_cache, WITH_FAILPOINTS),
+        lambda: cached(WITH_FAILPOINTS, MEASURE, "etcd") or _in_cache(WITH_FAILPOINTS),
         f"gauntlet tools install {WITH_FAILPOINTS}@3.7.4",
     ),
     "toxiproxy": (lambda: (found := find_toxiproxy()) and found.path, "gauntlet tools install toxiproxy"),

@@ -5,17 +5,20 @@
     nightly       whatever takes long, or needs programs that CI does not install
 
 The closest mark counts: a parameter's, the function's, then the module's. Two tiers in one place fail the
-collection. `--tier NAME` selects tests. With GAUNTLET_NO_SKIPS=1 a skip fails, unless it is allowed.
+collection. `--tier NAME` selects tests, and `--shard 2/5` the second fifth of those. With GAUNTLET_NO_SKIPS=1
+a skip fails, unless it is allowed.
 
 PYTEST_DONT_REWRITE: `support` imports this module before pytest does.
 """
 
 from __future__ import annotations
 
+import argparse
 import os
 import re
 import sys
-from collections import Counter
+import zlib
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -69,6 +72,31 @@ def _audit(event: str, arguments: tuple) -> None:
 def pytest_addoption(parser):
     choices = sorted(set(TIERS.values()))
     parser.addoption("--tier", action="append", choices=choices, help="run only this tier; repeatable")
+    parser.addoption("--shard", type=_shard, metavar="K/N", help="run only the Kth of N equal shares")
+
+
+def _shard(text):
+    found = re.fullmatch(r"(\d+)/(\d+)", text)
+    if not (found and 1 <= int(found[1]) <= int(found[2])):
+        raise argparse.ArgumentTypeError(f"{text} is not like 2/5")
+    return int(found[1]), int(found[2])
+
+
+def _dealt_to(number, shards, items):
+    """Returns the tests of one shard, in their order.
+
+    Each file is dealt out like a deck of cards, so the shards take about equally long although nobody has
+    timed the tests. A new test moves none of another file to another shard.
+    """
+    by_file = defaultdict(list)
+    for item in items:
+        by_file[item.nodeid.partition("::")[0]].append(item)
+    chosen = set()
+    for file, tests in by_file.items():
+        tests.sort(key=lambda item: zlib.crc32(item.name.encode()))  # or slow parameters could share a shard
+        first = zlib.crc32(file.encode())
+        chosen.update(item for place, item in enumerate(tests, first) if place % shards == number - 1)
+    return [item for item in items if item in chosen]
 
 
 def pytest_configure(config):
@@ -104,9 +132,14 @@ def pytest_collection_modifyitems(config, items):
         item.stash[_TIER] = _tier_of(item)
         for name in {*_needs(item)} - PROGRAMS.keys():
             raise pytest.UsageError(f"{item.nodeid} needs {name}, which tests/support/needs.py does not list")
+    selected = list(items)
     if wanted := config.getoption("tier"):
-        config.hook.pytest_deselected(items=[item for item in items if item.stash[_TIER] not in wanted])
-        items[:] = (item for item in items if item.stash[_TIER] in wanted)
+        selected = [item for item in selected if item.stash[_TIER] in wanted]
+    if shard := config.getoption("shard"):
+        selected = _dealt_to(*shard, selected)
+    kept = set(selected)
+    config.hook.pytest_deselected(items=[item for item in items if item not in kept])
+    items[:] = selected
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -4,6 +4,9 @@ inputs:
   tier:
     description: Each tier has a cache of its own, because the nightly tier builds more programs.
     required: true
+  go:
+    description: Another version of Go than the usual one, such as stable.
+    required: false
 runs:
   using: composite
   steps:
@@ -13,7 +16,7 @@ runs:
     - uses: actions/setup-go@v6
       id: go
       with:
-        go-version: "1.26"
+        go-version: ${{ inputs.go || '1.26' }}
         cache: false # its key is one go.sum, and etcd and Toxiproxy are not in any of ours
     - uses: actions/cache@v5
       with:
