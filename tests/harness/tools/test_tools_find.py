@@ -86,6 +86,14 @@ def test_only_a_dependency_that_needs_it_gets_a_build_tag(
     assert ("-tags=http2legacy" in (bare / "calls").read_text()) == is_tagged
 
 
+@pytest.mark.integration
+def test_a_pre_release_counts_as_the_version_that_it_reports(bare: Path, script: Script) -> None:
+    script(cache.cache_folder() / "etcd" / "3.8.0-alpha.0" / "etcd", said("3.7.0-beta.0"))
+    etcd = Etcd("3.8.0-alpha.0")
+    etcd.find(print)
+    assert (etcd.name, etcd.version) == ("3.8.0-alpha.0", "3.7.0-beta.0")
+
+
 def test_the_cache_lists_its_versions_in_the_order_of_their_release(bare: Path) -> None:
     ordered = ["checkout", "3.7.9", "3.7.10", "3.8.0-alpha.0", "3.8.0-rc.1", "3.8.0", "3.10.0"]
     for version in ordered:

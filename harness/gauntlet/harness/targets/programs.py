@@ -27,7 +27,7 @@ from gauntlet.harness.settings.spec import FORMERLY_NEWEST, Kind, TargetSpec, Ve
 from gauntlet.harness.targets.base import TargetError, TargetOptions, TargetSpecError
 from gauntlet.harness.tools.build import WITH_FAILPOINTS, check_version, install_with_failpoints
 from gauntlet.harness.tools.cache import ToolError, cached
-from gauntlet.harness.tools.find import find_etcd, is_etcd, known_programs, on_this_architecture
+from gauntlet.harness.tools.find import etcd_version, find_etcd, is_etcd, known_programs, on_this_architecture
 from gauntlet.harness.tools.python import python_command
 
 if TYPE_CHECKING:
@@ -174,6 +174,8 @@ class Etcd(Program):
     def find(self, say: Callable[[str], None]) -> None:
         found = find_etcd(self.name, say)
         self.executable, self.version = [str(found.path)], found.version
+        if "-" in found.version:  # The tag v3.8.0-alpha.0 reports 3.7.0-beta.0, and has that version's bugs.
+            self.version = etcd_version(found.path) or found.version
         self.is_etcd = Version.find(self.name) is not None or is_etcd(found.path)
         tool = "etcdutl"
         if self.release == (3, 4):
