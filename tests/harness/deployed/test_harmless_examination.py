@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 from gauntlet.api.errors import PERMISSION_DENIED, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness import cli
 from gauntlet.harness.analysis import examination
 from gauntlet.harness.cli.commands import examine as command
 from gauntlet.harness.client import EtcdClient
@@ -19,6 +20,7 @@ from gauntlet.harness.targets.examination.state import DENIED
 from gauntlet.harness.targets.session import Session
 from gauntlet.harness.transport import http
 from support import free_port
+from support.needs import need
 from support.released_etcd import Member, built
 
 # Before you add a request here, read how each release from 3.4 on handles it: whether it enters the Raft log,
@@ -144,6 +146,22 @@ def test_etcd_3_5_4_starts_again_after_an_examination(tmp_path):
         assert index(member) == before
     with Member(etcd, peer, tmp_path / "data", []) as member:
         assert member.call("KV/Range", pb.RangeRequest(key=b"a"), pb.RangeResponse).count == 1
+
+
+@pytest.mark.integration
+def test_conformance_takes_from_the_examination_whether_authentication_is_on(tmp_path, monkeypatch):
+    sent, call = set(), EtcdClient.call
+
+    async def recorded(client, path, request, **options):
+        sent.add(path.rpartition("/")[2])
+        return await call(client, path, request, **options)
+
+    monkeypatch.setattr(EtcdClient, "call", recorded)
+    with Member([str(need("etcd 3.4"))], f"http://127.0.0.1:{free_port()}", tmp_path / "data", []) as member:
+        case = "lock.a_contender_that_gives_up_leaves_no_key"
+        assert cli.call(["conformance", f"--target=endpoints:{member.endpoint}", f"--case={case}"]) == 0
+    assert "Status" in sent
+    assert "AuthStatus" not in sent
 
 
 def printed_for(version, monkeypatch):

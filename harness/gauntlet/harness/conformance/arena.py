@@ -40,7 +40,7 @@ from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.spec import Kind, TargetSpec, Version
 from gauntlet.harness.settings.terms import Terms, new_run_prefix, probe_key
 from gauntlet.harness.targets import Target
-from gauntlet.harness.targets.base import MemberDied, TargetError, TargetSpecError
+from gauntlet.harness.targets.base import MemberDied, TargetError, TargetSpecError, examination_of
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.identity import identified_versions
 from gauntlet.harness.tools.machine import require_posix
@@ -105,6 +105,13 @@ class Arena:
     @property
     def ours(self) -> bool:
         return self._features.managed
+
+    @property
+    def has_auth(self) -> bool:
+        """Whether an external cluster has authentication on. Only the examination may ask it, because
+        `AuthStatus` harms some releases."""
+        comparisons = (examination_of(target).comparison for target in self._clusters.values())
+        return self._token is not None or any(found and found.has_auth for found in comparisons)
 
     async def place(self, needs: Needs) -> Place:
         """A cluster as needed, started if need be. NotPossible; TargetError when it does not start."""

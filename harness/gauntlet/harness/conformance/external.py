@@ -11,10 +11,9 @@ import json
 import ssl
 from contextlib import suppress
 from fnmatch import fnmatchcase
-from typing import Any, Final
+from typing import Final
 
 from gauntlet.api.errors import PERMISSION_DENIED, RpcError
-from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.conformance.case import Case
 from gauntlet.harness.conformance.talk import Place, Talk
@@ -85,9 +84,9 @@ def needs_quiet(case: Case) -> bool:
     return _among(case, _QUIET)
 
 
-async def obstacle(case: Case, client: EtcdClient) -> str:
+async def obstacle(case: Case, client: EtcdClient, has_auth: bool) -> str:
     """Why this cluster, or this user, cannot pass the case; empty if it may."""
-    if _among(case, _NO_AUTH) and await _has_auth(client):
+    if _among(case, _NO_AUTH) and has_auth:
         return "needs authentication off"
     try:
         if _among(case, _ONE_MEMBER) and len((await client.member_list()).members) > 1:
@@ -161,14 +160,6 @@ def _gateway_obstacle(response: HttpAnswer) -> str:
 
 def _shown(response: HttpAnswer) -> str:
     return f"{response.status} {' '.join(response.text.split())[:200]}".strip()
-
-
-async def _has_auth(client: EtcdClient) -> bool:
-    try:
-        status: Any = await client.call("/etcdserverpb.Auth/AuthStatus", pb.AuthStatusRequest())
-    except RpcError as error:  # 3.4 has no such call
-        return error == PERMISSION_DENIED or client.token is not None
-    return bool(status.enabled)
 
 
 def _among(case: Case, patterns: tuple[str, ...]) -> bool:

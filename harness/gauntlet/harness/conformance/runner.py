@@ -184,7 +184,7 @@ async def _run_once(case: Case, arena: Arena, nonce: str, compared: bool, last: 
             raise NotPossible(why)
         if not arena.ours:
             async with place.client() as client:
-                if why := await obstacle(case, client):
+                if why := await obstacle(case, client, arena.has_auth):
                     raise NotPossible(why)
     except NotPossible as error:
         return Result(case, Status.NOT_POSSIBLE, str(error))
