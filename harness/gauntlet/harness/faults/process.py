@@ -16,7 +16,7 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator, NotYet, hastily, is_hasty
 from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused, as_meant, came_into_force
-from gauntlet.harness.settings.spec import Version
+from gauntlet.harness.settings.spec import Version, release_order
 from gauntlet.harness.targets.base import PROCESS, PROGRAMS, Member, TargetError
 from gauntlet.harness.targets.deadlines import RESTART_SECONDS, deadlines_of
 from gauntlet.harness.targets.programs import FOLLOWS, REFERENCE
@@ -321,4 +321,4 @@ def _version(program: str) -> tuple[int, ...]:
     """Empty for what is named by a path. Our node comes after all of etcd's versions of its release."""
     if program == REFERENCE:
         return (*FOLLOWS, sys.maxsize)
-    return Version.find(program) or ()
+    return release_order(program) if Version.find(program) else ()

@@ -1,0 +1,17 @@
+"""The order in which `upgrade` takes a target's programs."""
+
+from gauntlet.harness.faults.process import _version
+
+
+def test_a_pre_release_comes_before_its_release_and_the_node_after_it():
+    programs = [
+        "./etcd",
+        "3.6.17",
+        "3.7.0-beta.0",
+        "3.7.0-rc.0",
+        "3.7.0",
+        "3.7.4",
+        "reference",
+        "3.8.0-alpha.0",
+    ]
+    assert sorted(programs[::-1], key=_version) == programs
