@@ -28,6 +28,7 @@ from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.symptoms import DAMAGE, GRAVE, Symptom
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS, SPOILING, KnownBug
 from gauntlet.harness.runner.unseen import Watched, note_access, note_seen
+from gauntlet.harness.targets.programs import releases_used
 from porcupine.search import Verdict
 
 FREQUENT = 3  # runs of a finding, after which it is known what comes with it
@@ -61,7 +62,7 @@ class Finding:
     def fixed_in(self) -> str:
         """The release that fixes its bug; empty if there is none, or the target names no release."""
         plan = self.first.plan
-        releases = (*plan.spec.releases, plan.bugs_of)
+        releases = (*releases_used(plan.spec), plan.bugs_of)
         return next(filter(None, map(self.bug.fixed_in, releases)), "") if self.bug else ""
 
     @property

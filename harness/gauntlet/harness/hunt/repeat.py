@@ -27,7 +27,7 @@ from gauntlet.harness.hunt.shrink import shrink
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.targets.programs import flags_in, respelled
+from gauntlet.harness.targets.programs import flags_in, releases_used, respelled
 from gauntlet.harness.tools.cache import ToolError, ask
 
 MISS: Final = 0.01
@@ -180,5 +180,5 @@ def _carried(plan: Plan, etcd: str, say: Callable[[str], None]) -> Plan:
             flag = f"--feature-gates={','.join(gates)}" if gates else ""
         if spelled := respelled(flag, flags_in(help)):
             flags.append(f"{member}:{spelled}" if member else spelled)
-    bugs_of = plan.bugs_of or next(iter(plan.spec.releases), "")
+    bugs_of = plan.bugs_of or next(iter(releases_used(plan.spec)), "")
     return replace(plan, target=target, flags=tuple(flags), bugs_of=bugs_of)

@@ -30,6 +30,7 @@ from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.report import write_report as write_page
 from gauntlet.harness.report.markdown import as_block, as_code, as_text
 from gauntlet.harness.run import RunResult
+from gauntlet.harness.targets.programs import releases_used
 from msgspec import to_builtins
 from porcupine.history import Operation
 
@@ -66,7 +67,7 @@ def _circumstances(run: RunDirectory, finding: Finding, diagnosis: Diagnosis) ->
     if run.is_long or plan.application or not (finding.example.faults or plan.episodes):
         return []
     lines = list(read_lines(run.history_file))
-    version = plan.spec.releases[0] if len(plan.spec.releases) == 1 else ""
+    version = releases_used(plan.spec)[0] if len(plan.spec.releases) == 1 else ""
     return [*circumstances(run, diagnosis, lines, version)]
 
 
@@ -175,7 +176,7 @@ def markdown(
         yield f"This run showed it {_rate(finding)}:"
     yield ""
     if not plan.spec.features.virtual_time:
-        yield from (f"    gauntlet tools install etcd@{version}" for version in plan.spec.releases)
+        yield from (f"    gauntlet tools install etcd@{version}" for version in releases_used(plan.spec))
     # A known bug makes a run invalid only where all of them count.
     command = replace(plan, strict=plan.strict or finding.symptom.known).command()
     yield from (f"    {line}" for line in command.splitlines())

@@ -241,6 +241,11 @@ def installed_instead(word: str, spec: TargetSpec) -> str:
     return FORMERLY_NEWEST[word] if FORMERLY_NEWEST[word] in installed and word not in installed else word
 
 
+def releases_used(spec: TargetSpec) -> list[str]:
+    """Returns the releases of etcd that this machine runs for the target."""
+    return [installed_instead(release, spec) for release in spec.releases]
+
+
 def program(word: str, mutant: str = "") -> Program:
     if word == REFERENCE:
         return Reference(mutant)
