@@ -153,3 +153,52 @@ def test_lines_of_a_patch_that_no_run_reached(tmp_path):
     assert uncounted in patch.report(elsewhere)
     with pytest.raises(ToolError, match="--since nowhere"):
         Patch.since(tmp_path, "nowhere")
+
+
+@pytest.fixture
+def checkout(tmp_path):
+    """A checkout of etcd, beside a folder with a copy of its Raft library."""
+    for folder in ("etcd/server", "etcd/api", "raft"):
+        (tmp_path / folder).mkdir(parents=True)
+        (tmp_path / folder / "go.mod").write_text("module m\n")
+        (tmp_path / folder / "code.go").write_text("package m\n")
+    return tmp_path / "etcd"
+
+
+@pytest.mark.parametrize(
+    ("directive", "is_used"),
+    [
+        ("replace go.etcd.io/raft/v3 => ../../raft", True),
+        ('replace (\n\ta => ../api\n\tgo.etcd.io/raft/v3 v3.7.0 => "{raft}" // a patch\n)', True),
+        ("// replace go.etcd.io/raft/v3 => ../../raft", False),
+        ("replace go.etcd.io/raft/v3 => example.com/raft/v3 v3.7.1", False),
+    ],
+)
+def test_a_change_in_a_folder_that_replaces_a_module_needs_a_new_build(directive, is_used, checkout):
+    raft = checkout.parent / "raft"
+    (checkout / "server/go.mod").write_text(f"module m\n\n{directive.format(raft=raft)}\n")
+    before = Build(str(checkout))._key()
+    (raft / "code.go").write_text("package patched\n")
+    assert (Build(str(checkout))._key() != before) is is_used
+
+
+@pytest.mark.parametrize(
+    ("work", "of_the_server", "ignored"),
+    [
+        ("use (\n\t.\n\t./api\n\t./server\n)", "", ""),
+        ("use (\n\t./server\n\t../raft\n)", "", "../raft"),
+        ("use ../raft", "replace raft => ../../raft", ""),
+        ("replace raft => example.com/raft v1.0.0", "", "raft => example.com/raft v1.0.0"),
+    ],
+)
+def test_a_go_work_that_would_change_the_build_is_reported(
+    work, of_the_server, ignored, checkout, monkeypatch
+):
+    (checkout / "go.work").write_text(f"go 1.26\n\n{work}\n")
+    (checkout / "server/go.mod").write_text(f"module m\n\n{of_the_server}\n")
+    monkeypatch.setenv("GAUNTLET_CACHE", str(checkout.parent / "cache"))
+    monkeypatch.setattr(Build, "_compile", Mock(side_effect=ToolError("no Go")))
+    said = []
+    with pytest.raises(ToolError, match="no Go"):
+        Build(str(checkout)).binary(said.append)
+    assert [f"does not use {ignored};" in line for line in said] == ([True] if ignored else [])

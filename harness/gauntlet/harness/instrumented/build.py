@@ -63,6 +63,11 @@ class Build:
     def binary(self, say: Say) -> Binary:
         """From the cache, where it is built first if need be. ToolError."""
         key = self._key()
+        if (root := self.checkout) and (ignored := _used_only_by_go_work(root)):
+            say(
+                f"warning: {root / 'go.work'} is ignored, so the build does not use {', '.join(ignored)};"
+                " put a `replace` into server/go.mod instead"
+            )
         path = cache_folder() / TOOL / key / "etcd"
         if not path.exists():
             with one_at_a_time(TOOL, key):
@@ -90,9 +95,10 @@ class Build:
             raise ToolError("real etcd in the simulator needs Linux")
         files = [Path(overlay.__file__), *sorted(overlay.SOURCES.rglob("*.go"))]
         if root := self.checkout:
-            files += sorted(
-                path for name in ("*.go", "go.mod") for path in root.rglob(name) if path.is_file()
-            )
+            for folder in (root, *_folders_outside(root)):
+                files += sorted(
+                    path for name in ("*.go", "go.mod") for path in folder.rglob(name) if path.is_file()
+                )
         elif not has_module(check_version(self.source)):
             raise ToolError(f"etcd {self.source} cannot be instrumented: that needs 3.5 or later")
         kinds = "-simulated" * self.simulated + "-coverage" * self.coverage
@@ -211,6 +217,45 @@ def _replacements(go: Go, server: Path) -> Iterator[str]:
     for each in json.loads(go("mod", "edit", "-json", str(server / "go.mod"))).get("Replace") or ():
         old, new = ("@".join(each[side].values()) for side in ("Old", "New"))
         yield f"-replace={old}={new if 'Version' in each['New'] else (server / new).resolve()}"
+
+
+def _directives(file: Path, verb: str) -> Iterator[str]:
+    """Yields the arguments of each such directive of a go.mod or go.work, also of those in a block.
+
+    Go could parse the file, but a build that is in the cache needs no Go.
+    """
+    text = re.sub(r"(^|\s)//.*", "", file.read_text(encoding="utf-8", errors="replace"))
+    for block, line in re.findall(rf"^\s*{verb}\b\s*(?:\((.*?)^\s*\)|([^\n]*))", text, re.M | re.S):
+        yield from filter(None, map(str.strip, (block or line).splitlines()))
+
+
+def _folder_in(directive: str, file: Path) -> Path | None:
+    """Returns the folder that a `replace` of this file names; None if it names a module."""
+    target = directive.rpartition("=>")[2].strip().strip('"`')
+    return (file.parent / target).resolve() if target.startswith((".", "/")) else None
+
+
+def _folders_outside(root: Path) -> list[Path]:
+    """Returns the folders outside the checkout that replace modules of its server."""
+    file = root / "server" / "go.mod"
+    folders = filter(None, (_folder_in(directive, file) for directive in _directives(file, "replace")))
+    return [folder for folder in folders if not folder.is_relative_to(root)]
+
+
+def _used_only_by_go_work(root: Path) -> list[str]:
+    """Returns what the checkout's go.work would add to a build. etcd's own go.work adds nothing."""
+    file = root / "go.work"
+    if not file.is_file():
+        return []
+    replaced = _folders_outside(root)
+    ignored = [
+        directive for directive in _directives(file, "replace") if _folder_in(directive, file) not in replaced
+    ]
+    for directive in _directives(file, "use"):
+        folder = (root / directive.strip('"`')).resolve()
+        if not folder.is_relative_to(root) and folder not in replaced:
+            ignored.append(directive)
+    return ignored
 
 
 def _digest(files: Iterable[Path]) -> str:
