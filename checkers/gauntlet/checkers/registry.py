@@ -51,7 +51,7 @@ CHECKERS: dict[str, Checker] = {
         check_application,
     )
 }
-BESIDE: Final = ("cluster", "responses")
+BESIDE: Final = ("cluster", "responses", "watch")
 """These check every run, whatever its workload, and count where they found something to look at."""
 
 

@@ -212,6 +212,8 @@ def _directory(path: Path, format: str, model: str | None, options: Options) -> 
         raise _unfit(path, RUN_DIRECTORY, model)
     run = read_run(directory)
     checks = (model,) if model else planned_checks(directory)
+    if run.watches and not model and "watch" not in checks:  # every run watches the store
+        checks += ("watch",)
     return Saved(
         path,
         RUN_DIRECTORY,
