@@ -35,6 +35,7 @@ from gauntlet.checkers.run import Run
 from gauntlet.checkers.timeline.errors import Due, Errors
 from gauntlet.checkers.timeline.known import Known
 from gauntlet.checkers.timeline.misreported import REPORTED
+from gauntlet.checkers.timeline.shown import revision_of_a_recipe
 from gauntlet.checkers.timeline.store import covered
 from gauntlet.checkers.timeline.writers import Writers, is_indeterminate_write
 from gauntlet.checkers.traits import Trait
@@ -75,6 +76,11 @@ class Audit:
         for operation in responded:
             if not isinstance(operation.response, c.Refused):
                 self._response(operation, operation.call, operation.response)
+        for operation in self.run.history:
+            # etcd serves these with linearizable requests. Only an observer is told of the past.
+            is_observed = isinstance(operation.call, c.Other) and operation.call.rpc == "Election/Observe"
+            if (shown := revision_of_a_recipe(operation)) and not is_observed:
+                self._in_time(operation, shown, wrote=False)
         writers = Writers(self.run, self.known, self.owners)
         self._unclaimed(writers)
         errors = Errors(self.run, self.known, self._expiries(writers))

@@ -6,6 +6,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable
 from itertools import accumulate
 from operator import itemgetter
+from typing import Any
 
 from gauntlet.checkers.etcd import calls as c
 from porcupine.history import Operation
@@ -20,7 +21,7 @@ class Shown:
     def __init__(self, operations: Iterable[Operation], seen: Iterable[Seen] = ()) -> None:
         shown, called = list(seen), []
         for operation in operations:
-            revision = getattr(operation.response, "revision", None)
+            revision = getattr(operation.response, "revision", None) or revision_of_a_recipe(operation)
             if operation.is_ok and revision and operation.return_time_ns is not None:
                 shown.append((operation.return_time_ns, revision, operation))
                 call = c.call_of(operation)
@@ -62,6 +63,16 @@ class Shown:
         it."""
         place = bisect_right(self._calls, moment)
         return self._oldest[place] if place < len(self._oldest) else 1 << 62
+
+
+def revision_of_a_recipe(operation: Operation) -> int | None:
+    """Returns the revision in the response to a call of a lock or an election, and None for any other."""
+    call = operation.call
+    if operation.is_ok and isinstance(call, c.Other) and call.rpc.startswith(("Lock/", "Election/")):
+        response: Any = operation.response
+        revision: int | None = response.get("header", {}).get("revision")
+        return revision
+    return None
 
 
 def _newer(one: Seen, other: Seen) -> Seen:
