@@ -34,6 +34,7 @@ from gauntlet.harness.records.rundir import INTERRUPTED, RUNS, TEST_COMMAND, Run
 from gauntlet.harness.records.schema import Results, members_of
 from gauntlet.harness.report import write_report
 from gauntlet.harness.report.data import Log
+from gauntlet.harness.runner.after_errors import recording_until_an_error
 from gauntlet.harness.runner.soak import Soak
 from gauntlet.harness.runner.unseen import Watched, note_seen
 from gauntlet.harness.settings.instrumentation import delayed_sites
@@ -190,7 +191,8 @@ def default_directory(plan: Plan, parent: Path = RUNS) -> Path:
 async def record(
     plan: Plan, path: Path | None = None, observer: Observer | None = None, stop: Stop | None = None
 ) -> RunDirectory:
-    """Runs the plan on a cluster of its own. The directory's state is complete or interrupted afterwards.
+    """Runs the plan on a cluster of its own. The directory's state is complete or interrupted afterwards, or
+    failed if an exception has ended a run whose history has a violation.
 
     Whatever goes wrong, the cluster is stopped before this returns or raises. Errors about what was asked for
     (PlanError, TargetSpecError, FaultSpecError, RunDirectoryError) come before anything is
@@ -206,7 +208,7 @@ async def record(
     def new_target() -> Target:
         return prepare(prepared.plan, members, observer).target
 
-    with cancelled_by_signal_errors(), recording(prepared, path) as directory:
+    with cancelled_by_signal_errors(), recording_until_an_error(prepared, path) as directory:
         play = Soak(prepared, directory, observer, stop, new_target=new_target if managed else None)
         try:
             play.phase(f"starting {plan.redacted().target}")
@@ -216,6 +218,7 @@ async def record(
             play.view.endpoints = ()
             play.phase("stopping the cluster" if managed else "disconnecting")
             await play.target.stop()
+    if directory.has_begun and directory.read_plan()["state"] != INTERRUPTED:
         if plan.delays_locks:
             directory.update_plan(delayed_at=delayed_sites(directory.members))
         if plan.coverage:

@@ -48,7 +48,8 @@ from gauntlet.harness.plan import (
 )
 from gauntlet.harness.provision.cluster import can_replace
 from gauntlet.harness.records.rundir import TEST_COMMAND, RunDirectory
-from gauntlet.harness.run import RunResult, conclude, default_directory, discard, record, recording, tidy
+from gauntlet.harness.run import RunResult, conclude, default_directory, discard, record, tidy
+from gauntlet.harness.runner.after_errors import recording_until_an_error
 from gauntlet.harness.runner.drivers import Driver, driver_for
 from gauntlet.harness.runner.keywords import RunOptions, ScenarioOptions
 from gauntlet.harness.runner.owner import Owner
@@ -364,7 +365,7 @@ class ClusterUnderTest:
         self._auth_is_on = prepared.plan.auth or any(kind.needs_auth for kind in prepared.workloads)
         self._runs_begun += 1
         path = _directory_for(self.settings.owner, prepared.plan, self.runs)
-        with without_members_down(self.target) as down, recording(prepared, path) as directory:
+        with without_members_down(self.target) as down, recording_until_an_error(prepared, path) as directory:
             prepared = replace(prepared, absent=down)
             await Soak(prepared, directory, observer, stop, self._logs, script=script).run()
         return directory

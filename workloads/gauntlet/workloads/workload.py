@@ -37,6 +37,15 @@ Step = Callable[[Any], Awaitable[object]]
 REST: Final = 0.1  # seconds that a client rests after a call that failed
 NOTHING: Final = 100  # draws in a row that found nothing to do; then the client rests
 ROUND: Final = 120.0  # seconds
+# What code raises when a response lacks a part, or has another shape or value than it can use.
+_OF_WRONG_RESPONSES: Final = (
+    ValueError,
+    LookupError,
+    TypeError,
+    AttributeError,
+    ArithmeticError,
+    AssertionError,
+)
 
 
 class NothingToDo(Exception):
@@ -210,6 +219,7 @@ class Workload:
         self._written = 0
         self._gauntlet_has_begun = False
         self._gauntlet_last_step = ""
+        self._gauntlet_on_error: Callable[[Exception], None] | None = None
         self._gauntlet_step_lock = asyncio.Lock()
         self._elsewhere: Client | None = None
         self._everywhere: list[Client] = []
@@ -346,7 +356,7 @@ class Workload:
         try:
             while await turn():
                 with setting_up():
-                    begun = await _attempt(_if_possible, self.begin)
+                    begun = await _attempt(self, _if_possible, self.begin)
                 if begun:
                     self._gauntlet_has_begun = True
                     around += (
@@ -371,7 +381,7 @@ class Workload:
             self._gauntlet_last_step = method.__name__
             try:
                 async with self._gauntlet_step_lock:
-                    await _attempt(method, self)
+                    await _attempt(self, method, self)
                 return
             except (NothingToDo, Avoided):
                 continue
@@ -380,7 +390,7 @@ class Workload:
     async def _beside(self, method: Callable[[Any, Client], Awaitable[object]]) -> None:
         etcd = self.place.connect(self.etcd.member)
         while True:
-            await _attempt(_if_possible, method, self, etcd)
+            await _attempt(self, _if_possible, method, self, etcd)
             if self.place.pace is not None:
                 await self.place.pace()
 
@@ -407,6 +417,11 @@ def last_step(workload: Workload) -> str:
     return workload._gauntlet_last_step
 
 
+def survive_wrong_responses(workload: Workload, note: Callable[[Exception], None]) -> None:
+    """From now on, a step that fails on a response passes its exception to `note`, and the client goes on."""
+    workload._gauntlet_on_error = note
+
+
 async def take_step(workload: Workload, method: Step | None = None) -> bool:
     """This step or a drawn one, after the one that the client is taking. False if it has nothing to do."""
     if not workload._gauntlet_has_begun:
@@ -416,21 +431,27 @@ async def take_step(workload: Workload, method: Step | None = None) -> bool:
         return True
     try:
         async with workload._gauntlet_step_lock:
-            await _attempt(method, workload)
+            await _attempt(workload, method, workload)
     except (NothingToDo, Avoided):
         return False
     return True
 
 
-async def _attempt(method: Callable[..., Awaitable[object]], *arguments: object) -> bool:
+async def _attempt(workload: Workload, method: Callable[..., Awaitable[object]], *arguments: object) -> bool:
     """False, after a rest, for one that the cluster refused or did not answer. A member that is down refuses
     at once, and its clients would take the turns of those that can get something done."""
     try:
         await method(*arguments)
     except (RpcError, TimeoutError):
-        await asyncio.sleep(REST)
-        return False
-    return True
+        pass
+    except _OF_WRONG_RESPONSES as error:
+        if workload._gauntlet_on_error is None:
+            raise
+        workload._gauntlet_on_error(error)
+    else:
+        return True
+    await asyncio.sleep(REST)
+    return False
 
 
 async def _if_possible(method: Callable[..., Awaitable[object]], *arguments: object) -> None:

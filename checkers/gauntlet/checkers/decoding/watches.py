@@ -154,7 +154,7 @@ class Watches(Stream):
             delivery.events.append(_event(each))
             before = each.get("prev_kv")
             delivery.prev.append(None if before is None else _previous(before))
-            kv = each["kv"]
+            kv = each.get("kv", {})
             if (each.get("type") == "DELETE" and len(kv) > 2) or (before or kv).get("key") != kv.get("key"):
                 delivery.unusual += (each,)
         delivery.whole = not response.get("fragment")
@@ -183,7 +183,7 @@ def _watch(create: Fields) -> Request:
 
 
 def _event(event: Fields) -> Event:
-    kv = event["kv"]
+    kv = event.get("kv", {})
     get = kv.get
     revision, key = get("mod_revision", 0), _text(get("key", ""))
     if event.get("type") == "DELETE":

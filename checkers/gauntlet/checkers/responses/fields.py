@@ -177,7 +177,7 @@ def _events(delivery: Delivery, known: Known) -> Iterator[tuple[Code, str]]:
     if 0 < delivery.revision < delivery.events[-1].mod_revision:
         yield Code.EVENT_AHEAD_OF_HEADER, f"{delivery.events[-1]} under header revision {delivery.revision}"
     for event in delivery.unusual:
-        kv = kv_of(event["kv"])
+        kv = kv_of(event.get("kv", {}))
         before = (kv.mod_revision or 0) - 1
         if "prev_kv" in event and (other := kv_of(event["prev_kv"]).key) != kv.key:
             yield Code.WRONG_PREV_KV, f"an event of {kv.key!r} with a previous value of {other!r}"

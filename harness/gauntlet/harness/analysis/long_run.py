@@ -21,6 +21,7 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import (
     COMPLETE,
     EPOCH_OF,
+    FAILED,
     INTERRUPTED,
     SPOILED_BY,
     RunDirectory,
@@ -89,6 +90,8 @@ def summed_up(directory: RunDirectory, plan: Plan, epochs: Sequence[Checked]) ->
     number, deciding = next((each for each in counting if each[1].verdict is verdict), (0, Results()))
     stored, members = directory.read_plan(), members_of(directory)
     state = COMPLETE if stored.get("state") == COMPLETE else INTERRUPTED
+    if stored.get("state") == FAILED and members.error:
+        state = FAILED
     undecided = deciding.undecided and replace_fields(
         deciding.undecided, reason=f"in epoch {number}, {deciding.undecided.reason}"
     )

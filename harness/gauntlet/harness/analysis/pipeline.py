@@ -40,7 +40,7 @@ from gauntlet.harness.analysis.resolution import resolution_of
 from gauntlet.harness.analysis.timed_logs import read_logs
 from gauntlet.harness.analysis.undecided import why_undecided
 from gauntlet.harness.analysis.unexamined import reservations
-from gauntlet.harness.analysis.verdict import decide
+from gauntlet.harness.analysis.verdict import add_error, decide
 from gauntlet.harness.analysis.went_through import went_through
 from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
@@ -51,6 +51,7 @@ from gauntlet.harness.records import earlier
 from gauntlet.harness.records.formats import RUN_FORMAT, Format
 from gauntlet.harness.records.rundir import (
     EPOCH_OF,
+    FAILED,
     INTERRUPTED,
     SPOILED_BY,
     TEST_COMMAND,
@@ -189,6 +190,8 @@ def judge(
             check = partial(_judge_epoch, epoch, strict, keep_epochs)
             checked_epochs.append(long_run.checked(directory, number, check))
         whole = long_run.summed_up(directory, plan, checked_epochs)
+        errors = (members_of(part).error for part in (*epochs, directory))
+        add_error(whole, next(filter(None, errors), ""))
         directory.write_results(written := RUN_FORMAT.stamped(to_builtins(whole)))
         return written
     tell("reading the history")
@@ -197,7 +200,10 @@ def judge(
     facts = facts_of(directory)
     asked, kernel = planned_checks(directory), choose().name
     checked: dict[str, CheckResult] = {}
-    left_out, interrupted = (stored.get("schedule") or {}).get("refused") or {}, state == INTERRUPTED
+    left_out, interrupted = (
+        (stored.get("schedule") or {}).get("refused") or {},
+        state in (INTERRUPTED, FAILED),
+    )
     logs = cache(lambda: read_logs(directory.path, members_of(directory)))
     cluster = Cluster(
         members_of(directory),
@@ -288,6 +294,7 @@ def judge(
         went_through=happened,
         resolution=resolution,
     )
+    add_error(results, cluster.members.error)
     if APPLICATION in checked:
         results.reservations += checked[APPLICATION].details.get(NOT_JUDGED, [])
     if by_part and by_part.blamed == "store":

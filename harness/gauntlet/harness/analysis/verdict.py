@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, overall
 from gauntlet.harness.analysis.parts import COMMAND_FAILED
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
-from gauntlet.harness.records.schema import Parts, Undecided
+from gauntlet.harness.records.rundir import RunDirectory
+from gauntlet.harness.records.schema import Parts, Results, Undecided
 from porcupine.search import Verdict
+
+ERROR: Final = 3  # the exit code of a command that has failed
 
 
 class Decision(NamedTuple):
@@ -44,6 +47,14 @@ def decide(
         reason = f'the known bug "{bug}" left members with wrong data, so the rest of the run proves nothing'
         return _unknown(reason, "another seed", "--strict, to see its findings")
     return Decision(verdict, EXIT_CODES[verdict])
+
+
+def add_error(results: Results, error: str) -> None:
+    """Notes a run's unexpected exception, if it had one. Only a violation outranks that."""
+    results.error = error
+    if error and results.verdict is not Verdict.INVALID:
+        results.verdict, results.exit_code = Verdict.UNKNOWN, ERROR
+        results.undecided = Undecided(f"{error} (see {RunDirectory.crash_file.name}); no check explains it")
 
 
 def _unknown(reason: str, *advice: str) -> Decision:

@@ -27,7 +27,7 @@ from gauntlet.harness.conformance.stage_jobs import Done, Setup
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import found_programs
-from gauntlet.harness.hunt.findings import Finding
+from gauntlet.harness.hunt.findings import Finding, exception_in
 from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.search import every
 from gauntlet.harness.hunt.simulate import warm_up
@@ -206,6 +206,8 @@ class Stages:
         if new := findings.new():
             directory.write_index(findings, [])
             stage.failure = "\n".join(line for finding in new for line in _described(finding, directory))
+        elif exception := exception_in(findings):
+            raise HarnessError(exception)
         else:
             discard(directory.path)
 

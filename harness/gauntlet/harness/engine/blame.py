@@ -32,6 +32,15 @@ def in_a_line(error: BaseException, directory: Path | None = None) -> str:
     return f"{error}; it said: {printable(said[:300])}{where}"
 
 
+def spares_the_history(error: BaseException) -> bool:
+    """Returns whether what a run has recorded up to this error can be judged.
+
+    It can after a defect in the code of a workload, a fault or Gauntlet. After an expected error, such as a
+    dead Toxiproxy, the members may have suffered something that is not on record.
+    """
+    return not _expected(error) or in_an_extension(error) is not None
+
+
 def _expected(error: BaseException) -> bool:
     if isinstance(error, HarnessError):
         return True

@@ -1,15 +1,16 @@
 """The life of a run on one cluster: connect, run the load under a nemesis, and make the final checks.
 
 A request to stop ends the step that it meets. Clients are cut off, with their operations recorded as what
-they are, and faults are healed.
+they are, and faults are healed. So does an unexpected exception, which is also recorded and raised again.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from contextlib import AsyncExitStack, closing
+from collections.abc import Callable, Iterator
+from contextlib import AsyncExitStack, closing, contextmanager
 
+from gauntlet.harness.engine.blame import spares_the_history
 from gauntlet.harness.engine.connecting.connect import MembersDiffer, connect
 from gauntlet.harness.engine.connecting.journal import Journal
 from gauntlet.harness.engine.connecting.live_run import LiveRun
@@ -22,6 +23,7 @@ from gauntlet.harness.engine.nemesis.scheduled import Scheduled
 from gauntlet.harness.engine.nemesis.scripted import Script, Scripted
 from gauntlet.harness.engine.observer import Stop, Stopped
 from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.engine.recording import disk_is_full
 from gauntlet.harness.records.rundir import COMPLETE, INTERRUPTED
 
 
@@ -43,6 +45,7 @@ async def play(
             async with AsyncExitStack() as stack:
                 stack.callback(journal.close)
                 live = await connect(run, journal, stop, stack)
+                stack.enter_context(_noting_an_error(journal))
                 nemesis = _nemesis_of(live, script)
                 await LoadUnderFaults(live, nemesis, enough).run()
                 if after_load and not epochs.count:
@@ -54,7 +57,26 @@ async def play(
         except (Stopped, asyncio.CancelledError):
             epochs.seal_all(INTERRUPTED)
             raise
+        except Exception as error:
+            if journal.members.error and not disk_is_full(error):
+                epochs.seal_all(INTERRUPTED)
+            raise
         epochs.seal_all(COMPLETE)
+
+
+@contextmanager
+def _noting_an_error(journal: Journal) -> Iterator[None]:
+    """Records an exception that ends the block, if the history up to it can be judged."""
+    try:
+        yield
+    except Stopped:
+        raise
+    except Exception as error:
+        if spares_the_history(error) and not disk_is_full(error):
+            journal.note_error(error)
+        else:
+            journal.members.error = ""  # An earlier one would make the failed run look whole.
+        raise
 
 
 def _nemesis_of(live: LiveRun, script: Script | None) -> Nemesis:

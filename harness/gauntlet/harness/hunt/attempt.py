@@ -12,6 +12,7 @@ import os
 import signal
 import sys
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Self
@@ -19,7 +20,7 @@ from typing import Any, Self
 import msgspec
 from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.engine.blame import in_a_line
+from gauntlet.harness.engine.blame import TRACEBACK, in_a_line
 from gauntlet.harness.engine.observer import Observer, Stop
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Command
@@ -71,6 +72,7 @@ class Outcome:
     stopped_command: bool = False  # a copy still ran when the duration was over
     grave_bugs: tuple[tuple[Symptom, str], ...] = ()  # the symptoms that fit one, each with its reference
     notes: tuple[tuple[str, str], ...] = ()  # on the application: each code, with one text
+    raised: bool = False  # `failed` is an exception in a workload or in Gauntlet, not the machine's mishap
 
     def __str__(self) -> str:
         said = self.failed or "; ".join(self.reasons) or self.verdict.value
@@ -145,6 +147,9 @@ def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome
             return Outcome(plan, symptoms=(Symptom(START, alike(str(error))),), reasons=(f"start: {error}",))
         raise
     result = RunResult(directory, judge(directory, strict=False))
+    has_violation = result.verdict is Verdict.INVALID or (plan.strict and result.record.suppressed)
+    if result.record.error and not has_violation:
+        raise HarnessError(f"{result.record.error}{TRACEBACK}{directory.crash_file})")
     shows = next(evidence(result.record.checks), None) is not None
     epoch = result.record.deciding_epoch
     played = directory.epoch(epoch.number if epoch else 1) if directory.is_long else directory
@@ -206,7 +211,13 @@ def outcome_of(plan: Plan, path: Path) -> Outcome:
     try:
         return attempt(plan, path)
     except Exception as error:
-        return Outcome(plan, failed=in_a_line(error))
+        return Outcome(plan, failed=in_a_line(error), raised=_has_raised(RunDirectory(path)))
+
+
+def _has_raised(run: RunDirectory) -> bool:
+    with suppress(HarnessError):
+        return bool(members_of(run).error)
+    return False
 
 
 def _begun(run: RunDirectory) -> tuple[str, ...]:

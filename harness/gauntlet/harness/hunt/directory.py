@@ -54,6 +54,7 @@ _BESIDE = (
     "stopped_command",
     "grave_bugs",
     "notes",
+    "raised",
 )  # of an outcome; format 1 lacks them
 TABLE: Final = "episodes.json"
 TABLE_SECONDS: Final = 20.0  # between two writes of it

@@ -146,8 +146,8 @@ class Findings(Watched):
 
     @property
     def proves_little(self) -> bool:
-        """Whether most runs were undecided, or failed."""
-        return 2 * (len(self.undecided) + self.failed.total()) > self.runs
+        """Whether most runs were undecided or failed, or any has raised an exception."""
+        return bool(exception_in(self)) or 2 * (len(self.undecided) + self.failed.total()) > self.runs
 
     @property
     def spoilers(self) -> tuple[str, ...]:
@@ -265,6 +265,14 @@ class Findings(Watched):
             if not any(self.found[old].may_explain(each, rest) for old in there)
         ]
         return unexplained[:1] or there
+
+
+def exception_in(findings: Findings) -> str:
+    """Returns a sentence on the first run that had an exception and no violation, or an empty text."""
+    for outcome in findings.first_failed.values():
+        if outcome.raised:
+            return f"{outcome}; repeat with: {outcome.plan.command()}"
+    return ""
 
 
 def counts(findings: Findings) -> str:

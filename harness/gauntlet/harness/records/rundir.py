@@ -21,7 +21,8 @@ join those of the epochs.
 `state` goes from running to one of
     complete        everything that was planned happened
     interrupted     stopped early, the history is whole up to that moment
-    failed          the harness could not go on; `error` says why; nobody judges such a run
+    failed          the harness could not go on; `error` says why. Such a run is judged, as far as it goes,
+                    only if members.json has an `error` too: an exception that left the history whole
 A run that was killed, or met a full disk, keeps its checkpoint, and is read as if interrupted there.
 plan.json, members.json and results.json are replaced in one step, so none of them is ever half there.
 Each has a `format_version`; that of plan.json is the directory's.
@@ -139,6 +140,8 @@ class RunDirectory:
         if state == RUNNING and run._is_held():
             raise RunDirectoryError(f"{path} holds a run that is still going on")
         if run.checkpoint() or (EPOCHS in plan and run.epochs()):
+            return run
+        if state == FAILED and has_history and run.read_members().get("error"):
             return run
         if state == FAILED:
             raise RunDirectoryError(f"{path} holds a run that failed: {plan.get('error', 'no reason given')}")

@@ -123,6 +123,8 @@ def summary(path: Path) -> RunSummary:
 
 
 def _outcome(plan: Mapping[str, Any], results: Results | None) -> tuple[str, str]:
+    if results is not None and results.error and results.verdict != "invalid":
+        return FAILED, results.error
     if results is not None:
         why, reason = results.explanation or {}, results.undecided and results.undecided.reason
         names = list(results.left_out)

@@ -397,6 +397,7 @@ class Members(Struct):
     scenario: ScenarioRecord | None = None
     last_examination: Examination | None = None  # after the load
     own_delay_ms: float | None = None  # for which the load's median response waited for the harness
+    error: str = ""  # the first unexpected exception, as of a workload's step, in a line
 
     @property
     def differed_from_the_start(self) -> bool:
@@ -416,7 +417,7 @@ class Members(Struct):
             "episodes",
         )
         optional += ("recovered", "stopped_after", "not_undone", "absent", "examination")
-        optional += ("scenario", "last_examination")
+        optional += ("scenario", "last_examination", "error")
         return {name: value for name, value in to_builtins(self).items() if value or name not in optional}
 
 
@@ -513,6 +514,7 @@ class Results(Struct):
     requested_faults: list[RequestedFault] = []
     went_through: WentThrough | None = None
     resolution: Resolution | None = None
+    error: str = ""  # as in `Members`
 
     @property
     def setup_notes(self) -> list[str]:
@@ -566,6 +568,8 @@ class Results(Struct):
             )
         if self.absent:
             caveats.append(f"down from the start, and so not examined: {', '.join(self.absent)}")
+        if self.error and self.verdict is Verdict.INVALID:  # else it is the reason for the verdict
+            caveats.append(f"the run also had an exception: {printable(self.error)}")
         if self.unjudged_gap:
             caveats.append(self.unjudged_gap)
         return caveats + self.never_injected + self.reservations + self.not_undone

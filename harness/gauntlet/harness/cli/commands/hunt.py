@@ -83,7 +83,9 @@ def hunt(
     """
 
     from gauntlet.harness.cli.terminal import hunt_result
+    from gauntlet.harness.hunt.findings import exception_in
     from gauntlet.harness.hunt.sitting import hunt_for
+    from porcupine.search import Verdict
 
     if seconds == math.inf:
         raise click.BadParameter("--for must be finite")
@@ -111,6 +113,8 @@ def hunt(
     if search.broken or repairs:
         why = search.broken or "the last run was cut short"
         raise _error(f"{why}; when the cluster is whole, {goes_on}", repairs)
+    if result.verdict is not Verdict.INVALID and (exception := exception_in(findings)):
+        raise HarnessError(exception)
     return result.exit_code
 
 

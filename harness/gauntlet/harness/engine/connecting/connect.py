@@ -76,7 +76,7 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
     outlasting_clients = await stack.enter_async_context(AsyncExitStack())
     clients = ClientPool(plan, target, recorder, guard, run.profile.lacks)
     stack.push_async_callback(clients.close)
-    load, observed = Load(run, facts, clients, guard), Observed()
+    load, observed = Load(run, facts, clients, guard, journal.note_error), Observed()
     recorder.taps.append(observed.note)
     recorder.listener = load.note
     recorder.now_and_then = lambda: _checkpoint(journal, recorder, load, [])

@@ -7,6 +7,7 @@ import errno
 import shutil
 from typing import Any, Final
 
+from gauntlet.harness.engine.blame import TRACEBACK, in_a_line
 from gauntlet.harness.engine.load.own_delay import OwnDelay
 from gauntlet.harness.engine.long_runs.epoch_files import Epochs, Notes
 from gauntlet.harness.engine.observer import Observer, View
@@ -16,6 +17,7 @@ from gauntlet.harness.records.lines import encode
 from gauntlet.harness.records.schema import Border, Clients, Incident, Machine, Members
 from gauntlet.harness.targets.errors import NotServing, TargetError
 from gauntlet.harness.targets.roster import death_in
+from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.tools.machine import machine
 from msgspec.structs import replace
 
@@ -94,6 +96,11 @@ class Journal:
         if isinstance(error, NotServing):
             self.members.broke_off_unserved, self.members.unserved_member = True, error.member
         self.observer.say(f"the schedule of faults broke off: {error}")
+
+    def note_error(self, error: Exception) -> None:
+        """Records the run's first unexpected exception, and saves its traceback."""
+        if not self.members.error:
+            self.members.error = redact(in_a_line(error, self.epochs.root.path).partition(TRACEBACK)[0])
 
     def note_sharp_phase(self, record: dict[str, Any]) -> None:
         """Records a sharp phase in the epoch in which it has ended."""

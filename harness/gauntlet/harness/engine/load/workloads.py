@@ -30,7 +30,15 @@ from gauntlet.workloads.long_lived import LongLived
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.registry import BUILT_IN, MIXED
 from gauntlet.workloads.sizes import Sizes
-from gauntlet.workloads.workload import Place, Settings, Swarm, Workload, declared_needs, has_begun
+from gauntlet.workloads.workload import (
+    Place,
+    Settings,
+    Swarm,
+    Workload,
+    declared_needs,
+    has_begun,
+    survive_wrong_responses,
+)
 
 Turn = Callable[[Callable[[], Awaitable[None]] | None], Awaitable[bool]]
 """Waits until a client may take a step, with its pace if it has one. Returns False if the load is over."""
@@ -42,8 +50,16 @@ class Load:
     Most workloads go on across the borders of epochs. The others have a *generation* of clients in each.
     """
 
-    def __init__(self, run: PreparedRun, facts: Facts, clients: ClientPool, guard: Guard | None) -> None:
-        plan = run.plan
+    def __init__(
+        self,
+        run: PreparedRun,
+        facts: Facts,
+        clients: ClientPool,
+        guard: Guard | None,
+        note_error: Callable[[Exception], None],
+    ) -> None:
+        """`note_error` gets the exceptions that built-in workloads survive."""
+        plan, self._note_error = run.plan, note_error
         self._run, self._clients, self._guard = run, clients, guard
         self._uses_gateway = run.target.gateway is not None and all(
             member.gateway is not False for member in facts.members.values()
@@ -103,7 +119,10 @@ class Load:
             pace=None if kind in (Chaser, Maintenance, LongLived) else self._paced,
         )
         prefix = epoch_prefix(plan.prefix, epoch if kind in self._again else 0)
-        return kind(etcd, Settings(plan.seed, plan.clients, plan.keys, prefix), place)
+        workload = kind(etcd, Settings(plan.seed, plan.clients, plan.keys, prefix), place)
+        if kind in (*BUILT_IN, Maintenance, Chaser, LongLived):
+            survive_wrong_responses(workload, self._note_error)
+        return workload
 
     async def follow_members(self) -> None:
         """Moves the clients of members that have left the cluster to the others."""
