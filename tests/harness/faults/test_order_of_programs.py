@@ -1,5 +1,7 @@
 """The order in which `upgrade` takes a target's programs."""
 
+from itertools import pairwise
+
 from gauntlet.harness.faults.process import _version
 
 
@@ -14,4 +16,5 @@ def test_a_pre_release_comes_before_its_release_and_the_node_after_it():
         "reference",
         "3.8.0-alpha.0",
     ]
-    assert sorted(programs[::-1], key=_version) == programs
+    for earlier, later in pairwise(programs):
+        assert _version(earlier) < _version(later)
