@@ -1,33 +1,78 @@
-"""The circumstances in which etcd's leases are known to end at the wrong time."""
+"""The circumstances in which etcd's leases are known to end at the wrong time.
+
+A leader that is deposed while it stands still keeps its own timers until it learns of that (`lessor.Demote`).
+Until then it acknowledges renewals that its successor never sees, tells TTLs by those timers, and revokes the
+leases that have run out by them (`revokeExpiredLeases`). It does nothing to any other lease.
+"""
 
 from __future__ import annotations
 
 from gauntlet.checkers.codes import Code
+from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
+from gauntlet.checkers.lease.evidence import NEVER, Deposal
 from gauntlet.checkers.lease.rules import SECOND, EndedEarly, Outlived, Timeline, TooShort
 
 
 def ended_early(evidence: EndedEarly, finding: Finding) -> Code | None:
     line, call, back, renewal = evidence
-    if renewal is not None and renewal.operation.id in line.lease.overslept:
+    was_in_vain = renewal is not None and renewal.operation.id in line.lease.overslept
+    if was_in_vain and not _at_the_successor(line).certainly_alive(call, back):
         return Code.RENEWAL_LOST_AFTER_PAUSE
-    if any(
-        first - SECOND < back and call < _last_revocation(line, last) for first, last in line.bounds.woken
-    ):
+    if any(_may_have_revoked(deposal, line, back) for deposal in line.bounds.deposals):
         return Code(finding.label).variant("AFTER_PAUSE")
     return Code(finding.label).variant("WITH_REUSED_ID") if _granted_at_an_end(line, call, back) else None
 
 
-def _last_revocation(line: Timeline, woken: int) -> int:
-    """Returns until when a leader that was deposed in a pause, and woke at that time, may revoke the lease.
+def _at_the_successor(line: Timeline) -> Timeline:
+    """Returns the lease's life without the responses that may have come from a deposed leader."""
+    return line.without(lambda operation: operation.id in line.lease.overslept)
 
-    `revokeExpiredLeases` proposes 16 revocations at a time. If those are lost, the rest follow when they have
-    timed out, without a new check of the leadership. These are of leases that the member knew as it woke.
+
+def _end_at_the_deposed(deposal: Deposal, line: Timeline) -> int:
+    """Returns the earliest time at which the lease runs out by the deposed leader's timer.
+
+    That leader has seen the renewals from before it stood still, and may have applied a grant until the
+    election. Returns NEVER if it cannot have had the lease.
     """
-    bounds = line.bounds
-    if line.grants and line.grants[0].call > woken:
-        return woken + bounds.settle
-    return woken + max(bounds.settle, bounds.retry + SECOND)
+    lease, start = line.lease, deposal.standstill.start
+    seen = (renewal for renewal in lease.renewals if renewal.sure and renewal.firm and renewal.back <= start)
+    last = max(seen, key=lambda renewal: renewal.call, default=None)
+    if last is None and not line.grants:
+        return 0  # The lease is older than the history, and so is its timer.
+    since = last.call if last else 0
+    timers = [grant for grant in line.grants if since <= grant.back and grant.call <= deposal.election.end]
+    if last is not None:
+        timers.append(last)
+    ended = max((gone.call for gone in lease.gone if gone.firm and gone.back < start), default=-NEVER)
+    return min((line.earliest_end(timer) for timer in timers if timer.back >= ended), default=NEVER)
+
+
+def _may_have_revoked(deposal: Deposal, line: Timeline, gone_by: int) -> bool:
+    """Returns whether the lease ran out by the deposed leader's timer, and ended when that could revoke it.
+
+    The leader steps down within two election timeouts after it wakes, even in isolation. It proposes 16
+    revocations at a time. If those are lost, the rest follow when they have timed out, without a new check of
+    the leadership.
+    """
+    (standstill, election), bounds = deposal, line.bounds
+    woken = standstill.end if standstill.exact else min(election.end, standstill.end)
+    stepped_down = standstill.end + 2 * bounds.extension
+    if gone_by <= woken - SECOND or _end_at_the_deposed(deposal, line) > min(gone_by, stepped_down):
+        return False
+    last_revocation = standstill.end + max(bounds.settle, bounds.retry + SECOND)
+    return _last_sighting(line, gone_by) < last_revocation and not line.found_after(gone_by)
+
+
+def _last_sighting(line: Timeline, before: int) -> int:
+    """Returns the last moment before this one at which the lease is known to have been there."""
+    lease = line.lease
+    moments = [
+        *(grant.call for grant in line.grants if grant.sure),
+        *(alive.call for alive in lease.alive if alive.firm),
+        *(gone.call for gone in lease.gone if isinstance(gone.operation.call, c.Expire)),
+    ]
+    return max((moment for moment in moments if moment <= before), default=0)
 
 
 def _granted_at_an_end(line: Timeline, call: int, back: int) -> bool:
@@ -57,6 +102,14 @@ def outlived(evidence: Outlived, finding: Finding) -> Code | None:
 
 
 def too_short(evidence: TooShort, _finding: Finding) -> Code | None:
-    """A deposed leader returned the TTL, or acknowledged the renewal."""
-    calls = {evidence.operation.id, evidence.renewal.operation.id}
-    return Code.TTL_TOO_SHORT_AFTER_PAUSE if calls & evidence.line.lease.overslept else None
+    """A deposed leader told the TTL by its own timer, or its successor lacks a renewal that it acknowledged."""
+    line, question, renewal = evidence
+    assert isinstance(question.response, c.TimeToLiveAnswer)
+    back, ends = question.return_time_ns or question.call_time_ns, []
+    if deposal := line.lease.overslept.get(question.id):
+        ends.append(_end_at_the_deposed(deposal, line))
+    if renewal.operation.id in line.lease.overslept:
+        kept = _at_the_successor(line).certainly_alive(question.call_time_ns, back)
+        ends.append(line.earliest_end(kept) if kept else 0)
+    fits = any(question.response.ttl >= (end - back) // SECOND for end in ends)
+    return Code.TTL_TOO_SHORT_AFTER_PAUSE if fits else None

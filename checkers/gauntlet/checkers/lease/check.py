@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
 from gauntlet.checkers.check import checker
 from gauntlet.checkers.environment.description import DEPOSES, LONGEST_ELECTION_MS, Environment, environment
-from gauntlet.checkers.environment.effects import NEVER, Cause, Effect
+from gauntlet.checkers.environment.effects import NEVER, Effect
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd.calls import Grant, Other
 from gauntlet.checkers.guarantees import Guarantee, Tally
 from gauntlet.checkers.lease.backlog import EACH, Backlog
 from gauntlet.checkers.lease.ends import Ends
-from gauntlet.checkers.lease.evidence import Bounds, Evidence, gather
+from gauntlet.checkers.lease.evidence import Bounds, Deposal, Evidence, gather
 from gauntlet.checkers.lease.listings import Listings
 from gauntlet.checkers.lease.lost_grants import add_lost_grants
 from gauntlet.checkers.lease.rules import (
@@ -157,27 +157,25 @@ def _transfers(
 
 
 def _under_faults(bounds: Bounds, around: Environment) -> Bounds:
-    def deposals(cause: Cause) -> list[Span]:
-        return [each for each in around.leadership.elections if cause.start < each.end < cause.end]
-
-    clocks, pauses, stalls = ([*around.of({each})] for each in (Effect.CLOCK, Effect.PAUSE, Effect.STALL))
-    woken = [
-        (each.end if each.exact else deposed[0].end, each.end)
-        for each in (*pauses, *stalls)
-        if (deposed := deposals(each))
-    ]
-    stalled = [(each.member, deposed.start, each.end) for each in stalls for deposed in deposals(each)]
-    for stall in around.deposed_in_a_stall:
-        woken.append((stall.end, stall.end))
-        stalled.append((stall.member, stall.start, stall.end))
-    return replace(
-        bounds,
-        leaps=tuple(
-            (each.start, each.end, int(max(0, 1 - each.rate) * (each.end - each.start))) for each in clocks
-        ),
-        woken=tuple(woken),
-        stalled=tuple(stalled),
+    leaps = tuple(
+        (clock.start, clock.end, int(max(0, 1 - clock.rate) * (clock.end - clock.start)))
+        for clock in around.of({Effect.CLOCK})
     )
+    return replace(bounds, leaps=leaps, deposals=tuple(_deposals(around)))
+
+
+def _deposals(around: Environment) -> Iterator[Deposal]:
+    """Yields each pause or stall of a leader in which it may have been replaced."""
+    leadership = around.leadership
+    for standstill in (*around.of({Effect.PAUSE, Effect.STALL}), *around.stalls):
+        start = standstill.start
+        is_frozen = standstill.effect is Effect.PAUSE and standstill.exact
+        for election in sorted(leadership.elections):
+            # Unless it is frozen from the start, the member may become the leader during the fault.
+            before = Span(start, start if is_frozen else max(start, election.start - 1))
+            is_meanwhile = start < election.end and election.start <= standstill.end
+            if is_meanwhile and leadership.while_leading(standstill.member, before):
+                yield Deposal(standstill, election)
 
 
 @checker(

@@ -14,16 +14,24 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 from gauntlet.checkers.environment.description import Environment
-from gauntlet.checkers.environment.effects import Effect
+from gauntlet.checkers.environment.effects import Cause, Effect
+from gauntlet.checkers.environment.windows import Span
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import puts
 from gauntlet.checkers.guarantees import seconds
 from porcupine.history import Operation
 
 NEVER = 1 << 62
+
+
+class Deposal(NamedTuple):
+    """A leader stood still in a pause or a stall, and another member won that election meanwhile."""
+
+    standstill: Cause
+    election: Span
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,8 +44,7 @@ class Bounds:
     settle: how long a deposed leader may go on answering from memory.
     drift: by how much the clocks of client and member may run apart, as a share of the time.
     leaps: from when to when a member's clock ran slow, and by how much it jumped ahead as it was put right.
-    woken: from when to when a member may have gone on that stood still while another became the leader.
-    stalled: who waited for its disk from when to when, after another had become the leader.
+    deposals: the leaders that were replaced while they stood still.
     least_ttl: in seconds, the most to which servers raise a shorter TTL: one and a half election time-outs.
     extension: what a new leader adds to every lease: an election timeout.
     unknown_extension: how much more it may add, where that timeout is unknown.
@@ -53,8 +60,7 @@ class Bounds:
     least_ttl: int = 5
     drift: float = 0.01
     leaps: tuple[tuple[int, int, int], ...] = ()
-    woken: tuple[tuple[int, int], ...] = ()
-    stalled: tuple[tuple[str, int, int], ...] = ()
+    deposals: tuple[Deposal, ...] = ()
     extension: int = 5_000_000_000
     unknown_extension: int = 0
     begin: int = 0
@@ -78,7 +84,7 @@ class Observation:
 @dataclass(slots=True)
 class Renewal:
     """A grant or keep-alive: the TTL (seconds) counts from a moment between `call` and `back`. `overslept`:
-    it was answered by a member that had stood still, and may have been deposed; then it is not `sure`.
+    it may come from a leader that was deposed in a pause; then it is not `sure`.
 
     A grant's TTL begins when the leader applies it, which can be after a follower's response. `applied` is
     the time by which the leader had done so, if the history can tell.
@@ -103,7 +109,7 @@ class Lease:
     alive: list[Observation] = field(default_factory=list)
     gone: list[Observation] = field(default_factory=list)
     answers: list[Operation] = field(default_factory=list)  # of time-to-live, for a lease that is there
-    overslept: set[int] = field(default_factory=set)  # ids of those by a member that had just stood still
+    overslept: dict[int, Deposal] = field(default_factory=dict)  # by the id of a deposed leader's response
     keys: set[bytes] = field(default_factory=set)
     excuses: dict[int, str] = field(default_factory=dict)  # by the id of each of these answers
     sighted: Renewal | None = None  # stands for a grant without a response, when the lease was first seen
@@ -199,10 +205,8 @@ def _lease_call(operation: Operation, evidence: Evidence, environment: Environme
     member = str(operation.tags.get("member"))
     excuse = environment.stale_leader(member, begin, back, bounds.settle)
     from_memory = Observation(operation, begin, back, not excuse, excuse=excuse)
-    late = environment.windows({Effect.PAUSE}, member).touches(begin, back)
-    deposed = late or any(
-        who == member and since <= back and begin <= until for who, since, until in bounds.stalled
-    )
+    deposal = _deposal_behind(member, begin, back, environment, bounds)
+    late = deposal is not None and environment.windows({Effect.PAUSE}, member).touches(begin, back)
     match call:
         case c.Grant():
             number = answer.id if isinstance(answer, c.GrantAnswer) else call.id
@@ -219,8 +223,8 @@ def _lease_call(operation: Operation, evidence: Evidence, environment: Environme
                 renewed = _renewed_by(operation, environment, bounds)
                 lease.renewals.append(Renewal(operation, begin, renewed, None, False, False))
             elif isinstance(answer, c.KeepAliveAnswer) and answer.ttl > 0:
-                if deposed:
-                    lease.overslept.add(operation.id)
+                if deposal is not None:
+                    lease.overslept[operation.id] = deposal
                 lease.renewals.append(
                     Renewal(operation, begin, back, answer.ttl, not late, False, late, not excuse)
                 )
@@ -246,10 +250,26 @@ def _lease_call(operation: Operation, evidence: Evidence, environment: Environme
                 lease.alive.append(from_memory)
                 lease.answers.append(operation)
                 lease.excuses[operation.id] = excuse
-                if deposed:
-                    lease.overslept.add(operation.id)
+                if deposal is not None:
+                    lease.overslept[operation.id] = deposal
             elif answer.ttl < 0:
                 lease.gone.append(from_memory)
+
+
+def _deposal_behind(
+    member: str, call: int, back: int, environment: Environment, bounds: Bounds
+) -> Deposal | None:
+    """Returns the deposal of a leader from whose memory the member may have responded.
+
+    The member is that leader, or has stood still too and forwards requests to the leader that it knew.
+    """
+    for deposal in bounds.deposals:
+        standstill, election = deposal
+        if election.start <= back and call <= standstill.served:
+            has_paused = environment.windows({Effect.PAUSE}, member).touches(call, back)
+            if has_paused or member == standstill.member:
+                return deposal
+    return None
 
 
 def _key_calls(operation: Operation, evidence: Evidence, bounds: Bounds) -> None:
@@ -349,6 +369,8 @@ def _said(answer: Any) -> str:
             return f"TTL {answer.ttl}"
         case c.TimeToLiveAnswer():
             return f"TTL {answer.ttl} of {answer.granted_ttl}"
+        case c.LeasesAnswer():
+            return f"{len(answer.ids)} leases"
         case c.RangeAnswer():
             return f"{len(answer.kvs or ())} keys at revision {answer.revision}"
     return f"at revision {answer.revision}"

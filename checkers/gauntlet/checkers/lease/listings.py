@@ -1,7 +1,8 @@
 """The list of leases, and the keys of a lease.
 
 Both come from one member's memory, which may lag. But a member that has shown a revision has applied all that
-came before it, unless it has restarted since.
+came before it, unless it has restarted since. If it then lacks a lease, either its list is wrong or the lease
+has ended.
 """
 
 from __future__ import annotations
@@ -11,12 +12,10 @@ from collections import defaultdict
 from collections.abc import Mapping
 
 from gauntlet.checkers.codes import Code
-from gauntlet.checkers.environment.description import environment
-from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Tally
-from gauntlet.checkers.lease.evidence import Bounds, words
-from gauntlet.checkers.lease.rules import Timeline
+from gauntlet.checkers.lease.evidence import Bounds, Observation, words
+from gauntlet.checkers.lease.rules import Timeline, accuse_early_end
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.timeline.known import known_store
 from gauntlet.checkers.timeline.restarts import Restarts
@@ -63,12 +62,11 @@ class Listings:
 
     def _leases(self, listing: Operation, answer: c.LeasesAnswer, back: int) -> None:
         listed = set(answer.ids)
-        stood_still = environment(self.run).windows({Effect.PAUSE, Effect.STALL, Effect.UNDECLARED})
         for number, line in self.lines.items():
             if len(line.grants) != 1 or not self._applied(grant := line.grants[0].operation, listing):
                 continue
+            self.tally.saw("listed")
             if number in listed:
-                self.tally.saw("listed")
                 for each in line.lease.revokes:
                     if each.call >= line.grants[0].back and self._applied(each.operation, listing):
                         text = (
@@ -76,12 +74,11 @@ class Listings:
                         )
                         self.tally.accuse("listed", Code.REVOKED_LEASE_LISTED, text, each.operation, listing)
                 continue
-            found, due = _found_later(line, back), line.certainly_alive(listing.call_time_ns, back)
-            # A leader that was deposed as it stood still may have revoked it. That is for the rule `lives`.
-            doubtful = due and not (found or line.undisturbed(back))
-            excuse = stood_still.cause(grant.call_time_ns - line.bounds.settle, back) if doubtful else ""
-            self.tally.saw("listed", excuse=excuse)
-            if found or (due and not excuse):
+            found, due = line.found_after(back), line.certainly_alive(listing.call_time_ns, back)
+            if due and not (found or line.undisturbed(back)):  # a change of the leader can end a lease
+                gone = Observation(listing, listing.call_time_ns, back, True)
+                accuse_early_end(line, due, gone, self.tally)
+            elif found or due:
                 text = f"Lease {number:x} of {words(grant)} was alive, and is missing in {words(listing)}."
                 self.tally.accuse("listed", Code.LEASE_NOT_LISTED, text, grant, listing)
 
@@ -106,9 +103,3 @@ class Listings:
                 how = "is not attached, and is listed by" if key in listed else "is attached, and missing in"
                 text = f"The key {key!r} {how} {words(listing)}."
                 self.tally.accuse("listed", Code.WRONG_LEASE_KEYS, text, listing)
-
-
-def _found_later(line: Timeline, back: int) -> bool:
-    """By a request that went through the log."""
-    later = (each for each in (*line.lease.alive, *line.lease.revokes) if each.firm and each.call > back)
-    return any(isinstance(each.operation.call, (c.Put, c.Txn, c.Revoke)) for each in later)

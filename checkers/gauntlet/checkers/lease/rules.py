@@ -200,6 +200,14 @@ class Timeline:
     def may_be_granted(self, after: int, before: int) -> bool:
         return any(grant.back >= after and grant.call <= before for grant in self.grants)
 
+    def found_after(self, moment: int) -> bool:
+        """Returns whether a later request that went through the log found the lease, without a new grant."""
+        return any(
+            seen.firm and seen.call > moment and not self.may_be_granted(moment, seen.back)
+            for seen in (*self.lease.alive, *self.lease.revokes)
+            if isinstance(seen.operation.call, (c.Put, c.Txn, c.Revoke))
+        )
+
     def seen_to_expire(self) -> bool:
         """Was it gone after its grant without a revocation? A keep-alive does not show that: it is refused
         once the time is up, whether or not the lease is ever removed."""
@@ -327,7 +335,7 @@ def _lives(line: Timeline, observations: Iterable[Observation], tally: Tally) ->
     wrong = []
     for gone, renewal in _renewed(line, observations):
         if gone.back < line.earliest_end(renewal):
-            _too_early(line, renewal, gone, tally)
+            accuse_early_end(line, renewal, gone, tally)
             wrong.append(gone)
     return wrong
 
@@ -339,11 +347,12 @@ def _overslept(line: Timeline, tally: Tally) -> None:
         for gone in line.lease.gone:
             early = gone.firm and renewal.back <= gone.call and gone.back < line.earliest_end(renewal)
             if early and not line.may_be_revoked(renewal.call, gone.back):
-                _too_early(line, renewal, gone, tally)
+                accuse_early_end(line, renewal, gone, tally)
                 return
 
 
-def _too_early(line: Timeline, renewal: Renewal, gone: Observation, tally: Tally) -> None:
+def accuse_early_end(line: Timeline, renewal: Renewal, gone: Observation, tally: Tally) -> None:
+    """Reports a violation of rule 1: the lease was gone while that renewal should have kept it."""
     text = (
         f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, although "
         f"{words(renewal.operation)} gave it {renewal.ttl} s and no client revoked it."
@@ -635,7 +644,7 @@ class Keys:
             f"The key {key!r} was gone for {words(operation)}, although no client had deleted or "
             f"overwritten it since {words(put.operation)} and lease {put.lease:x} lived, by {words(proof)}."
         )
-        label, evidence = Code.KEY_GONE_BEFORE_LEASE, EndedEarly(line, call, back)
+        label, evidence = Code.KEY_GONE_BEFORE_LEASE, EndedEarly(line, call, back, kept)
         self.tally.accuse("keys_stay", label, text, put.operation, operation, proof, evidence=evidence)
 
 
