@@ -146,15 +146,6 @@ class Environment:
             self._interruptions[member] = Windows(spans)
         return self._interruptions[member]
 
-    @cached_property
-    def deposed_in_a_stall(self) -> list[Cause]:
-        """The observed stalls of a leader during which another may have taken over."""
-        return [
-            stall
-            for stall in self.stalls
-            if self.leadership.was_deposed(stall.member, stall.start, stall.end)
-        ]
-
     def behind(self, member: str, start: int, end: int) -> str:
         """Why the member may not have applied what others have."""
         effects = {*HOLDS, Effect.PARTITION, Effect.MEMBERSHIP, Effect.UNDECLARED}

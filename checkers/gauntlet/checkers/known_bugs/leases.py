@@ -10,7 +10,7 @@ from __future__ import annotations
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
-from gauntlet.checkers.lease.evidence import NEVER, Deposal
+from gauntlet.checkers.lease.evidence import NEVER, Deposal, is_frozen
 from gauntlet.checkers.lease.rules import SECOND, EndedEarly, Outlived, Timeline, TooShort
 
 
@@ -56,7 +56,7 @@ def _may_have_revoked(deposal: Deposal, line: Timeline, gone_by: int) -> bool:
     the leadership.
     """
     (standstill, election), bounds = deposal, line.bounds
-    woken = standstill.end if standstill.exact else min(election.end, standstill.end)
+    woken = standstill.end if is_frozen(standstill) else min(election.end, standstill.end)
     stepped_down = standstill.end + 2 * bounds.extension
     if gone_by <= woken - SECOND or _end_at_the_deposed(deposal, line) > min(gone_by, stepped_down):
         return False
@@ -102,7 +102,7 @@ def outlived(evidence: Outlived, finding: Finding) -> Code | None:
 
 
 def too_short(evidence: TooShort, _finding: Finding) -> Code | None:
-    """A deposed leader told the TTL by its own timer, or its successor lacks a renewal that it acknowledged."""
+    """A deposed leader told the TTL by its own timer, or acknowledged a renewal that its successor lacks."""
     line, question, renewal = evidence
     assert isinstance(question.response, c.TimeToLiveAnswer)
     back, ends = question.return_time_ns or question.call_time_ns, []

@@ -15,7 +15,7 @@ from gauntlet.checkers.etcd.calls import Grant, Other
 from gauntlet.checkers.guarantees import Guarantee, Tally
 from gauntlet.checkers.lease.backlog import EACH, Backlog
 from gauntlet.checkers.lease.ends import Ends
-from gauntlet.checkers.lease.evidence import Bounds, Deposal, Evidence, gather
+from gauntlet.checkers.lease.evidence import Bounds, Deposal, Evidence, gather, is_frozen
 from gauntlet.checkers.lease.listings import Listings
 from gauntlet.checkers.lease.lost_grants import add_lost_grants
 from gauntlet.checkers.lease.rules import (
@@ -169,10 +169,9 @@ def _deposals(around: Environment) -> Iterator[Deposal]:
     leadership = around.leadership
     for standstill in (*around.of({Effect.PAUSE, Effect.STALL}), *around.stalls):
         start = standstill.start
-        is_frozen = standstill.effect is Effect.PAUSE and standstill.exact
         for election in sorted(leadership.elections):
             # Unless it is frozen from the start, the member may become the leader during the fault.
-            before = Span(start, start if is_frozen else max(start, election.start - 1))
+            before = Span(start, start if is_frozen(standstill) else max(start, election.start - 1))
             is_meanwhile = start < election.end and election.start <= standstill.end
             if is_meanwhile and leadership.while_leading(standstill.member, before):
                 yield Deposal(standstill, election)

@@ -34,6 +34,11 @@ class Deposal(NamedTuple):
     election: Span
 
 
+def is_frozen(standstill: Cause) -> bool:
+    """Returns whether the member did nothing from start to end. In a stall it may go on now and then."""
+    return standstill.effect is Effect.PAUSE and standstill.exact
+
+
 @dataclass(frozen=True, slots=True)
 class Bounds:
     """How exact time is. Times in ns.

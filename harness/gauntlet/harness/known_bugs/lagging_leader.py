@@ -7,7 +7,9 @@ until that leader has itself shown the change: a leader does not fall behind its
 
 from __future__ import annotations
 
-from gauntlet.checkers.environment.description import environment
+from typing import Final
+
+from gauntlet.checkers.environment.description import SECOND, environment
 from gauntlet.checkers.environment.effects import NEVER, Effect
 from gauntlet.checkers.environment.leadership import NOTICED
 from gauntlet.checkers.etcd import calls as c
@@ -15,8 +17,10 @@ from gauntlet.checkers.lease.check import bounds_of
 from gauntlet.checkers.lease.evidence import Evidence, Lease, gather
 from gauntlet.checkers.run import Run, once
 from gauntlet.harness.known_bugs.entry import Occasion
-from gauntlet.harness.known_bugs.preconditions import AFTERMATH, LAG
+from gauntlet.harness.known_bugs.preconditions import LAG
 from porcupine.history import Operation
+
+AFTERMATH: Final = 10 * SECOND  # after a fault or an election, in which another leader may still respond
 
 
 def behind_an_end(occasion: Occasion) -> bool:

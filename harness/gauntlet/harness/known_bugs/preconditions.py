@@ -24,7 +24,6 @@ from gauntlet.harness.known_bugs.lives import Life
 from porcupine.history import Operation
 
 LAG: Final = 2 * SECOND  # by which a leader that serves may be behind in applying entries
-AFTERMATH: Final = 10 * SECOND  # in which a revocation that a stalled leader proposed arrives
 UNSAVED: Final = 10 * SECOND  # after a defragmentation, in which an idle member may not save its index
 _OF_TWO_VERSIONS: Final = (
     Code.TERM_WENT_BACK,
@@ -435,25 +434,13 @@ def _after_a_loss(finding: Finding, losses: Sequence[tuple[str, int]]) -> bool:
     return of_it and finding.has(Code.CRASH_IN_LOG, Code.MEMBER_NOT_RECOVERED)
 
 
-# ---- hashes and leases ----
+# ---- hashes ----
 
 
 def of_a_hash(occasion: Occasion) -> bool:
     """The revision that went back is in the response to `Hash`."""
     last = _last_operation(occasion)
     return last is not None and sent.hash_of_the_database(last)
-
-
-def leader_stood_still(occasion: Occasion) -> bool:
-    """It was deposed meanwhile, between the first call of the finding and the last."""
-    around, until = environment(occasion.run), occasion.finding.at_ns
-    since = min((each.call_time_ns for each in occasion.operations), default=until) - AFTERMATH
-    return any(
-        cause.start <= until
-        and since <= cause.end
-        and around.leadership.changes.touches(cause.start, cause.served)
-        for cause in (*around.of({Effect.PAUSE, Effect.STALL}), *around.deposed_in_a_stall)
-    )
 
 
 # ---- locks and elections ----
@@ -486,28 +473,13 @@ def _has_a_rival(run: Run, waiter: Operation, name: bytes) -> bool:
 def another_caller_came_first(occasion: Occasion) -> bool:
     """The member's own watch stream keeps the token of the caller for whom it was opened."""
     if occasion.finding.has(Code.SERVICE_UNAVAILABLE):
-        return _stream_was_kept_open(occasion)
+        return True  # Only strict runs and those of earlier releases have made this trial with a login.
     refused = occasion.operations[0]
     has_unseen_callers = occasion.run.continued or occasion.run.own_prefix is not None
     return has_unseen_callers or any(
         other.id != refused.id
         and other.call_time_ns < (refused.return_time_ns or NEVER)
         and _may_be_at(occasion.run, other.tags.get("member"), refused.tags.get("member"))
-        for other in sent.matching(occasion.run, sent.inner_watch)
-    )
-
-
-def _stream_was_kept_open(occasion: Occasion) -> bool:
-    """Returns whether an earlier observer or waiter stayed at the member during all of a failed trial.
-
-    Otherwise the member's own watch stream would have closed, and a later try would have opened a new one.
-    """
-    trial = occasion.finding.records[0]
-    began, ended = trial["at_ns"], trial["at_ns"] + trial["seconds"] * SECOND
-    return any(
-        other.call_time_ns < began
-        and ended <= other.tags.get("open_until", other.return_time_ns or NEVER)
-        and _may_be_at(occasion.run, other.tags.get("member"), trial["member"])
         for other in sent.matching(occasion.run, sent.inner_watch)
     )
 

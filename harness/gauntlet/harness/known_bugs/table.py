@@ -45,6 +45,21 @@ KEEPS_ABANDONED_KEY: Final = KnownBug(
     shows.waiter_stayed,
     preconditions.waiter_was_logged_in,
 )
+HANGS_AFTER_A_DENIAL: Final = KnownBug(
+    "hang after a denied watch",
+    "after authentication denied one of its own watches, a member hands over no lock and no election",
+    "3.4-",
+    shows.inner_watch_hangs,
+    preconditions.denied_watch,
+    lasts=True,
+)
+KEEPS_OLD_TOKEN: Final = KnownBug(
+    "etcd#17502",
+    "Lock and Campaign fail with `invalid auth token` for the outdated token of an earlier caller",
+    "3.4-",
+    shows.inner_watch_refused,
+    preconditions.another_caller_came_first,
+)
 
 KNOWN_BUGS: Final = (
     KnownBug(
@@ -181,8 +196,8 @@ KNOWN_BUGS: Final = (
         "etcd#15247",
         "a stalled leader revokes leases that its successor has renewed",
         "3.4-3.4.31 3.5-3.5.13",
-        shows.codes(*ENDED_EARLY, *ENDED_AFTER_A_PAUSE),
-        preconditions.leader_stood_still,
+        shows.codes(*ENDED_AFTER_A_PAUSE),
+        preconditions.in_code,
     ),
     KnownBug(
         "revoked by a deposed leader",
@@ -507,21 +522,8 @@ KNOWN_BUGS: Final = (
         cases=("lock.a_contender_whose_lease_is_revoked_gets_an_error",),
     ),
     KEEPS_ABANDONED_KEY,
-    KnownBug(
-        "hang after a denied watch",
-        "after authentication denied one of its own watches, a member hands over no lock and no election",
-        "3.4-",
-        shows.inner_watch_hangs,
-        preconditions.denied_watch,
-        lasts=True,
-    ),
-    KnownBug(
-        "etcd#17502",
-        "Lock and Campaign fail with `invalid auth token` for the outdated token of an earlier caller",
-        "3.4-",
-        shows.inner_watch_refused,
-        preconditions.another_caller_came_first,
-    ),
+    HANGS_AFTER_A_DENIAL,
+    KEEPS_OLD_TOKEN,
     KnownBug(
         "etcd#20426",
         "with ETCD_VERIFY, a leader panics when it sends a snapshot of a database that is ahead of it",

@@ -58,13 +58,14 @@ class Observed:
         self.leases: Recent[int] = Recent(KEPT_NAMES)
         """The IDs of leases to which keys were attached, and that no client has revoked."""
         self.has_auth_changes = False
+        self.was_auth_enabled = False
+        """Whether a client has asked to turn authentication on."""
         self.users: Recent[str] = Recent(KEPT_NAMES)
         """The names of users whose passwords or rights have changed."""
         self.passwords: dict[str, Recent[str]] = defaultdict(lambda: Recent(2))
         """By user: the present and the former one, as the history has them."""
         self._holders: dict[str, Recent[str]] = defaultdict(lambda: Recent(KEPT_NAMES))  # now or formerly
         self._permissions: Recent[tuple[str, Range]] = Recent(KEPT_NAMES)  # with their roles
-        self._was_auth_enabled = False
         self._was_root_restricted = False
 
     def note(self, line: Line) -> None:
@@ -88,7 +89,7 @@ class Observed:
     def may_be_locked_out(self, user: str) -> bool:
         """Returns whether clients may have taken rights from this user. An empty name stands for no login."""
         if not user:
-            return self._was_auth_enabled
+            return self.was_auth_enabled
         if user == ROOT:
             return self._was_root_restricted
         return self.has_auth_changes
@@ -114,7 +115,7 @@ class Observed:
             self._was_root_restricted |= (name or role) == ROOT
         match call:
             case "AuthEnable":
-                self._was_auth_enabled = True
+                self.was_auth_enabled = True
             case "UserAdd" | "UserChangePassword" if request.get("password"):
                 self.passwords[name].add(request["password"])
                 self.users.add(name)

@@ -16,10 +16,12 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
 from gauntlet.checkers.facts import Facts
 from gauntlet.harness.engine.connecting.store_watch import StoreWatch
+from gauntlet.harness.engine.final_checks.observed import Observed
 from gauntlet.harness.engine.load.usage import CANCEL, NOTIFY, PROGRESS, Usage, is_no_verdict
 from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.known_bugs.entry import KnownBug
 from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED, STREAM_ENDED
-from gauntlet.harness.known_bugs.table import KEEPS_ABANDONED_KEY
+from gauntlet.harness.known_bugs.table import HANGS_AFTER_A_DENIAL, KEEPS_ABANDONED_KEY, KEEPS_OLD_TOKEN
 from gauntlet.harness.records.schema import EARLIER_SPEED, LEASE_EXPIRY
 from gauntlet.harness.settings.member_settings import read_settings
 from gauntlet.harness.targets.base import examination_of
@@ -60,12 +62,13 @@ class Services:
         run: PreparedRun,
         facts: Facts,
         usage: Usage,
+        observed: Observed,
         clients: Mapping[str, tuple[Client, Client]],
         store: StoreWatch,
         area: str,
     ) -> None:
         self.usage = usage
-        self._facts = facts
+        self._facts, self._observed = facts, observed
         self._run, self._pairs, self._store = run, clients, store
         self.at = {member: pair[0] for member, pair in clients.items()}
         self._keys = (f"{run.prefix}/{area}/{number}" for number in itertools.count())
@@ -152,6 +155,19 @@ class Services:
         """A client certificate can name the user too."""
         comparison = examination_of(self._run.target).comparison
         return any(etcd.user for etcd in self.at.values()) or bool(comparison and comparison.has_auth)
+
+    def _avoid(self, *bugs: KnownBug) -> None:
+        """Raises Avoided if the cluster has one of these bugs, unless the run is strict."""
+        plan = self._run.plan
+        versions = (*self._run.target.etcd_versions, plan.bugs_of)
+        met = [bug.reference for bug in bugs if any(map(bug.affects, versions))]
+        if met and not plan.strict:
+            raise Avoided(f"known bug {' or '.join(met)}")
+
+    def _avoid_the_members_own_watch(self) -> None:
+        """Waiters and observers share a watch inside their member, which authentication can break for good."""
+        if self.logged_in or self._observed.was_auth_enabled:
+            self._avoid(KEEPS_OLD_TOKEN, HANGS_AFTER_A_DENIAL)
 
     def _notify_interval(self) -> float:
         """Returns the seconds between progress notifications, or 0 if they are unknown or too many.
@@ -285,6 +301,7 @@ class Services:
 
     async def _observe(self, member: str) -> None:
         """The leader, its next values, and its successor."""
+        self._avoid_the_members_own_watch()
         name = next(self._keys)
         first, second = [await self._contender(etcd, name) for etcd in self._pairs[member]]
         if second.etcd.user:  # A read says if the token is outdated, where Observe would only end.
@@ -305,10 +322,8 @@ class Services:
 
     async def _abandon(self, member: str) -> None:
         """A waiter that gives up must leave the queue, or it would block all behind it."""
-        plan, bug = self._run.plan, KEEPS_ABANDONED_KEY
-        versions = (*self._run.target.etcd_versions, plan.bugs_of)
-        if self.logged_in and not plan.strict and any(map(bug.affects, versions)):
-            raise Avoided(f"known bug {bug.reference}")  # to show it takes a long time
+        if self.logged_in:
+            self._avoid(KEEPS_ABANDONED_KEY)
         await self._hand_over(ByService.lock, None, member)
 
     async def _hand_over(
@@ -317,6 +332,8 @@ class Services:
         release: Callable[[ByService], Awaitable[None]] | None,
         member: str,
     ) -> None:
+        if release is not None:
+            self._avoid_the_members_own_watch()
         name = next(self._keys)
         holder, waiter = [await self._contender(etcd, name) for etcd in self._pairs[member]]
         await acquire(holder)

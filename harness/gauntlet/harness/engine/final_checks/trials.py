@@ -50,7 +50,8 @@ class Trials:
             member: (self.client_of(member, TRIAL_SECONDS), self.client_of(member, TRIAL_SECONDS))
             for member in self.run.target.tested_endpoints
         }
-        return Services(self.run, self.facts, self.load.usage, pairs, self.connections.store, area)
+        store = self.connections.store
+        return Services(self.run, self.facts, self.load.usage, self.observed, pairs, store, area)
 
     async def make(self, services: Services, wanted: Iterable[Service]) -> list[Trial]:
         """Returns no trial if a member has ended meanwhile, because that is the finding."""
