@@ -338,18 +338,22 @@ def test_a_slow_clock_that_is_put_right_takes_its_lag_from_what_it_has_renewed(
 
 @pytest.mark.parametrize(
     ("paused", "gone_at", "labels"),
-    [("m1", 7, ["lease renewed in vain after a pause"]), ("m2", 7, ["lease ended early"]), ("m1", 10, [])],
+    [
+        ("m1", 8, ["lease renewed in vain after a pause"]),
+        ("m2", 8, ["lease ended early after a leader's pause"]),
+        ("m1", 12, []),
+    ],
 )
 def test_a_renewal_by_a_member_that_stood_still_is_told_apart(
     paused: str, gone_at: int, labels: list[str]
 ) -> None:
     pause = {"name": "snapshot-recovery", "paused": [paused], "start_ns": SECOND, "end_ns": 5 * SECOND}
-    lines = [grant(0), keep(4.5), revoke(gone_at, error=GONE)]
-    assert list(judged(lines, faults=[pause]).details["labels"]) == labels
+    lines = operations(grant(0, 7), keep(4.5, 7), revoke(gone_at, error=GONE))
+    assert list(judge_leases(lines, [pause], [3 * SECOND]).details["labels"]) == labels
 
 
 @pytest.mark.parametrize(
-    ("elected", "gone_at", "named"), [(2, 5.2, True), (0.5, 5.2, False), (2, 3, False), (2, 14, False)]
+    ("elected", "gone_at", "named"), [(2, 5.2, True), (0.5, 5.2, False), (2, 3, False), (2, 16, False)]
 )
 def test_an_end_as_a_deposed_leader_wakes_is_told_apart(elected: float, gone_at: float, named: bool) -> None:
     pause = {"name": "pause", "paused": ["m2"], "start_ns": SECOND, "end_ns": 5 * SECOND}
@@ -361,8 +365,8 @@ def test_an_end_as_a_deposed_leader_wakes_is_told_apart(elected: float, gone_at:
 @pytest.mark.parametrize(("paused", "who"), [("m1", " by a member that stood still"), ("m2", "")])
 def test_a_time_to_live_by_a_member_that_stood_still_is_told_apart(paused: str, who: str) -> None:
     pause = {"name": "pause", "paused": [paused], "start_ns": SECOND, "end_ns": 5 * SECOND}
-    lines = [grant(0), [{**line, "member": "m3"} for line in keep(4)], left(4.9, -1)]
-    assert list(judged(lines, faults=[pause]).details["labels"]) == [f"TTL too short{who}"]
+    lines = operations(grant(0), [{**line, "member": "m3"} for line in keep(4)], left(4.9, -1))
+    assert list(judge_leases(lines, [pause], [3 * SECOND]).details["labels"]) == [f"TTL too short{who}"]
 
 
 @pytest.mark.parametrize(
@@ -464,9 +468,9 @@ def test_a_slow_grant_may_come_after_a_whole_life_of_its_id() -> None:
 
 
 @pytest.mark.parametrize(("until", "named"), [(5, True), (2.5, False)])
-def test_a_deposed_leader_wakes_when_its_disk_does(until, named):
+def test_a_deposed_leader_revokes_only_soon_after_its_disk_goes_on(until, named):
     stall = {"name": "stalled-disk", "targets": ["m2"], "start_ns": SECOND, "end_ns": int(until * SECOND)}
-    lines = operations(grant(0, 60), revoke(5.2 if named else 20, error=GONE))
+    lines = operations(grant(0), keep(4), keep(8), keep(12), revoke(13, error=GONE))
     (label,) = judge_leases(lines, [stall], [2 * SECOND]).details["labels"]
     assert ("after a leader's pause" in label) == named
 

@@ -164,16 +164,6 @@ def test_a_leader_that_is_behind_excuses_only_its_own_answers_and_not_for_long()
 
 
 @pytest.mark.parametrize(
-    ("effect", "start", "elected", "bug"),
-    [("stall", 1, 3, "etcd#15247"), ("restart", 1, 3, None), ("stall", 1, 30, None), ("stall", 40, 42, None)],
-)
-def test_a_bug_that_needs_a_fault_excuses_no_finding_without_it(effect, start, elected, bug):
-    early = Finding("lives", Code.LEASE_ENDED_EARLY, "", at_ns=6 * SECOND)
-    run = Run(faults=[fault(effect, "m1", start, start + 4)], leader_changes=[0, elected * SECOND])
-    assert recognise(affecting(["3.5.0"]), run)(early, []) == bug
-
-
-@pytest.mark.parametrize(
     ("rpc", "prefix", "known"),
     [
         ("Lock/Lock", "rpc error: code = Unauthenticated desc = ", True),

@@ -27,7 +27,7 @@ from gauntlet.harness.known_bugs.entry import KnownBug
 from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.matching import affecting, recognise
-from gauntlet.harness.known_bugs.oddities import ODDITIES
+from gauntlet.harness.known_bugs.oddities import ENDLESS_TTL
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS
 from porcupine.search import Verdict
 from support.history_lines import SECOND, Line, answer, call, fault, kv, message, run_of, stream, watcher
@@ -38,9 +38,9 @@ class Fault(NamedTuple):
 
 
 class Logged(NamedTuple):
-    """Lines of m1's log, which stand after its start and before a `Crash`."""
+    """Lines of m1's log, which stand after its start and before a `Crash`. Each is its message or its fields."""
 
-    messages: Sequence[str]
+    messages: Sequence[str | Line]
 
 
 class Crash(NamedTuple):
@@ -58,7 +58,8 @@ class Fields(NamedTuple):
 class Case:
     """check: its name. A `Finding` among the parts stands for a check that needs a whole run directory.
 
-    instead: replaces the last part of the precondition with something that is nearly the same."""
+    instead: replaces the last part of the precondition with something just beyond the bug's cause. Every bug
+    that suppresses violations needs it."""
 
     check: str
     common: Sequence[Any]
@@ -82,7 +83,7 @@ def failed_operation(member: str, site: str) -> Fault:
     )
 
 
-def logged(*messages: str) -> Logged:
+def logged(*messages: str | Line) -> Logged:
     return Logged(messages)
 
 
@@ -104,6 +105,7 @@ def of_ann(lines: Any) -> Any:
 
 NIL = "runtime error: invalid memory address or nil pointer dereference"
 RESTART = suffers("restart", "m1", 0.45, 0.5)
+STARTING = "starting an etcd server"
 SNAPSHOT, INSTALLED = "applied incoming Raft snapshot", "applied snapshot"
 SECOND_MEMBER = on("m2", call("KV/Range", 0, {"key": "z"}, answer(1), took=0.01))
 
@@ -192,7 +194,9 @@ KEYS = {
         [PUT_AND_DELETE],
     ),
     "etcd#22395": Case("etcd", [], [OPEN_DELETE], [PUT_AND_DELETE]),
-    "etcd#22376": crash("range failed to find revision pair", [], OPEN_DELETE, compact(2, 2)),
+    "etcd#22376": crash(
+        "range failed to find revision pair", [], OPEN_DELETE, compact(2, 2), instead=[compact(0.5, 1, 1)]
+    ),
     "txn refused for its reads": refused_and_applied("etcdserver: permission denied"),
     "etcd#18667": refused_and_applied(c.FUTURE_REVISION.message),
     "compare-only txn": Case(
@@ -208,7 +212,12 @@ KEYS = {
         CANCELLED_READ,
         instead=[on("m2", CANCELLED_READ)],
     ),
-    "etcd#14891": crash(NIL, ["etcdserver.warnOfExpensiveReadOnlyTxnRequest"], CANCELLED_READ),
+    "etcd#14891": crash(
+        NIL,
+        ["etcdserver.warnOfExpensiveReadOnlyTxnRequest"],
+        CANCELLED_READ,
+        instead=[on("m2", CANCELLED_READ)],
+    ),
 }
 
 # ---- watches ----
@@ -272,8 +281,10 @@ WATCHES = {
         ],
         [watcher({"key": "a"}, created(1), (1, answer(0, canceled=True, compact_revision=-1)))],
     ),
-    "etcd#18089": Case("watch", DELETED_AT_3, [compact(0.3, 3, 3)]),
-    "etcd#19179": Case("watch", DELETED_AT_3, [compact(0.3, 3, 3), RESTART]),
+    "etcd#18089": Case("watch", DELETED_AT_3, [compact(0.3, 3, 3)], [compact(0.3, 2, 3)]),
+    "etcd#19179": Case(
+        "watch", DELETED_AT_3, [compact(0.3, 3, 3), RESTART], [suffers("restart", "m1", 0.22, 0.25)]
+    ),
     "etcd#13541": crash(
         "unexpected fault address",
         ["mvcc.kvsToEvents"],
@@ -324,31 +335,54 @@ def gone(at: float) -> Line:
     return call("Lease/LeaseRevoke", at, {"ID": 7}, error=c.LEASE_NOT_FOUND.message)
 
 
-def remaining(at: float, ttl: int, *keys: str) -> Line:
-    response = answer(2, ID=7, TTL=ttl, grantedTTL=5, keys=list(keys))
+def remaining(at: float, ttl: int, *keys: str, granted: int = 5) -> Line:
+    response = answer(2, ID=7, TTL=ttl, grantedTTL=granted, keys=list(keys))
     return call("Lease/LeaseTimeToLive", at, message(ID=7, keys=bool(keys)), response)
 
 
 M1_LEADS = Fields({"leaders": [(-20 * SECOND, "m1")], "leader_changes": [-20 * SECOND]})
-ELECTED_AT_2 = Fields({"leader_changes": [-20 * SECOND, 2 * SECOND]})
+M2_DEPOSED = Fields(
+    {
+        "leaders": [(-20 * SECOND, "m2"), (3 * SECOND, "m1")],
+        "leader_changes": [-20 * SECOND, 3 * SECOND],
+        "election_ms": 1000,
+    }
+)
+M2_PAUSED = suffers("pause", "m2", 1, 5)
+
+
+def revoked_early(ttl: int, at: float = 5.2) -> list[Line]:
+    """The lease is granted before m2 stands still, and m1 renews it."""
+    return [grant(0, ttl), *renew(4, ttl), gone(at)]
+
+
 LEASES = {
     "etcd#13932": Case("lease", [M1_LEADS, renew(0.2, 0)], [on("m2", grant(0))], [grant(0)]),
     "etcd#14758": Case("lease", [M1_LEADS, grant(0), renew(2)], [on("m2", revoke(1))], [revoke(1)]),
-    "etcd#15247": Case("lease", [ELECTED_AT_2, grant(0, 60), gone(5.2)], [suffers("stall", "m2", 1, 5)]),
+    "etcd#15247": Case(
+        "lease", [M2_DEPOSED], [suffers("stall", "m2", 1, 5), revoked_early(5)], [revoked_early(6)]
+    ),
     "revoked by a deposed leader": Case(
-        "lease", [ELECTED_AT_2, grant(0, 60), gone(5.2)], [suffers("pause", "m2", 1, 5)]
+        "lease", [M2_DEPOSED], [M2_PAUSED, revoked_early(5)], [revoked_early(6)]
     ),
     "renewed by a deposed leader": Case(
         "lease",
-        [M1_LEADS, grant(0), renew(4.5), gone(7)],
-        [suffers("pause", "m1", 1, 5)],
-        [suffers("pause", "m2", 1, 5)],
+        [
+            grant(0),
+            on("m2", renew(4.95)),
+            on("m3", call("KV/Put", 9, {"key": "a", "lease": 7}, error=c.LEASE_NOT_FOUND.message)),
+        ],
+        [M2_PAUSED, M2_DEPOSED],
+        [M1_LEADS],
     ),
-    "lease ID used again": Case("lease", [M1_LEADS, grant(5.2, 600), gone(6)], [[grant(0), revoke(5)]]),
+    "lease ID used again": Case(
+        "lease", [M1_LEADS, grant(5.2, 600), gone(6)], [[grant(0), revoke(5)]], [[grant(0, 8), revoke(5)]]
+    ),
     "lease renewed by members": Case(
         "lease",
         [M1_LEADS, grant(0), remaining(4, 4)],
         [call("Cluster/MemberUpdate", 3, {"ID": 1}, answer(0))],
+        [call("Cluster/MemberUpdate", -6, {"ID": 1}, answer(0))],
     ),
 }
 
@@ -382,7 +416,10 @@ AUTHENTICATION = {
         "auth", ANN, [of_ann(served(2, txn(txn(PUT_A)), done(2, done(2, PUT_DONE))))], [ANN_PUTS]
     ),
     "etcd#21681": Case(
-        "auth", [*ANN, of_ann(served(2, WITH_PREV_KV, done(2, PUT_DONE)))], [allow(0.5, "WRITE")]
+        "auth",
+        [*ANN, of_ann(served(2, WITH_PREV_KV, done(2, PUT_DONE)))],
+        [allow(0.5, "WRITE")],
+        [allow(0.5, "WRITE", "b")],
     ),
     "GHSA-xg4h-6gfc-h4m8": Case("auth", [*ANN, allow(0.5, "READ")], [watches_b("\0")], [watches_b("c")]),
     "CVE-2023-32082": Case("auth", ANN, [of_ann(remaining(2, 3, "a"))], [of_ann(read(2, 1))]),
@@ -400,9 +437,15 @@ AUTHENTICATION = {
         [allow(1, "READ", "b", range_end="a")],
         [call("Auth/RoleGet", 1, {"role": "r"}, answer(1, perm=[{"key": "b", "range_end": "a"}]))],
     ),
-    "replaced permission": Case("auth", [*ANN, allow(1, "WRITE"), of_ann(read(2, 1))], [allow(0.5, "READ")]),
+    "replaced permission": Case(
+        "auth", [*ANN, allow(1, "WRITE"), of_ann(read(2, 1))], [allow(0.5, "READ")], [allow(0.5, "READ", "b")]
+    ),
     "users read during a snapshot": crash(
-        NIL, ["backend.UnsafeRange", "schema.unsafeGetUser"], ENABLE, logged(SNAPSHOT)
+        NIL,
+        ["backend.UnsafeRange", "schema.unsafeGetUser"],
+        ENABLE,
+        logged(SNAPSHOT),
+        instead=[logged(SNAPSHOT, STARTING)],
     ),
     "name above 32,768 bytes": crash(
         "failed to write to a bucket: key too large",
@@ -470,9 +513,18 @@ MEMBERS = {
     "etcd#16490": Case("cluster", [], [not_by_json("Maintenance/HashKV")], [not_by_json("Maintenance/Hash")]),
     "etcd#13527": stays_leader("stalled-disk"),
     "etcd#22326": stays_leader("unread-log"),
-    "etcd#21966": crash("failed to find local ID", ["membership.IsLocalMemberLearner"], REMOVED),
+    "etcd#21966": crash(
+        "failed to find local ID",
+        ["membership.IsLocalMemberLearner"],
+        REMOVED,
+        instead=[call("Cluster/MemberUpdate", 1, MOVE, answer(0))],
+    ),
     "update of a removed member": crash(
-        NIL, ["membership.UpdateRaftAttributes"], call("Cluster/MemberUpdate", 1, MOVE, answer(0)), REMOVED
+        NIL,
+        ["membership.UpdateRaftAttributes"],
+        call("Cluster/MemberUpdate", 1, MOVE, answer(0)),
+        REMOVED,
+        instead=[REMOVED | {"request": {"ID": 3}}],
     ),
     "refused update": Case(
         "cluster",
@@ -481,6 +533,7 @@ MEMBERS = {
             call("Cluster/MemberUpdate", 1, MOVE | {"ID": 1}, error="etcdserver: Peer URLs already exists"),
             suffers("restart", "m1", 2, 2.1),
         ],
+        [suffers("restart", "m1", 0.8, 0.9)],
     ),
     "etcd#9173": crash(
         "failed NewURLs",
@@ -517,7 +570,10 @@ MAINTENANCE = {
         "cluster", [RAISED], [served(2, txn(txn(PUT_A)), done(2, done(2, PUT_DONE)))], [PLAIN_PUT]
     ),
     "alarm lowered with another": Case(
-        "cluster", [RAISED, PLAIN_PUT], [alarm(1, action="DEACTIVATE", alarm="CORRUPT")]
+        "cluster",
+        [RAISED, PLAIN_PUT],
+        [alarm(1, action="DEACTIVATE", alarm="CORRUPT")],
+        [alarm(0, action="DEACTIVATE", alarm="CORRUPT")],
     ),
     "alarm action without a name": crash(
         NIL, ["v3rpc.(*maintenanceServer).Alarm"], alarm(1, action=3), instead=[RAISED]
@@ -538,10 +594,16 @@ MAINTENANCE = {
         [seen_by_a_watcher({"kv": A2})],
     ),
     "compaction at 0": Case(
-        "cluster", [read(0, 1), compact(1, 2, 3), hashed(2, 7, -1)], [compact(0.5, 0, 1)]
+        "cluster",
+        [read(0, 1), compact(1, 2, 3), hashed(2, 7, -1)],
+        [compact(0.5, 0, 1)],
+        [compact(0.5, 1, 1)],
     ),
     "hash during a snapshot": Case(
-        "cluster", [read(0, 9), call("Maintenance/Hash", 1, {}, answer(3, hash=7))], [logged(SNAPSHOT)]
+        "cluster",
+        [read(0, 9), call("Maintenance/Hash", 1, {}, answer(3, hash=7))],
+        [logged(SNAPSHOT)],
+        [logged("saved snapshot")],
     ),
     "etcd#20426": Case(
         "logs",
@@ -571,8 +633,15 @@ MAINTENANCE = {
         logged(SNAPSHOT, SNAPSHOT),
         instead=[logged(SNAPSHOT, INSTALLED, SNAPSHOT)],
     ),
-    "lost rename of a snapshot": Case("etcd", STALE, [Fields({"renames": [("m1", SECOND // 2)]})]),
-    "damage taken for the end of the log": Case("etcd", STALE, [Fields({"cuts": [("m1", SECOND // 2)]})]),
+    "lost rename of a snapshot": Case(
+        "etcd",
+        STALE,
+        [Fields({"renames": [("m1", SECOND // 2)]})],
+        [Fields({"renames": [("m1", 2 * SECOND)]})],
+    ),
+    "damage taken for the end of the log": Case(
+        "etcd", STALE, [Fields({"cuts": [("m1", SECOND // 2)]})], [Fields({"cuts": [("m1", 2 * SECOND)]})]
+    ),
 }
 
 # ---- locks and elections ----
@@ -588,11 +657,13 @@ def lock(at: float, lease: int, **more: Any) -> Line:
 
 
 OLD_TOKEN = "rpc error: code = Unauthenticated desc = etcdserver: invalid auth token"
+DENIED_WAITER = of_ann(lock(3, 7, error="etcdserver: user name is empty"))
 LOCKS = {
     "etcd#11408": Case(
         "lock",
         [grant(0), revoke(0.5), *TWO_PUTS, seen_by_a_watcher({"kv": A2}), lock(1, 7)],
         [on("m2", lock(0.2, 8, error="context canceled"))],
+        [on("m2", lock(1.2, 8, error="context canceled"))],
     ),
     "etcd#13330": Case(
         "",
@@ -602,8 +673,9 @@ LOCKS = {
     ),
     "hang after a denied watch": Case(
         "",
-        [failed_trial(shows.OBSERVED, error=shows.NO_RESPONSE), ENABLE],
-        [of_ann(lock(3, 7, error="etcdserver: user name is empty"))],
+        [Finding("delivers", Code.OBSERVER_STALLED, "", at_ns=9 * SECOND, part="m1"), ENABLE],
+        [DENIED_WAITER],
+        [on("m2", DENIED_WAITER)],
     ),
     "etcd#17502": Case(
         "",
@@ -612,6 +684,69 @@ LOCKS = {
             of_ann(lock(1, 7, error=OLD_TOKEN)),
         ],
         [lock(0.5, 8, took=9)],
+        [on("m2", lock(0.5, 8, took=9))],
+    ),
+}
+
+# ---- oddities ----
+
+
+def endless_ttl() -> Case:
+    """A leader may be changing for 5 s after its election at 3 s."""
+    return Case(
+        "lease",
+        [grant(0, 60), remaining(7.9, ENDLESS_TTL, granted=60)],
+        [M2_DEPOSED],
+        [Fields({"leader_changes": [-20 * SECOND, 2 * SECOND]})],
+    )
+
+
+def refused_hash(revision: int) -> Line:
+    return call("Maintenance/HashKV", 2, {"revision": revision}, error=c.COMPACTED.message)
+
+
+def peer_failed(link: str) -> Logged:
+    return logged({"msg": "peer became inactive", "error": f"failed to write 2 on {link} (reset)"})
+
+
+def power_loss(end: float) -> Fault:
+    return suffers("restart", "m1", 1, end, name="power")
+
+
+DROPPED = {
+    "msg": "dropped internal Raft message since sending buffer is full",
+    "remote-peer-name": "pipeline",
+}
+ODDITIES = {
+    "etcd#17642": endless_ttl(),
+    "TTL during a takeover": endless_ttl(),
+    "token outlives a snapshot": Case(
+        "",
+        [
+            Finding("tokens", Code.SERVED_WITHOUT_LOGIN, "", operations=[0, 1]),
+            on("m2", call("Auth/UserChangePassword", 1, {"name": "ann"}, answer(1))),
+            ANN_PUTS,
+        ],
+        [logged(SNAPSHOT)],
+        [logged("saved snapshot")],
+    ),
+    "etcd#14523": Case(
+        "",
+        [failed_trial("Cluster/MemberAdd request", error="UNAVAILABLE: etcdserver: unhealthy cluster")],
+        [peer_failed("pipeline")],
+        [peer_failed("stream Message")],
+    ),
+    "ignored read timeout": Case(
+        "",
+        [Finding("responds", Code.RESPONSES_LOST, "", operations=[0]), call("KV/Put", 38, {"key": "a"})],
+        [logged(DROPPED), power_loss(3.1)],
+        [power_loss(2.9)],
+    ),
+    "etcd#14325": Case(
+        "responses",
+        [read(0, 1), *TWO_PUTS, put(0.3, "a", "3", 4), refused_hash(3)],
+        [compact(1, 3, 4)],
+        [compact(1, 2, 4)],
     ),
 }
 
@@ -650,13 +785,14 @@ GRAVE = {
     "etcd#22386": Case("auth", [*ANN, ANN_PUTS], [RAISED]),
 }
 
-CASES = KEYS | WATCHES | LEASES | AUTHENTICATION | MEMBERS | MAINTENANCE | LOCKS | GRAVE
-WITH_A_SYMPTOM = [bug.reference for bug in KNOWN_BUGS if bug.shows and bug not in ODDITIES]
+CASES = KEYS | WATCHES | LEASES | AUTHENTICATION | MEMBERS | MAINTENANCE | LOCKS | ODDITIES | GRAVE
+WITH_A_SYMPTOM = [bug.reference for bug in KNOWN_BUGS if bug.shows]
 
 
 def write_log(parts: Sequence[Any], folder: Path) -> None:
     messages = [text for part in parts if isinstance(part, Logged) for text in part.messages]
-    lines = [{"level": "info", "msg": text} for text in ("starting an etcd server", *messages)]
+    entries = ({"msg": text} if isinstance(text, str) else text for text in (STARTING, *messages))
+    lines = [{"level": "info", **entry} for entry in entries]
     for part in parts:
         if isinstance(part, Crash):
             stack = "\n".join(f"{frame}\n\tsource.go:1" for frame in part.frames)
@@ -702,6 +838,11 @@ def test_every_bug_with_a_symptom_has_a_case() -> None:
     assert sorted(CASES) == sorted(WITH_A_SYMPTOM)
     assert len(BY_REFERENCE) == len(KNOWN_BUGS)
     assert all(case.precondition for case in CASES.values())
+
+
+def test_every_suppression_has_a_case_just_beyond_its_cause() -> None:
+    suppressing = [reference for reference in WITH_A_SYMPTOM if not BY_REFERENCE[reference].counts]
+    assert [reference for reference in suppressing if not CASES[reference].instead] == []
 
 
 def test_a_symptom_needs_a_precondition() -> None:
@@ -771,19 +912,14 @@ def test_the_audits_promotion_may_hang_only_at_a_follower(rpc, leader, bugs, tmp
         (shows.OBSERVED, shows.STREAM_ENDED),
     ],
 )
-def test_a_trial_may_be_refused_only_while_an_earlier_caller_stays(service, error, tmp_path):
-    def bugs(earlier, **other):
-        trial = {"member": "m1", "at_ns": SECOND, "seconds": 50, "error": error, "logged_in": True}
-        parts = [failed_trial(service, **trial | other), earlier]
+def test_a_stored_trial_that_the_members_own_watch_refused_keeps_its_verdict(service, error, tmp_path):
+    def bugs(**other):
+        parts = [failed_trial(service, **{"error": error, "logged_in": True} | other)]
         return [*judged(BY_REFERENCE["etcd#17502"], "", parts, tmp_path)[0].known_bugs]
 
-    stays = lock(0.5, 8, took=60)
-    assert bugs(stays) == ["etcd#17502"]
-    assert not bugs(lock(0.5, 8, took=9))
-    assert not bugs(lock(2, 8, took=60))
-    assert not bugs(on("m2", stays))
-    assert not bugs(stays, logged_in=False)
-    assert not bugs(stays, error="UNAUTHENTICATED: etcdserver: invalid auth token")
+    assert bugs() == ["etcd#17502"]
+    assert not bugs(logged_in=False)
+    assert not bugs(error="UNAUTHENTICATED: etcdserver: invalid auth token")
 
 
 @pytest.mark.parametrize(("start", "is_hinted"), [(1, True), (2, False)])
@@ -863,8 +999,8 @@ def test_a_hash_is_refused_as_compacted_only_below_the_compaction(version, revis
 @pytest.mark.parametrize(
     ("reference", "history"),
     [
-        ("etcd#15247", [grant(0, 60), gone(5.2)]),
-        ("revoked by a deposed leader", [grant(0, 60), gone(5.2)]),
+        ("etcd#15247", [grant(0), on("m2", renew(4)), gone(5.2)]),
+        ("revoked by a deposed leader", [grant(0), on("m2", renew(4)), gone(5.2)]),
         ("renewed by a deposed leader", [grant(0), renew(4.9), gone(9)]),
     ],
 )
@@ -875,14 +1011,69 @@ def test_only_a_stall_of_the_deposed_leader_triggers_its_bugs(reference, history
     assert result.verdict is (Verdict.VALID if stalled == "m1" else Verdict.INVALID)
 
 
-@pytest.mark.parametrize(
-    ("granted", "ended", "is_the_bug"), [(0, 12.1, True), (0, 14, False), (6, 12.1, False)]
-)
-def test_a_deposed_leader_goes_on_revoking_after_one_timeout(granted, ended, is_the_bug, tmp_path):
-    parts = [ELECTED_AT_2, Fields({"election_ms": 1000}), suffers("pause", "m2", 1, 5)]
-    bug = BY_REFERENCE["revoked by a deposed leader"]
-    result, _ = judged(bug, "lease", [*parts, grant(granted, 60), gone(ended)], tmp_path)
-    assert result.verdict is (Verdict.VALID if is_the_bug else Verdict.INVALID)
+def attached(at):
+    return put(at, "a", "1", 2, lease=7)
+
+
+def with_header(line, **fields):
+    return line | {"response": {**fields, "header": {"member_id": 1, "revision": 1}}}
+
+
+def unlisted(ttl, at):
+    """m1 grants and renews the lease, and only its list shows that the lease has gone."""
+    granted = with_header(grant(0, ttl), ID=7, TTL=ttl)
+    return [granted, renew(4, ttl), with_header(call("Lease/LeaseLeases", at, {}, {}))]
+
+
+M2_STALLED, M3_PAUSED = suffers("stall", "m2", 1, 5), suffers("pause", "m3", 1, 5)
+REVOKED, RENEWED = "revoked by a deposed leader", "renewed by a deposed leader"
+NEIGHBOURS = {
+    "missing in a list": ([M2_PAUSED, *unlisted(5, 8)], REVOKED),
+    "a long lease is missing in a list": ([M2_PAUSED, *unlisted(60, 15)], None),
+    "missing in a list after a follower's pause": ([M3_PAUSED, *unlisted(5, 8)], None),
+    "a follower was paused": ([M3_PAUSED, revoked_early(5)], None),
+    "the successor was paused": (
+        [suffers("pause", "m1", 0.5, 5), grant(0), on("m3", renew(4)), gone(5.2)],
+        None,
+    ),
+    "renewed just before the pause": ([M2_PAUSED, renew(0.8), revoked_early(5)], None),
+    "granted by the successor": ([M2_PAUSED, grant(3.1, 2), renew(4.5, 2), gone(5.2)], None),
+    "gone before the leader woke": ([M2_PAUSED, grant(0, 2), renew(3.2, 2), gone(3.6)], None),
+    "ran out before it stepped down": ([M2_PAUSED, revoked_early(7, 8)], REVOKED),
+    "ran out after it had stepped down": ([M2_PAUSED, revoked_early(8, 9)], None),
+    "revoked after one timeout": ([M2_PAUSED, grant(0), renew(4), renew(8), renew(12), gone(14)], REVOKED),
+    "alive after that timeout": ([M2_PAUSED, grant(0), renew(4), renew(8), renew(13.1), gone(14)], None),
+    "its key has gone": ([M2_PAUSED, grant(0), attached(0.2), renew(4), read(6, 3)], REVOKED),
+    "only its key has gone": ([M2_PAUSED, grant(0), attached(0.2), renew(4), read(6, 3), revoke(7)], None),
+    "renewed by a follower that woke with it": (
+        [M2_PAUSED, M3_PAUSED, grant(0), on("m3", renew(4.95)), gone(9)],
+        RENEWED,
+    ),
+    "renewed by a follower that woke alone": ([M3_PAUSED, grant(0), on("m3", renew(4.95)), gone(9)], None),
+    "lost more than that renewal": ([M2_STALLED, grant(0, 60), on("m2", renew(4.5, 60)), gone(6)], None),
+    "a TTL by its own timer": ([M2_STALLED, grant(0), renew(4), on("m2", remaining(4.5, 0))], RENEWED),
+    "a TTL below its own timer": ([M2_STALLED, grant(0, 60), on("m2", remaining(4.5, 9, granted=60))], None),
+    "a TTL without that renewal": (
+        [M2_STALLED, grant(0, 60), on("m2", renew(4, 60)), remaining(4.5, 55, granted=60)],
+        RENEWED,
+    ),
+    "a TTL that lacks more": (
+        [M2_STALLED, grant(0, 60), on("m2", renew(4, 60)), remaining(4.5, 9, granted=60)],
+        None,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", NEIGHBOURS)
+def test_a_deposed_leader_harms_a_lease_only_by_its_own_timer(name, tmp_path):
+    parts, bug = NEIGHBOURS[name]
+    result, _ = judged(BY_REFERENCE[REVOKED], "lease", [M2_DEPOSED, *parts], tmp_path)
+    assert ([*result.known_bugs], bool(result.findings)) == (([bug], False) if bug else ([], True))
+
+
+def test_no_pause_excuses_a_lease_that_another_store_has_lost():
+    run = replace(run_of(*unlisted(5, 8)), faults=[M2_PAUSED.record], direct=True, **M2_DEPOSED.values)
+    assert [finding["guarantee"] for finding in applied(find("lease"), run).findings] == ["lives"]
 
 
 @pytest.mark.parametrize("was_denied", [True, False])
@@ -904,7 +1095,7 @@ def observed_stall(member):
 
 
 def test_a_stall_excuses_no_other_store_and_names_its_member():
-    run = replace(run_of(grant(0, 60), on("m2", gone(5.2))), **observed_stall("m1"))
+    run = replace(run_of(grant(0), on("m2", renew(4)), on("m2", gone(5.2))), **observed_stall("m1"))
     (finding,) = applied(find("lease"), run).findings
     assert Accuser(run).accused({**finding, "check": "lease"}) == "m1"
     assert not environment(run).causes

@@ -165,7 +165,7 @@ class Services:
             raise Avoided(f"known bug {' or '.join(met)}")
 
     def _avoid_the_members_own_watch(self) -> None:
-        """Waiters and observers share a watch inside their member, which authentication can break for good."""
+        """Waiters and observers share a watch inside their member, which authentication can break."""
         if self.logged_in or self._observed.was_auth_enabled:
             self._avoid(KEEPS_OLD_TOKEN, HANGS_AFTER_A_DENIAL)
 

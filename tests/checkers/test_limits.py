@@ -1,0 +1,450 @@
+"""Every excuse and every allowance has one violation that it covers, and one just beyond it that is reported.
+
+The excuses are read from the source: each argument `excuse=` in a rule. The allowances are read from their
+page of the manual. Each needs a `Pair` here, or the name of a test elsewhere that has both sides. The known
+bugs that suppress violations have their pairs in `tests/harness/known_bugs/test_preconditions.py`.
+"""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+from gauntlet.api import errors
+from gauntlet.checkers.guarantees import Tally
+from gauntlet.checkers.registry import by_name
+from gauntlet.checkers.run import Run
+from gauntlet.checkers.service import silence
+from gauntlet.harness.analysis import liveness
+from gauntlet.harness.records.schema import QuorumTrial, Trial
+from support.history_lines import SECOND, Line, answer, call, fault, kv, message, run_of, stream, watcher
+
+ROOT = Path(__file__).parents[2]
+RULES = (ROOT / "checkers/gauntlet/checkers", ROOT / "harness/gauntlet/harness")
+
+
+class Pair(NamedTuple):
+    """`judge` returns the codes of the violations in a history that differs only by its argument."""
+
+    judge: Callable[[Any], set[str]]
+    covered: Any
+    beyond: Any
+    code: str
+
+
+def own_run(*lines: Any, elected: float | None = None, **fields: Any) -> Run:
+    """Returns a run on a cluster that Gauntlet started. m1 leads, and m2 from the second `elected` on."""
+    leaders = [(-10 * SECOND, "m1")]
+    if elected is not None:
+        leaders.append((round(elected * SECOND), "m2"))
+    usual = {"direct": True, "flags": (), "leaders": leaders, "leader_changes": [at for at, _ in leaders]}
+    return replace(run_of(*lines), **usual | fields)
+
+
+def codes(check: str, *lines: Any, **fields: Any) -> set[str]:
+    result = by_name(check)(own_run(*lines, **fields))
+    assert "guarantees" in result.details, result.summary
+    return {finding["code"] for finding in result.findings}
+
+
+def codes_of_rule(rule: Callable[..., None], *arguments: Any, **more: Any) -> set[str]:
+    tally = Tally(tuple(liveness.check_liveness.guarantees))
+    rule(*arguments, tally=tally, **more)
+    return {finding.code for finding in tally.findings}
+
+
+def failed(rpc: str, at: float, request: Line, error: errors.RpcError, took: float = 0.01) -> Line:
+    status = {"code": error.code.name, "message": error.message}
+    return call(rpc, at, request, error=error.message, took=took) | {"error": status}
+
+
+def on_m2(line: Line) -> Line:
+    return line | {"member": "m2"}
+
+
+# ---- leases ----
+
+NEW_STORE = call("KV/Range", 0, {"key": "a"}, answer(1))
+
+
+def grant(ttl: int) -> Line:
+    return call("Lease/LeaseGrant", 1, {"ID": 7, "TTL": ttl}, answer(1, ID=7, TTL=ttl))
+
+
+def renewal(at: float, ttl: int = 60) -> list[Line]:
+    response = answer(1, ID=7, TTL=ttl)
+    return stream("Lease/LeaseKeepAlive", (at, "request", {"ID": 7}), (at + 0.1, "response", response))
+
+
+def gone(at: float) -> Line:
+    return failed("Lease/LeaseRevoke", at, {"ID": 7}, errors.LEASE_NOT_FOUND)
+
+
+def listed(at: float) -> Line:
+    return call("Lease/LeaseLeases", at, {}, answer(1, leases=[{"ID": 7}]))
+
+
+REVOKED = call("Lease/LeaseRevoke", 9, {"ID": 7}, answer(1))
+RENEWED_BY_A_FORMER_LEADER = Pair(
+    lambda at: codes("lease", grant(60), REVOKED, renewal(at), elected=10), 14.9, 15.1, "lease-came-back"
+)
+DENIED_BY_A_FORMER_LEADER = Pair(
+    lambda at: codes("lease", grant(60), renewal(at, 0), elected=10), 14.9, 15.1, "lease-ended-early"
+)
+LISTED_BY_A_MEMBER_BEHIND = Pair(
+    lambda end: codes("lease", grant(5), on_m2(listed(30)), faults=[fault("lag", "m2", 2, end)]),
+    *(25.1, 24.9, "lease-outlived-ttl"),
+)
+LATE_EXPIRY = Pair(lambda at: codes("lease", grant(5), listed(at)), 11.1, 11.2, "lease-outlived-ttl")
+DRIFT = Pair(lambda at: codes("lease", grant(100), gone(at)), 100.1, 99.9, "lease-ended-early")
+LINGERING_REVOCATION = Pair(
+    lambda at: codes("lease", grant(60), call("Lease/LeaseRevoke", 2, {"ID": 7}), renewal(at), gone(20)),
+    *(12, 12.2, "lease-ended-early"),
+)
+
+# ---- keys, watches and maintenance ----
+
+TWO_PUTS = [call("KV/Put", at, {"key": "a", "value": str(at)}, answer(at)) for at in (2, 3)]
+A2, A3 = kv("a", "2", 2, 2, 1), kv("a", "3", 3, 2, 2)
+
+
+def sorted_backwards(value_of_b: str) -> set[str]:
+    puts = [call("KV/Put", 2, {"key": "a", "value": "1"}, answer(2))]
+    puts.append(call("KV/Put", 3, {"key": "b", "value": value_of_b}, answer(3)))
+    request = {"key": "a", "range_end": "z", "sort_target": "VALUE", "sort_order": "ASCEND"}
+    kvs = [kv("b", value_of_b, 3, 3, 1), kv("a", "1", 2, 2, 1)]
+    return codes("etcd", NEW_STORE, *puts, call("KV/Range", 4, request, answer(3, kvs=kvs, count=2)))
+
+
+def refused_with_two_defects(error: errors.RpcError) -> set[str]:
+    request = {"key": "z", "lease": 7, "ignore_value": True}
+    return codes("responses", NEW_STORE, failed("KV/Put", 1, request, error))
+
+
+def refused_as_too_deep(levels: int) -> set[str]:
+    request: Line = {}
+    for _ in range(levels):
+        request = {"success": [{"request_txn": request}]}
+    return codes("responses", failed("KV/Txn", 1, request, errors.TOO_MANY_OPS))
+
+
+def without_previous_value(compacted: int) -> set[str]:
+    compaction = call("KV/Compact", 3.2, {"revision": compacted}, answer(3))
+    events = [(2.2, answer(2, events=[{"kv": A2}])), (4, answer(3, events=[{"kv": A3}]))]
+    watch = watcher({"key": "a", "prev_kv": True}, (0.1, answer(1, created=True)), *events)
+    return codes("watch", *TWO_PUTS, compaction, watch)
+
+
+def applied_ahead(applied: int) -> set[str]:
+    header = {"cluster_id": 9, "member_id": 1, "revision": 1, "raft_term": 2}
+    status = {"header": header, "raftIndex": 10, "raftAppliedIndex": applied, "raftTerm": 2}
+    return codes("responses", call("Maintenance/Status", 5, {}, status, took=0.001))
+
+
+def different_hashes(compacted: int) -> set[str]:
+    compactions = [call("KV/Compact", at, {"revision": at}, answer(9), took=9) for at in (3, 5)]
+    hashes = [
+        call("Maintenance/HashKV", 6, {"revision": 9}, answer(9, hash=7, compact_revision=3)),
+        on_m2(call("Maintenance/HashKV", 7, {"revision": 9}, answer(9, hash=8, compact_revision=compacted))),
+    ]
+    return codes("cluster", *compactions, *hashes)
+
+
+def corrupt_after_damage(start: float) -> set[str]:
+    alarms = call("Maintenance/Alarm", 5, {}, answer(1, alarms=[{"memberID": 1, "alarm": "CORRUPT"}]))
+    return codes("cluster", alarms, faults=[fault("damage", "m1", start, start + 1)])
+
+
+def full(quota: int) -> set[str]:
+    refused = failed("KV/Put", 1, {"key": "a"}, errors.NO_SPACE)
+    return codes("responses", NEW_STORE, refused, flags=[f"--quota-backend-bytes={quota}"])
+
+
+# ---- members and users ----
+
+FIRST, LEARNER = (
+    {"ID": 1, "clientURLs": ["http://1"]},
+    {"ID": 2, "isLearner": True, "peerURLs": ["http://m:2"]},
+)
+ADDED = call(
+    "Cluster/MemberAdd",
+    1,
+    {"isLearner": True, "peerURLs": ["http://m:2"]},
+    answer(1, member=LEARNER, members=[FIRST, LEARNER]),
+)
+ENABLED = call("Auth/AuthEnable", 1, {}, answer(1))
+AS_ANN = {"user": "ann", "token": 5}
+
+
+def voter_after_a_refusal(has_started: bool) -> set[str]:
+    refused = failed("Cluster/MemberPromote", 2, {"ID": 2}, errors.LEARNER_NOT_READY) | {"outcome": "unknown"}
+    voter = message(ID=2, peerURLs=["http://m:2"], clientURLs=["http://2"] if has_started else None)
+    return codes(
+        "cluster", ADDED, refused, call("Cluster/MemberList", 3, {}, answer(1, members=[FIRST, voter]))
+    )
+
+
+def id_exists(url: str) -> set[str]:
+    refused = failed("Cluster/MemberAdd", 2, {"peerURLs": [url]}, errors.MEMBER_EXIST)
+    return codes("responses", NEW_STORE, ADDED, refused)
+
+
+def token_refused_and_accepted(lagging: str) -> set[str]:
+    enforced = failed("KV/Range", 2, {"key": "a"}, errors.USER_EMPTY)
+    refused = failed("KV/Range", 3, {"key": "a"}, errors.INVALID_AUTH_TOKEN) | AS_ANN
+    accepted = failed("KV/Range", 5, {"key": "a"}, errors.PERMISSION_DENIED) | AS_ANN
+    return codes("auth", ENABLED, enforced, refused, accepted, faults=[fault("lag", lagging, 2.5, 4)])
+
+
+def waiter_with_anothers_error(switches: list[Line]) -> set[str]:
+    text = f"rpc error: code = Unauthenticated desc = {errors.INVALID_AUTH_TOKEN.message}"
+    refused = failed("Lock/Lock", 5, {"name": "l"}, errors.RpcError(errors.Code.UNKNOWN, text))
+    return codes("responses", NEW_STORE, *switches, refused)
+
+
+# ---- errors ----
+
+BROKEN = errors.RpcError(errors.Code.INTERNAL, "index out of range")
+NO_DOWNGRADE = errors.RpcError(errors.Code.FAILED_PRECONDITION, "etcdserver: no inflight downgrade job")
+
+
+def error_of_a_call(error: errors.RpcError, covered: str, beyond: str) -> Pair:
+    return Pair(
+        lambda rpc: codes("responses", failed(rpc, 1, {"key": "a"}, error)),
+        *(covered, beyond, "error-without-cause"),
+    )
+
+
+def error_of_a_client(**tags: bool) -> Pair:
+    """Such a client may get errors in other words, but none of etcd's own without its cause."""
+    return Pair(
+        lambda error: codes("responses", failed("KV/Put", 1, {"key": "a"}, error) | tags),
+        *(BROKEN, errors.EMPTY_KEY, "error-without-cause"),
+    )
+
+
+def ended_without_an_error(rpc: str) -> set[str]:
+    request = {"name": "e"} if rpc == "Election/Observe" else {"create_request": {"key": "a"}}
+    return codes(
+        "responses", stream(rpc, (0, "request", request), (3, "ended", {"code": "OK", "message": ""}))
+    )
+
+
+INTERNAL_ERROR = Pair(
+    lambda at: codes("responses", failed("KV/Range", at, {"key": "a"}, BROKEN), faults=[RESTART]),
+    *(5.9, 6.1, "error-without-cause"),
+)
+RESTART = fault("restart", "m1", 4, 6)
+
+# ---- service ----
+
+SERVED = [call("KV/Range", step / 10, {"key": "b"}, answer(3), took=0.01) for step in range(100)]
+TIMED_OUT = errors.RpcError(errors.Code.DEADLINE_EXCEEDED, "Deadline Exceeded")
+
+
+def lost_reads(times: tuple[float, ...] = (1, 4, 7), **fields: Any) -> set[str]:
+    lost = [
+        failed("KV/Range", at, {"key": "a"}, TIMED_OUT, took=1.5) | {"outcome": "unknown"} for at in times
+    ]
+    run = own_run(*SERVED, *lost, **fields)
+    clients = {operation.client for operation in run.history}
+    return codes_of_rule(silence.lost_responses, run, clients, silence.Promptness(run))
+
+
+def unavailable(times: tuple[float, ...]) -> set[str]:
+    run = own_run(*SERVED, *(failed("KV/Put", at, {"key": "a"}, errors.NO_LEADER) for at in times))
+    return codes_of_rule(silence.needless_unavailability, run, silence.Promptness(run))
+
+
+def silent_watch(until: float = 9, **fields: Any) -> set[str]:
+    """Another watcher gets an event at 2.2 s, and this one never does."""
+    begun = (0, "request", {"create_request": {"key": "a"}}), (0.1, "response", answer(1, created=True))
+    heard = stream("Watch/Watch", *begun, (2.2, "response", answer(2, events=[{"kv": A2}])))
+    silent = stream("Watch/Watch", *begun, (until, "closed", True), client="silent")
+    run = own_run(*SERVED, heard, silent, **fields)
+    return codes_of_rule(silence.stalled_watches, run, {"silent"}, silence.Promptness(run))
+
+
+UNAVAILABLE = Pair(unavailable, (1, 4, 4.5), (1, 4, 7), "error-without-cause")
+FAILED_TRIAL = Pair(
+    lambda is_fast: codes_of_rule(liveness._check_trial, Trial("put", "m1", 0, control_healthy=is_fast)),
+    *(False, True, "service-unavailable"),
+)
+NO_FAILOVER = Pair(
+    lambda doubt: codes_of_rule(
+        liveness._check_quorum, QuorumTrial("f1", "m1 dead", ["m2", "m3"], 0, 9.0, False, doubt=doubt)
+    ),
+    *("the machine was slow", "", "no-failover"),
+)
+
+# ---- the tables ----
+
+Limits = list[Pair | str]
+
+EXCUSES: dict[str, Limits] = {
+    "lease/evidence.py _lease_call 1": [RENEWED_BY_A_FORMER_LEADER, DENIED_BY_A_FORMER_LEADER],
+    "lease/evidence.py _lease_call 2": [LISTED_BY_A_MEMBER_BEHIND],
+    "lease/listings.py judge 1": ["test_only_its_own_restart_sets_a_member_back"],
+    "lease/rules.py credible 1": ["test_terms_show_whether_the_leader_can_have_been_deposed"],
+    "lease/rules.py judge_lease 1": [DENIED_BY_A_FORMER_LEADER],
+    "lease/rules.py _expiry 1": ["test_a_new_leader_adds_its_election_timeout"],
+    "lease/rules.py _ends 1": [LISTED_BY_A_MEMBER_BEHIND],
+    "lease/rules.py _answer 1": ["test_a_ttl_counts_down_again_after_an_election"],
+    "auth/check.py _judge_tokens 1": [
+        Pair(token_refused_and_accepted, "m1", "m2", "token-refused-then-accepted")
+    ],
+    "auth/check.py _judge_end_of_token 1": ["test_a_token_that_has_ended_serves_no_keys"],
+    "cluster/backups.py judge_backups 1": [
+        "test_a_restart_excuses_an_old_backup_and_no_unreadable_one",
+        "test_damage_excuses_backups_until_the_member_is_replaced",
+    ],
+    "cluster/service.py _gateway 1": ["test_a_gateway_that_serves_nothing_is_off_unless_known_to_be_on"],
+    "responses/errors.py judge_failures 1": [INTERNAL_ERROR],
+    "responses/errors.py _explain 1": [error_of_a_call(BROKEN, "Maintenance/Defragment", "KV/Range")],
+    "responses/errors.py _transient 1": ["test_an_error_matches_a_whole_message_under_its_code"],
+    "responses/errors.py _transient 2": [UNAVAILABLE],
+    "responses/errors.py _in_other_words 1": [
+        error_of_a_client(gateway=True),
+        error_of_a_client(hurried=True),
+    ],
+    "responses/errors.py _in_other_words 2": [
+        Pair(
+            lambda error: codes("responses", failed("KV/Put", 1, {"key": "a"}, error), direct=False),
+            *(BROKEN, errors.EMPTY_KEY, "error-without-cause"),
+        )
+    ],
+    "responses/errors.py _in_other_words 3": [
+        INTERNAL_ERROR,
+        "test_a_removal_excuses_only_the_member_that_was_removed",
+    ],
+    "service/silence.py lost_responses 1": [
+        Pair(lambda slow: lost_reads(faults=[fault("lag", slow, 0, 9)]), "m1", "m3", "responses-lost"),
+        "test_only_a_snapshot_of_its_member_during_a_write_excuses_it",
+    ],
+    "service/silence.py stalled_watches 1": [
+        Pair(lambda at: silent_watch(faults=[fault("restart", "m1", at, at + 1)]), 4, 6, "watch-stalled")
+    ],
+    "service/silence.py stalled_observers 1": ["test_a_restart_excuses_a_silent_observer_only_from_then_on"],
+    "analysis/liveness.py _check_trial 1": [FAILED_TRIAL],
+    "analysis/liveness.py _check_quorum 1": [NO_FAILOVER],
+}
+"""By file, function and the number of the excuse in that function."""
+
+ALLOWANCES: dict[str, Limits] = {
+    "A grant may return a longer TTL": ["test_a_ttl_is_raised_only_to_the_minimum"],
+    "A TTL may begin after": ["test_a_ttl_begins_when_the_leader_applies_the_grant"],
+    "A lease may expire up to 5 s late": [LATE_EXPIRY, "test_a_backlog_takes_its_time"],
+    "The clocks of client and member may drift": [DRIFT],
+    "A new leader may restart every TTL": ["test_a_new_leader_adds_one_election_timeout"],
+    "A request without a response may take effect": [LINGERING_REVOCATION],
+    "A lease may be renewed without": ["test_a_call_that_stays_open_keeps_no_lease_for_ever"],
+    "A lease whose grant got no response": ["test_a_lease_ends_although_its_grant_got_no_response"],
+    "A former leader may still respond": [RENEWED_BY_A_FORMER_LEADER],
+    "An event may be one revision ahead": ["test_an_event_may_be_one_revision_ahead_of_its_member"],
+    "A restarted member may report an older revision": [
+        "test_a_restart_takes_a_member_back_only_to_its_last_write"
+    ],
+    "A restarted member may report an older term": [
+        "test_a_restart_explains_a_lower_term_only_until_the_member_writes"
+    ],
+    "A member may get a new ID": ["test_a_member_has_a_new_id_only_after_one_was_added"],
+    "A status may show more entries applied": [Pair(applied_ahead, 1100, 1120, "wrong-status")],
+    "`HashKV` at the revision of a compaction": ["test_the_compaction_that_a_hash_may_name"],
+    "Hashes with different compact revisions": [Pair(different_hashes, 5, 3, "hash-mismatch")],
+    "A restarted member may send an old backup": [
+        "test_a_restart_excuses_an_old_backup_and_no_unreadable_one"
+    ],
+    "A member with damaged files": ["test_damage_excuses_backups_until_the_member_is_replaced"],
+    "Ties in a sorted range": [Pair(sorted_backwards, "1", "2", "range-wrong-order")],
+    "A request with several defects": [
+        Pair(refused_with_two_defects, error, errors.VALUE_PROVIDED, "error-without-cause")
+        for error in (errors.KEY_NOT_FOUND, errors.LEASE_NOT_FOUND)
+    ],
+    "A transaction that reads a negative revision": ["test_a_txn_may_serve_or_refuse_a_negative_revision"],
+    "A transaction nested 45 levels": [Pair(refused_as_too_deep, 45, 44, "error-without-cause")],
+    "An event may lack its previous value": [Pair(without_previous_value, 3, 2, "missing-prev-kv")],
+    "A progress notification may carry": ["test_only_a_notification_from_before_a_watch_is_meant_for_others"],
+    "A member may use stale state": ["test_a_serializable_read_needs_a_right_that_its_member_may_still_know"],
+    "A change without a response": ["test_an_acknowledged_update_stays"],
+    "A range that ends before its start": ["test_an_inverted_range_needs_its_first_key"],
+    "A refused promotion": [Pair(voter_after_a_refusal, True, False, "learner-became-voter-by-itself")],
+    "A token may be rejected": ["test_a_token_is_rejected_only_if_something_can_have_ended_it"],
+    "An old token may be accepted": ["test_a_token_that_has_ended_serves_no_keys"],
+    "A client that waits for a lock": [
+        Pair(waiter_with_anothers_error, [ENABLED], [], "error-without-cause")
+    ],
+    "`MemberAdd` may fail": [Pair(id_exists, "http://m:2", "http://m:3", "error-without-cause")],
+    "Members may raise `NOSPACE`": [Pair(full, 32 << 20, 33 << 20, "error-without-cause")],
+    "Members may raise `CORRUPT`": [Pair(corrupt_after_damage, 4, 6, "corrupt-alarm")],
+    "`Downgrade` may fail": [error_of_a_call(NO_DOWNGRADE, "Maintenance/Downgrade", "Maintenance/Status")],
+    "An election's `Observe` stream may end": [
+        Pair(ended_without_an_error, "Election/Observe", "Watch/Watch", "stream-ended-without-cause")
+    ],
+    "A refusal can count as a served request": ["test_refusals_count_as_service_for_a_while"],
+    "One member may refuse": ["test_no_member_keeps_refusing_what_others_serve"],
+    "Healthy members may occasionally": [
+        Pair(lost_reads, (1, 4, 4.2), (1, 4, 7), "responses-lost"),
+        UNAVAILABLE,
+    ],
+    "A write gets no response": ["test_only_a_snapshot_of_its_member_during_a_write_excuses_it"],
+    "`raft proposal dropped`": ["test_errors_of_a_handover_need_one"],
+    "Some requests may get no response": [
+        "test_a_response_before_a_restart_does_not_excuse_silence_after_it"
+    ],
+    "A watch may stay silent": [Pair(silent_watch, 4.4, 5.2, "watch-stalled")],
+    "A replaced leader may claim to lead": ["test_a_leader_that_was_replaced_has_to_step_down"],
+}
+"""By the first words of the allowance in `docs/reference/allowances.md`."""
+
+LIMITS = [(name, limit) for name, limits in (EXCUSES | ALLOWANCES).items() for limit in limits]
+PAIRS = [pytest.param(limit, id=name) for name, limit in LIMITS if isinstance(limit, Pair)]
+
+
+def excuses_in(source: str) -> Iterator[str]:
+    """Yields the function and the number of each argument `excuse=` in the source of a module."""
+    for function in ast.walk(ast.parse(source)) if "excuse=" in source else ():
+        if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
+            found = [node for node in ast.walk(function) if getattr(node, "arg", None) == "excuse"]
+            passed = [node for node in found if isinstance(node, ast.keyword)]
+            yield from (f"{function.name} {number}" for number in range(1, len(passed) + 1))
+
+
+def test_a_second_excuse_in_a_rule_is_noticed() -> None:
+    source = "def rule(tally, excuse=''):\n    tally.saw('a', excuse='x')\n    tally.saw('b', excuse=excuse)"
+    assert list(excuses_in(source)) == ["rule 1", "rule 2"]
+
+
+def test_every_excuse_has_a_limit() -> None:
+    in_source = {
+        f"{path.relative_to(package).as_posix()} {place}"
+        for package in RULES
+        for path in package.rglob("*.py")
+        for place in excuses_in(path.read_text())
+    }
+    assert in_source == {name for name, limits in EXCUSES.items() if limits}
+
+
+def test_every_allowance_has_a_limit() -> None:
+    page = (ROOT / "docs/reference/allowances.md").read_text()
+    documented = re.findall(r"^- \**(.*)", page, re.MULTILINE)
+    tested = [name for name, limits in ALLOWANCES.items() if limits]
+    assert sorted(next(filter(text.startswith, tested), text) for text in documented) == sorted(ALLOWANCES)
+
+
+def test_the_tests_that_are_named_exist() -> None:
+    files = [*(ROOT / "tests/checkers").glob("test_*.py"), ROOT / "tests/mutants/test_liveness.py"]
+    tests = {
+        name for path in files for name in re.findall(r"^def (test_\w+)", path.read_text(), re.MULTILINE)
+    }
+    assert {limit for _, limit in LIMITS if isinstance(limit, str)} <= tests
+
+
+@pytest.mark.parametrize("pair", PAIRS)
+def test_a_violation_is_covered_only_within_the_limit(pair: Pair) -> None:
+    assert pair.judge(pair.covered) == set()
+    assert pair.judge(pair.beyond) == {pair.code}
