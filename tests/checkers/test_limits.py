@@ -198,7 +198,11 @@ def token_refused_and_accepted(lagging: str) -> set[str]:
     enforced = failed("KV/Range", 2, {"key": "a"}, errors.USER_EMPTY)
     refused = failed("KV/Range", 3, {"key": "a"}, errors.INVALID_AUTH_TOKEN) | AS_ANN
     accepted = failed("KV/Range", 5, {"key": "a"}, errors.PERMISSION_DENIED) | AS_ANN
-    return codes("auth", ENABLED, enforced, refused, accepted, faults=[fault("lag", lagging, 2.5, 4)])
+    root = [
+        call("Auth/UserAdd", 0, {"name": "root", "password": "p"}, answer(1)),
+        call("Auth/UserGrantRole", 0.5, {"user": "root", "role": "root"}, answer(1)),
+    ]
+    return codes("auth", root, ENABLED, enforced, refused, accepted, faults=[fault("lag", lagging, 2.5, 4)])
 
 
 def waiter_with_anothers_error(switches: list[Line]) -> set[str]:

@@ -327,3 +327,30 @@ def test_errors_are_not_excused_by_another_members_fault(run, monkeypatch, tmp_p
     (delayed,) = result.directory.faults()
     assert first["text"].startswith("m2 failed ")
     assert delayed["start_ns"] < first["at_ns"] < delayed["end_ns"]
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("has_run_out", "bugs_of", "verdict"),
+    [(True, "3.7.4", "valid"), (False, "3.7.4", "invalid"), (True, "", "invalid")],
+)
+def test_a_deposed_leader_may_revoke_only_what_has_run_out_on_etcd(
+    run, monkeypatch, has_run_out, bugs_of, verdict
+):
+    """As it steps down, it revokes either the leases that have run out on its clock, or all the others."""
+    follow = Node._follow_leader
+
+    def revoking(self, leader):
+        has_woken = self.is_leader and not self.has_not_stalled
+        leases = self.machine.lessor._leases.values()
+        chosen = [lease.id for lease in leases if (lease.expiry <= self.now()) == has_run_out]
+        follow(self, leader)
+        for number in chosen if has_woken and not self.is_leader else ():
+            request = pb.LeaseRevokeRequest(ID=number)
+            asyncio.get_running_loop().call_soon(self.propose, "lease_revoke", request, lambda _: None)
+
+    monkeypatch.setattr(Node, "_follow_leader", revoking)
+    result = run("lease", faults="pause", nodes=3, duration=6, rate=60, clients=6, bugs_of=bugs_of)
+    assert result.verdict == verdict
+    (check,) = [check for check in result.record.checks if check.name == "lease"]
+    assert verdict == "invalid" or "revoked by a deposed leader" in check.known_bugs

@@ -10,7 +10,7 @@ from gauntlet.checkers import Tally
 from gauntlet.checkers.etcd.watches import Delivery
 from gauntlet.checkers.service.silence import Promptness, lost_responses, stalled_watches
 from gauntlet.harness.engine.final_checks.steps import FinalChecks
-from gauntlet.harness.known_bugs.shows import ABANDONED
+from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.lease_expirer import LeaseExpirer
 from gauntlet.reference.services.kv import KvService
@@ -242,9 +242,27 @@ def test_a_stream_that_outlasts_its_server_is_no_silent_watch():
         assert len(tally.findings) == findings
 
 
-def test_a_waiter_of_a_user_leaves_the_queue_unless_the_store_has_etcds_bug(run):
+def test_waiters_with_a_login_are_tried_unless_the_store_has_etcds_bugs(run):
     result, liveness = run("lock", auth=True, nodes=1)
     result.check()
     (trial,) = [trial for trial in liveness.details["trials"] if trial["service"] == ABANDONED]
     assert (trial["served"], trial["logged_in"]) == (True, True)
-    assert "known bug etcd#13330" in run("lock", auth=True, nodes=1, bugs_of="3.7.4")[1].summary
+    summary = run("lock", auth=True, nodes=1, bugs_of="3.7.4")[1].summary
+    assert f"{ABANDONED} (known bug etcd#13330)" in summary
+    assert f"{NEXT_WAITER} (known bug etcd#17502 or hang after a denied watch)" in summary
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("options", "are_skipped"),
+    [
+        ({"auth": True}, True),
+        ({"faults": "switch-auth", "duration": 6}, True),
+        ({"auth": True, "strict": True}, False),
+        ({}, False),
+    ],
+)
+def test_elections_on_etcd_are_skipped_only_under_authentication(run, options, are_skipped):
+    _, liveness = run("election", nodes=1, bugs_of="3.7.4", **options)
+    skipped = {trial["service"] for trial in liveness.details["trials"] if trial.get("not_owed")}
+    assert skipped == ({OBSERVED, NEXT_CANDIDATE} if are_skipped else set())

@@ -38,7 +38,7 @@ class Fault(NamedTuple):
 
 
 class Logged(NamedTuple):
-    """Lines of m1's log, which stand after its start and before a `Crash`. Each is its message or its fields."""
+    """Lines of m1's log, which stand after its start and before a `Crash`, as messages or as fields."""
 
     messages: Sequence[str | Line]
 
@@ -571,7 +571,7 @@ MAINTENANCE = {
     ),
     "alarm lowered with another": Case(
         "cluster",
-        [RAISED, PLAIN_PUT],
+        [Fields({"flags": ()}), read(0, 1), RAISED, PLAIN_PUT],
         [alarm(1, action="DEACTIVATE", alarm="CORRUPT")],
         [alarm(0, action="DEACTIVATE", alarm="CORRUPT")],
     ),

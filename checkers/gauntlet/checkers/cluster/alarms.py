@@ -64,7 +64,11 @@ def _judge_list(run: Run, operation: Operation, request: Fields, response: Field
 
 def _without_space(run: Run, tally: Tally) -> None:
     alarms = alarms_of(run)
-    others = [at for (_, kind), at in alarms.disarmed if kind != "NOSPACE"]
+    others = [
+        at
+        for (_, kind), at in alarms.disarmed
+        if kind != "NOSPACE" and alarms.any_raised("NOSPACE", Window(at.call, at.back)).is_possible
+    ]
     for operation in run.history:
         if not isinstance(operation.call, (Put, Txn, Grant)):
             continue

@@ -33,7 +33,7 @@ class CalledCorrupt(NamedTuple):
 
 
 class TookSpace(NamedTuple):
-    """A write under NOSPACE, within so many txns. `lowered`: when other alarms were."""
+    """A write under NOSPACE, within so many txns. `lowered`: when other alarms were, under NOSPACE."""
 
     operation: Operation
     depth: int

@@ -94,10 +94,12 @@ def _granted_at_an_end(line: Timeline, call: int, back: int) -> bool:
 
 
 def outlived(evidence: Outlived, finding: Finding) -> Code | None:
-    """A change of members should renew nothing."""
+    """A change of members renews the leases that exist while it is applied, although it should not."""
     line, until = evidence
     longest = int((line.ttl or 0) * SECOND * (1 + line.bounds.drift))
-    changed = line.members.touches(until - longest - line.bounds.late - line.bounds.settle, until)
+    granted = min((grant.call for grant in line.grants), default=-NEVER)
+    since = max(until - longest - line.bounds.late, granted)
+    changed = line.members.touches(since - line.bounds.settle, until)
     return Code(finding.label).variant("AFTER_MEMBER_CHANGE") if changed else None
 
 

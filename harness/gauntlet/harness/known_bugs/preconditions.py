@@ -155,8 +155,20 @@ def applied_without_its_caller(occasion: Occasion) -> bool:
     return gave_up or may_lag(occasion)
 
 
-def compacted(occasion: Occasion) -> bool:
-    return occasion.run.others_compact or after(sent.compaction)(occasion)
+def compacted_after(kind: sent.Kind) -> Precondition:
+    """A request of that kind had been sent, and a compaction may have followed it."""
+
+    def holds(occasion: Occasion) -> bool:
+        run, until = occasion.run, _until(occasion)
+        since = min((request.call_time_ns for request in sent.matching(run, kind)), default=NEVER)
+        follows = any(
+            compaction.call_time_ns <= until
+            and (not compaction.is_ok or since <= (compaction.return_time_ns or NEVER))
+            for compaction in sent.matching(run, sent.compaction)
+        )
+        return since < until and (follows or run.others_compact)
+
+    return holds
 
 
 # ---- members ----
@@ -288,9 +300,17 @@ def crashed_with_two_snapshots(occasion: Occasion) -> bool:
 
 
 def rebuilt_its_index(occasion: Occasion) -> bool:
-    """A member does that when it starts, and when it installs a snapshot."""
-    restarts = environment(occasion.run).restarts(_member(occasion))
-    return occasion.run.continued or restarts.touches(0, _until(occasion)) or got_a_snapshot(occasion)
+    """A member does that when it starts, and when it installs a snapshot. A start counts only after the
+    compaction at the finding's revision."""
+    run = occasion.run
+    compactions = (
+        operation.call_time_ns
+        for operation in sent.matching(run, sent.compaction)
+        if isinstance(operation.call, c.Compact) and operation.call.revision == occasion.finding.revision
+    )
+    since = 0 if run.others_compact else min(compactions, default=0)
+    has_restarted = environment(run).restarts(_member(occasion)).touches(since, _until(occasion))
+    return run.continued or has_restarted or got_a_snapshot(occasion)
 
 
 def database_ahead_of_snapshot(occasion: Occasion) -> bool:

@@ -289,7 +289,7 @@ KNOWN_BUGS: Final = (
         "compacting at a txn that puts a key after an open-ended delete loses the value",
         "3.5.16-",
         shows.log(r"range failed to find revision pair"),
-        preconditions.all_of(preconditions.after(sent.put_into_an_open_delete), preconditions.compacted),
+        preconditions.compacted_after(sent.put_into_an_open_delete),
         asks=asks.changes_a_key_twice,
     ),
     KnownBug(
