@@ -24,7 +24,6 @@ from gauntlet.harness.known_bugs.lives import Life
 from porcupine.history import Operation
 
 LAG: Final = 2 * SECOND  # by which a leader that serves may be behind in applying entries
-AFTERMATH: Final = 10 * SECOND  # in which a revocation that a stalled leader proposed arrives
 UNSAVED: Final = 10 * SECOND  # after a defragmentation, in which an idle member may not save its index
 _OF_TWO_VERSIONS: Final = (
     Code.TERM_WENT_BACK,
@@ -156,8 +155,20 @@ def applied_without_its_caller(occasion: Occasion) -> bool:
     return gave_up or may_lag(occasion)
 
 
-def compacted(occasion: Occasion) -> bool:
-    return occasion.run.others_compact or after(sent.compaction)(occasion)
+def compacted_after(kind: sent.Kind) -> Precondition:
+    """A request of that kind had been sent, and a compaction may have followed it."""
+
+    def holds(occasion: Occasion) -> bool:
+        run, until = occasion.run, _until(occasion)
+        since = min((request.call_time_ns for request in sent.matching(run, kind)), default=NEVER)
+        follows = any(
+            compaction.call_time_ns <= until
+            and (not compaction.is_ok or since <= (compaction.return_time_ns or NEVER))
+            for compaction in sent.matching(run, sent.compaction)
+        )
+        return since < until and (follows or run.others_compact)
+
+    return holds
 
 
 # ---- members ----
@@ -289,9 +300,17 @@ def crashed_with_two_snapshots(occasion: Occasion) -> bool:
 
 
 def rebuilt_its_index(occasion: Occasion) -> bool:
-    """A member does that when it starts, and when it installs a snapshot."""
-    restarts = environment(occasion.run).restarts(_member(occasion))
-    return occasion.run.continued or restarts.touches(0, _until(occasion)) or got_a_snapshot(occasion)
+    """A member does that when it starts, and when it installs a snapshot. A start counts only after the
+    compaction at the finding's revision."""
+    run = occasion.run
+    compactions = (
+        operation.call_time_ns
+        for operation in sent.matching(run, sent.compaction)
+        if isinstance(operation.call, c.Compact) and operation.call.revision == occasion.finding.revision
+    )
+    since = 0 if run.others_compact else min(compactions, default=0)
+    has_restarted = environment(run).restarts(_member(occasion)).touches(since, _until(occasion))
+    return run.continued or has_restarted or got_a_snapshot(occasion)
 
 
 def database_ahead_of_snapshot(occasion: Occasion) -> bool:
@@ -435,25 +454,13 @@ def _after_a_loss(finding: Finding, losses: Sequence[tuple[str, int]]) -> bool:
     return of_it and finding.has(Code.CRASH_IN_LOG, Code.MEMBER_NOT_RECOVERED)
 
 
-# ---- hashes and leases ----
+# ---- hashes ----
 
 
 def of_a_hash(occasion: Occasion) -> bool:
     """The revision that went back is in the response to `Hash`."""
     last = _last_operation(occasion)
     return last is not None and sent.hash_of_the_database(last)
-
-
-def leader_stood_still(occasion: Occasion) -> bool:
-    """It was deposed meanwhile, between the first call of the finding and the last."""
-    around, until = environment(occasion.run), occasion.finding.at_ns
-    since = min((each.call_time_ns for each in occasion.operations), default=until) - AFTERMATH
-    return any(
-        cause.start <= until
-        and since <= cause.end
-        and around.leadership.changes.touches(cause.start, cause.served)
-        for cause in (*around.of({Effect.PAUSE, Effect.STALL}), *around.deposed_in_a_stall)
-    )
 
 
 # ---- locks and elections ----
@@ -486,28 +493,13 @@ def _has_a_rival(run: Run, waiter: Operation, name: bytes) -> bool:
 def another_caller_came_first(occasion: Occasion) -> bool:
     """The member's own watch stream keeps the token of the caller for whom it was opened."""
     if occasion.finding.has(Code.SERVICE_UNAVAILABLE):
-        return _stream_was_kept_open(occasion)
+        return True  # Only strict runs and those of earlier releases have made this trial with a login.
     refused = occasion.operations[0]
     has_unseen_callers = occasion.run.continued or occasion.run.own_prefix is not None
     return has_unseen_callers or any(
         other.id != refused.id
         and other.call_time_ns < (refused.return_time_ns or NEVER)
         and _may_be_at(occasion.run, other.tags.get("member"), refused.tags.get("member"))
-        for other in sent.matching(occasion.run, sent.inner_watch)
-    )
-
-
-def _stream_was_kept_open(occasion: Occasion) -> bool:
-    """Returns whether an earlier observer or waiter stayed at the member during all of a failed trial.
-
-    Otherwise the member's own watch stream would have closed, and a later try would have opened a new one.
-    """
-    trial = occasion.finding.records[0]
-    began, ended = trial["at_ns"], trial["at_ns"] + trial["seconds"] * SECOND
-    return any(
-        other.call_time_ns < began
-        and ended <= other.tags.get("open_until", other.return_time_ns or NEVER)
-        and _may_be_at(occasion.run, other.tags.get("member"), trial["member"])
         for other in sent.matching(occasion.run, sent.inner_watch)
     )
 
