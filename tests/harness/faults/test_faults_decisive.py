@@ -1,4 +1,5 @@
-"""Every default run on a cluster of ours has a snapshot, a crash and a partition of the leader."""
+"""Every default run on a cluster of ours has a snapshot, a crash of a follower, a partition of the leader,
+and a quorum without power."""
 
 from collections import Counter
 from dataclasses import astuple
@@ -8,13 +9,13 @@ import pytest
 from gauntlet.harness.cli import call as gauntlet
 from gauntlet.harness.engine.fault_choice import choose, owed_faults
 from gauntlet.harness.engine.prepare import prepare
-from gauntlet.harness.faults import make_plan, parse_faults
+from gauntlet.harness.faults import FaultContext, Schedule, make_plan, parse_faults
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from porcupine.search import Verdict
 
-DECISIVE = ["snapshot-recovery", "power", "isolate"]
+DECISIVE = ["snapshot-recovery", "power", "isolate", "power"]
 SIMULATED = Plan(target="simulated")
 
 
@@ -31,11 +32,14 @@ def first_faults(schedule):
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_they_come_first(duration, nodes):
     for schedule in schedules(SIMULATED.changed({"duration": duration, "nodes": nodes})):
-        assert first_faults(schedule)[:3] == DECISIVE
+        assert first_faults(schedule)[:4] == DECISIVE
         snapshot, crash, partition = (phase.faults[0].params["members"] for phase in schedule.phases[:3])
         assert snapshot == crash[:1]
         assert partition == ["leader"]
-        assert [fault.id for fault in schedule.faults] == [f"f{n + 1}" for n in range(len(schedule.faults))]
+        (second,) = schedule.phases[3].faults
+        assert sorted([len(set(crash)), len(set(second.params["members"]))]) == [1, nodes]
+        ids = [*(fault.id for fault in schedule.faults if fault is not second), second.id]
+        assert ids == [f"f{n + 1}" for n in range(len(ids))]
         of_the_leader, of_a_follower, *companions = schedule.phases[2].faults
         assert of_a_follower.params["members"] == snapshot
         assert of_a_follower.start < of_the_leader.start < of_a_follower.end < 1
@@ -79,6 +83,19 @@ def test_a_slow_machine_does_not_leave_them_out_of_a_run_of_the_default_length()
     for duration, owed in ((20.0, DECISIVE), (10.0, [])):
         plan = SIMULATED.changed({"duration": duration})
         assert owed_faults(plan, prepare(plan, Path()).faults) == owed
+
+
+def test_both_losses_of_power_take_place_when_the_time_is_up():
+    plan = SIMULATED.changed({"faults": "all,power"})
+    prepared = prepare(plan, Path())
+    faults = prepared.faults
+    schedule = Schedule(faults, FaultContext(prepared.target), None)
+    schedule.owed = owed_faults(plan, faults)
+    turns = []
+    for _ in range(3):
+        schedule.records = [{"name": name, "evidence": {"took_effect": True}} for name in ("isolate", *turns)]
+        turns += [fault.name for fault in schedule._in_time(faults.phases[3], 0.0).faults]
+    assert turns == ["power"] * 2
 
 
 @pytest.mark.integration

@@ -193,11 +193,12 @@ def overtime_notice(plan: Plan, faults: FaultPlan, new_clusters: bool) -> str:
 
 
 def owed_faults(plan: Plan, faults: FaultPlan) -> list[str]:
-    """Those that get a turn even if the time is up."""
+    """Returns the name of a fault for each turn that it gets even if the time is up."""
     kinds = _kinds(plan) if plan.application and not plan.phases else ()
     triggered = [kind.name() for kind in kinds if declaration_of(kind).triggered]
     decisive = faults.decisive if plan.duration >= LONG_SECONDS else ()
-    return [*named_faults(plan), *triggered, *decisive]
+    others = dict.fromkeys(name for name in (*named_faults(plan), *triggered) if name not in decisive)
+    return [*others, *decisive]
 
 
 def _kinds(plan: Plan) -> list[type[Fault]]:

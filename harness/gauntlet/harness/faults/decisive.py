@@ -6,6 +6,8 @@
    a third of the runs the other members crash too.
 3. The leader is isolated until another one has been elected and has taken writes. Just before, the same
    member is isolated for a moment, so that the candidates' logs differ.
+4. Where the target allows it, the power fails once more: of all members if only one has lost it, and
+   otherwise of one follower. A quorum has to lose it to show that acknowledged writes were not synced.
 """
 
 from __future__ import annotations
@@ -16,11 +18,12 @@ from random import Random
 from typing import Any, Final
 
 from gauntlet.harness.faults.admin import Compact, Defragment
-from gauntlet.harness.faults.fault import LEADER, Fault
+from gauntlet.harness.faults.fault import Fault
 from gauntlet.harness.faults.machine import Power
 from gauntlet.harness.faults.network import Isolate
 from gauntlet.harness.faults.process import Kill
 from gauntlet.harness.faults.recovery import SnapshotRecovery
+from gauntlet.harness.faults.roles import FOLLOWER, LEADER
 
 ALL_CRASH: Final = 1 / 3  # the share of runs
 DOWN_SECONDS: Final = (0.3, 1.0)
@@ -51,7 +54,7 @@ def is_mild(kind: type[Fault]) -> bool:
 def decisive_faults(
     usable: Collection[type[Fault]], members: Sequence[str], random: Random
 ) -> list[DecisiveFault]:
-    """Returns them in their order, without those that are not among the usable kinds."""
+    """Returns the first three in their order, without those that are not among the usable kinds."""
     member, *others = random.sample(members, len(members))
     crashing = [member, *others] if random.random() < ALL_CRASH else [member]
     found = []
@@ -61,8 +64,7 @@ def decisive_faults(
         params = SnapshotRecovery.draw(random, members) | certain
         found.append(DecisiveFault(SnapshotRecovery, params, SnapshotRecovery.seconds[0], False))
     if Power in usable:
-        params = {"members": crashing, "syncs": random.randint(1, 3), "again": random.randint(1, 3)}
-        found.append(DecisiveFault(Power, params, random.uniform(*DOWN_SECONDS), True))
+        found.append(_power_loss(crashing, random))
     elif Kill in usable:
         found.append(DecisiveFault(Kill, {"members": crashing}, random.uniform(*DOWN_SECONDS), True))
     if Isolate in usable:
@@ -70,3 +72,19 @@ def decisive_faults(
         lead_in = params | {"members": [member]}
         found.append(DecisiveFault(Isolate, params, random.uniform(*ISOLATED_SECONDS), True, lead_in))
     return found
+
+
+def second_power_loss(
+    earlier: Sequence[DecisiveFault], members: Sequence[str], random: Random
+) -> DecisiveFault | None:
+    """Returns the fourth decisive fault. A single member needs none, because it is a quorum."""
+    first = next((decisive for decisive in earlier if decisive.fault is Power), None)
+    if first is None or len(members) == 1:
+        return None
+    hit_all = len(first.params["members"]) == len(members)
+    return _power_loss([FOLLOWER] if hit_all else random.sample(members, len(members)), random)
+
+
+def _power_loss(members: list[str], random: Random) -> DecisiveFault:
+    params = {"members": members, "syncs": random.randint(1, 3), "again": random.randint(1, 3)}
+    return DecisiveFault(Power, params, random.uniform(*DOWN_SECONDS), True)

@@ -11,7 +11,8 @@ Rules:
 5. A fault lasts as long in a short run as in a long one: what is shorter than an election proves other things
    than what is longer. A short run has fewer of them, and at least one.
 6. A plan may begin with the decisive faults (decisive.py), each in a phase of its own. Other faults join
-   those phases if they neither prolong nor weaken them.
+   those phases if they neither prolong nor weaken them. The second loss of power is drawn apart, stays alone
+   and gets the last ID, so it changes nothing else in a seed's plan.
 7. Some procedures are hasty (haste.py). That is drawn apart, so it changes nothing else in a seed's plan.
 8. A fault that was named, and that the draw has left out, gets a phase of its own after the drawn ones. The
    plan is then longer than its duration.
@@ -27,7 +28,13 @@ from statistics import fmean
 from typing import Any
 
 from gauntlet.harness.faults.catalogue import FaultKind
-from gauntlet.harness.faults.decisive import LAG_SECONDS, DecisiveFault, decisive_faults, is_mild
+from gauntlet.harness.faults.decisive import (
+    LAG_SECONDS,
+    DecisiveFault,
+    decisive_faults,
+    is_mild,
+    second_power_loss,
+)
 from gauntlet.harness.faults.fault import Fault, as_meant
 from gauntlet.harness.faults.haste import sometimes_hasty
 from gauntlet.harness.faults.legacy import ALIASES, for_cluster_of
@@ -39,6 +46,7 @@ _TRIES = 12  # draws until a fault fits the phase
 SERVES_AGAIN = 1.0  # seconds that it takes a cluster, about
 _IN_FORCE = 0.2  # seconds until a fault of the links has taken hold
 _DECISIVE_PHASE = 3.0  # seconds in which the faults beside a shorter decisive one have to end
+_BEFORE_THE_SECOND_POWER_LOSS = 0.4  # seconds of quiet
 
 
 LONG = 120.0  # seconds; a run of more is a long one
@@ -202,6 +210,11 @@ def make_plan(
     phases = [_with_haste(phase, haste) for phase in phases]
     named = [kind for kind in usable if kind.name() in kinds.named] if isinstance(kinds, ChosenFaults) else []
     phases = _with_a_turn_for_each(named, phases, members, seed)
+    if second := second_power_loss(decisive, members, Random(f"{seed}:second power loss")):
+        number = sum(len(phase.faults) for phase in phases) + 1
+        planned = PlannedFault(f"f{number}", second.fault, 0.0, round(second.seconds, 3), second.params)
+        phases.insert(len(decisive), Phase(_BEFORE_THE_SECOND_POWER_LOSS, (planned,)))
+        decisive.append(second)
     return FaultPlan(
         tuple(phases),
         refused,

@@ -3,7 +3,7 @@
 Rules:
 1. A phase begins when the cluster serves again after the one before, and not while `may_begin` is clear.
 2. A `punctual` schedule begins no fault that cannot end within the plan's duration, once one has taken
-   effect. A kind that is `owed` gets its first turn all the same.
+   effect. A kind gets as many turns as `owed` lists it, all the same.
 3. A named fault that has not taken effect yet, and that was refused or overlapped others, gets one more turn
    right after its phase, alone.
 4. The fault that waits for a failover is always owed, and gets a second turn if it was refused.
@@ -14,6 +14,7 @@ Rules:
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import replace
@@ -144,7 +145,7 @@ class Schedule(Injector):
         quiet = phase.quiet
         if self.ends_with_a_fault and phase.faults is self.plan.phases[-2].faults:
             quiet = max(min(quiet, left - max(fault.end for fault in phase.faults)), min(quiet, _LAST_QUIET))
-        owed = set(self.owed) - {record["name"] for record in self.records}
+        owed = Counter(self.owed) - Counter(record["name"] for record in self.records)
         faults = tuple(
             planned
             for planned in phase.faults
