@@ -109,6 +109,18 @@ def test_they_take_effect_and_find_the_mutants_that_need_them(mutant, tmp_path):
         assert {fault["name"] for fault in faults if fault["evidence"]["took_effect"]} >= set(DECISIVE)
 
 
+@pytest.mark.nightly
+@pytest.mark.needs("strace")
+@pytest.mark.parametrize("seed", [101, 1])
+def test_the_quorums_loss_of_power_finds_a_missing_sync_in_real_processes(seed, tmp_path):
+    plan = Plan(mutant="missing-sync", seed=seed, duration=10.0, rate=60.0, workload="register")
+    first = (phase.faults[0] for phase in prepare(plan, Path()).faults.phases[:4])
+    (quorum,) = (fault for fault in first if len(fault.params["members"]) == 3)
+    assert attempt(plan.changed({"only": quorum.id}), tmp_path / "run").verdict is Verdict.INVALID
+    (record,) = RunDirectory(tmp_path / "run").faults()
+    assert not [fate for fate in ("kept", "cut", "torn") if fate in record["evidence"]["proof"]]
+
+
 TWO_ISOLATIONS = """
 [[phase]]
 fault = [

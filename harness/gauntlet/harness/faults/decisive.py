@@ -27,6 +27,7 @@ from gauntlet.harness.faults.roles import FOLLOWER, LEADER
 
 ALL_CRASH: Final = 1 / 3  # the share of runs
 DOWN_SECONDS: Final = (0.3, 1.0)
+QUORUM_SYNCS: Final = 4  # more, so that a store that syncs only its database acknowledges writes meanwhile
 ISOLATED_SECONDS: Final = (2.8, 3.4)  # at least: failover.py makes it last until the election is over
 LAG_SECONDS: Final = 0.2  # so that either candidate may be the first to time out
 
@@ -86,5 +87,6 @@ def second_power_loss(
 
 
 def _power_loss(members: list[str], random: Random) -> DecisiveFault:
-    params = {"members": members, "syncs": random.randint(1, 3), "again": random.randint(1, 3)}
+    syncs = random.randint(1, 3) + (QUORUM_SYNCS if len(members) > 1 else 0)
+    params = {"members": members, "syncs": syncs, "again": random.randint(1, 3)}
     return DecisiveFault(Power, params, random.uniform(*DOWN_SECONDS), True)

@@ -75,7 +75,8 @@ class Power(Kill):
     async def _gauntlet_take_all_down(self) -> None:
         from gauntlet.workloads.workload import together  # loads protobuf, which help must not wait for
 
-        self.__failure = PowerFailure(immediate=self.params["syncs"] == AT_ONCE)
+        of_a_quorum = len(self.members) > max(1, len(self.target.members) // 2)
+        self.__failure = PowerFailure(immediate=self.params["syncs"] == AT_ONCE, of_a_quorum=of_a_quorum)
         try:
             await together(map(self.take_down, self.members))
         finally:

@@ -18,11 +18,13 @@ class PowerFailure:
     """One loss of power, shared by the members that it hits.
 
     Each member is armed to end at one of its syncs. As soon as one has ended, the others end too, wherever
-    they are. If the failure is `immediate`, nobody waits for a sync.
+    they are. If the failure is `immediate`, nobody waits for a sync. `of_a_quorum` says that it hits several
+    members, which are a majority.
     """
 
-    def __init__(self, immediate: bool = False) -> None:
+    def __init__(self, immediate: bool = False, of_a_quorum: bool = False) -> None:
         self.immediate = immediate
+        self.of_a_quorum = of_a_quorum
         self._has_ended: list[Callable[[], bool]] = []
         self._unarmed = 0
         self._all_armed = asyncio.Event()

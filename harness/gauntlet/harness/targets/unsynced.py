@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from random import Random
 
 SECTOR = 512
-FATES = ("lost", "kept", "cut", "torn")
+LOST = "lost"
+FATES = (LOST, "kept", "cut", "torn")
 
 
 class Changes(ABC):
@@ -34,14 +35,14 @@ class Changes(ABC):
         """Whether a write that is not synced spans several sectors."""
         return any(data and offset % SECTOR + len(data) > SECTOR for offset, data in self._unsynced)
 
-    def lose_power(self, random: Random, fates: Counter[str]) -> None:
+    def lose_power(self, random: Random, fates: Counter[str], possible: Sequence[str] = FATES) -> None:
         """The system's cache has one copy of a sector: it is stored as it was after some of its writes."""
         pieces = [piece for change in self._unsynced for piece in _by_sector(*change)]
         self._unsynced.clear()
         if pieces:
-            fate = random.choice(FATES)
+            fate = random.choice(possible)
             fates[fate] += 1
-            if fate == "lost":
+            if fate == LOST:
                 pieces = []
             elif fate == "cut":
                 pieces = pieces[: random.randint(0, len(pieces))]
@@ -85,8 +86,8 @@ class File(Changes):
         end = self.size if length is None else min(offset + length, self.size)
         return bytes(self.data[offset:end]).ljust(end - offset, b"\0")
 
-    def lose_power(self, random: Random, fates: Counter[str]) -> None:
-        super().lose_power(random, fates)
+    def lose_power(self, random: Random, fates: Counter[str], possible: Sequence[str] = FATES) -> None:
+        super().lose_power(random, fates, possible)
         self.data, self.size = bytearray(self._safe), self._safe_size
 
     def flip(self, at: int, bit: int) -> None:
