@@ -11,6 +11,7 @@ from gauntlet.harness.targets.switchboard_client import LinkCount
 from gauntlet.harness.toxiproxy.adapter import ProxyState, ToxicState, Toxiproxy, ToxiproxyRefused
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM, check_attributes
 from gauntlet.simulation.net import LinkState, Network
+from gauntlet.simulation.world import SECOND
 
 R = TypeVar("R")
 
@@ -83,7 +84,12 @@ class SimulatedLinks(Links):
     async def counts(self) -> dict[tuple[str, str], LinkCount]:
         return {
             (link.dialer, link.name.rpartition("-")[2]): LinkCount(
-                link.opened, link.active, link.refused, link.bytes[UPSTREAM], link.bytes[DOWNSTREAM]
+                link.opened,
+                link.active,
+                link.refused,
+                link.bytes[UPSTREAM],
+                link.bytes[DOWNSTREAM],
+                (self._network.world.now - link.used_at) / SECOND,
             )
             for link in self._network.links.values()
             if link.dialer != "client" and self._is_in_use(link.dialer, self._links[link.name].target)

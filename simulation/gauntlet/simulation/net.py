@@ -145,8 +145,11 @@ class LinkState:
         self.upstream = upstream
         self.enabled = True
         self.toxics: dict[str, ToxicState] = {}
-        self.opened = self.refused = 0
+        self.opened = 0
+        # As at a switchboard, the next three are only about connections that the dialer has opened.
+        self.refused = 0
         self.bytes = {"upstream": 0, "downstream": 0}
+        self.used_at = -math.inf  # ns
         self._world = world
         self._random = world.random(f"link {name}")
         self._free = {"upstream": 0, "downstream": 0}  # when a narrow link has sent what it holds
@@ -279,7 +282,7 @@ class Network:
         await asyncio.sleep(self.latency() * 2 / SECOND)
         listener = self.listeners.get(address)
         if listener is None or (link is not None and not link.enabled):
-            if link is not None:
+            if link is not None and link.dialer == machine.name:
                 link.refused += 1
             raise ConnectionRefusedError(errno.ECONNREFUSED, f"Connect call failed {asked}")
         self._ports += 1
@@ -476,8 +479,10 @@ class Transport(asyncio.Transport):
     def _send(self, piece: bytes | str, size: int) -> None:
         """What is written at one moment travels together, unless a limit on bandwidth counts its bytes."""
         now = self._world.now
-        if self._link is not None:
+        dialing_end = self if self.stream == "upstream" else self.peer
+        if size and self._link is not None and self._link.dialer == dialing_end.machine.name:
             self._link.bytes[self.stream] += size
+            self._link.used_at = now
         if now == self._departed and not (self._link is not None and self._link.limited):
             self._packet.append(piece)
             return

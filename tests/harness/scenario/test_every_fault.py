@@ -88,7 +88,12 @@ def refuses(call, words=""):
     return False
 
 
-def is_in_force(name, running, cluster, block, old_leader):
+def peer_connections(running):
+    """Returns how many connections the members have opened to each other so far."""
+    return sum(count.opened for count in running.call(running.target.links.counts()).values())
+
+
+def is_in_force(name, running, cluster, block, old_leader, old_connections):
     """Looks at the cluster, where it can, and not at what the fault says of itself."""
     target, first = running.target, (*block.members, "m1")[0]
     client, member = cluster.client(first), (target.members | target.spares)[first]
@@ -108,7 +113,10 @@ def is_in_force(name, running, cluster, block, old_leader):
         return looks[name]()
     if name in DOWN:
         return not any(target.members[name].running for name in block.members)
-    if name in ("reset", "client-reset"):
+    if name == "reset":
+        cluster.sleep(0.3)  # in which the members dial again
+        return peer_connections(running) > old_connections
+    if name == "client-reset":
         return block.proof == ["a connection of ours broke"]
     if name in ("stalled-disk", "stalled-database", "unread-log"):
         cluster.sleep(1)
@@ -146,9 +154,9 @@ def test_it_is_in_force_at_the_first_line_and_sends_only_what_it_declares(start,
     members = ["follower"] if name == "move-leader" else []
     with suppress(RunFailed), running.scenario() as cluster:
         revision = cluster.client().put("k", "1")
-        old_leader = cluster.wait_for_leader()
+        old_leader, old_connections = cluster.wait_for_leader(), peer_connections(running)
         with cluster.fault(name, *members) as block:
-            assert is_in_force(name, running, cluster, block, old_leader)
+            assert is_in_force(name, running, cluster, block, old_leader, old_connections)
             cluster.sleep(0.5)
         if not declaration_of(fault).sends and "disk" not in name:  # nor anything that is not recorded
             assert cluster.client().put("k", "2") == revision + 1

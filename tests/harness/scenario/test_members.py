@@ -81,8 +81,8 @@ def test_a_fault_is_proven_between_the_members_that_are_left(start):
         cluster.remove_member("m1")
         with cluster.fault("latency", "m2") as slow:
             pass
-    assert len(slow.proof) == 2
-    assert not [line for line in slow.proof if "m1" in line or "refused" in line]
+    (proof,) = slow.proof
+    assert proof.startswith(("the members' link from m2 to m3", "the members' link from m3 to m2"))
 
 
 @pytest.mark.parametrize("target", ["simulated", pytest.param("reference", marks=pytest.mark.nightly)])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import socket
 import subprocess
@@ -88,6 +89,8 @@ def test_links_by_dialer(tmp_path: Path, run: Run) -> None:
         async with dialer() as m2, dialer() as m3, dialer() as stranger:
             async with named("m2-m1", to_m1_from_m2), named("m3-m1", to_m1_from_m3):
                 await board.set_pids({"m2": m2.pid, "m3": m3.pid})
+                assert (await board.counts())["m2", "m1"].silent == math.inf
+                began = time.monotonic()
                 assert await m2.dial(shared) == "m2-m1 heard hello"
                 assert await m3.dial(shared) == "m3-m1 heard hello"
                 assert await m2.dial(shared) == "m2-m1 heard hello"
@@ -101,6 +104,7 @@ def test_links_by_dialer(tmp_path: Path, run: Run) -> None:
                 2 * answer,
             )
             assert (counts["m3", "m1"].opened, counts["m3", "m1"].refused) == (1, 1)
+            assert 0 < counts["m2", "m1"].silent < counts["m3", "m1"].silent < time.monotonic() - began
             lookups = await board.lookups()
             assert lookups["strangers"] == 1
             assert 5 <= lookups["count"] <= 10  # the stranger is not polled for

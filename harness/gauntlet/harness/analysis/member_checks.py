@@ -69,6 +69,8 @@ def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
         seen = f" ({fault.evidence.proof})" if fault.evidence.proof else ""
         return CheckResult("faults", Verdict.UNKNOWN, f"the fault {fault.name} took no effect{seen}", details)
     summary = f"{details['took_effect']} of {len(done)} faults took effect" if done else "none"
+    if len(in_vain) == len(done) and len(proofs := {each.evidence.proof for each in done} - {""}) == 1:
+        summary += f" ({proofs.pop()})"
     names = {each.name for each in done}
     refused = [each for each in refused if each.name not in names or not _waited_in_vain(each)]
     if unmet := [each for each in refused if _waited_in_vain(each)]:

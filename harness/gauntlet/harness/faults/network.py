@@ -24,10 +24,12 @@ from gauntlet.harness.faults.fault import (
     came_into_force,
     some_of,
 )
+from gauntlet.harness.faults.link_use import LinkUse
 from gauntlet.harness.faults.process import wake
 from gauntlet.harness.targets.base import NETWORK, PEER_NETWORK
 from gauntlet.harness.targets.links import (
     HELD_MS,
+    PEER,
     SWALLOW_DOWN,
     SWALLOW_UP,
     Link,
@@ -50,8 +52,12 @@ Effect = tuple[Link, Sequence[Toxic] | None]  # None switches the link off
 
 
 class LinkFault(Fault):
-    """Switches links off or puts toxics on them. It took effect when a request through one of them fared as
-    it must, and did not do so before."""
+    """Switches links off or puts toxics on them.
+
+    Between members it took effect when they used one of these links (link_use.py). On a link whose traffic
+    is not counted, such as one of clients, a request of ours has to fare as it must, and not to have done so
+    before.
+    """
 
     causes: ClassVar[Causes] = (Harm.PARTITION,)
     kind = "network"
@@ -63,6 +69,7 @@ class LinkFault(Fault):
         self._effects: list[Effect] = []
         self._before: list[Probe] = []
         self._felt = False
+        self._gauntlet_use = LinkUse(self.target, id, ())
 
     @abstractmethod
     def effects(self) -> Iterable[Effect]:
@@ -75,6 +82,8 @@ class LinkFault(Fault):
     async def begin(self) -> None:
         self._effects = list(self.effects())
         self.links = sorted({f"{link.dialer}>{link.target}" for link, _ in self._effects})
+        between_members = (link for link, _ in self._effects if link.kind == PEER)
+        self._gauntlet_use = await LinkUse.before_a_fault(self.target, self.id, between_members)
         await self.__put_telling_links_first()
         self._before = await self._probe(BASELINE)
         if self.context.scripted and self.__is_stalled_without_a_fault():
@@ -82,6 +91,12 @@ class LinkFault(Fault):
         await self.apply()
         came_into_force(self)
         self._felt = await self._look()
+
+    def __is_probed(self, link: Link) -> bool:
+        return not (link.kind == PEER and self._gauntlet_use.is_counted)
+
+    def __probed(self) -> list[Effect]:
+        return [effect for effect in self._effects if self.__is_probed(effect[0])][:PROBED]
 
     def __is_stalled_without_a_fault(self) -> bool:
         """Returns whether the baseline is missing only because the machine has held a member up. A block
@@ -94,7 +109,7 @@ class LinkFault(Fault):
             probe["result"] == "stalled"
             and link.target in undisturbed
             and not self.target.links.is_held(link)
-            for (link, _), probe in zip(self._effects[:PROBED], self._before, strict=True)
+            for (link, _), probe in zip(self.__probed(), self._before, strict=True)
         )
 
     async def __put_telling_links_first(self) -> None:
@@ -110,6 +125,8 @@ class LinkFault(Fault):
             return
         # A test may also have paused or killed members, and each of its faults has to show an effect.
         for place, (link, _) in enumerate(self._effects):
+            if not self.__is_probed(link):
+                continue
             if (await self.target.links.probe(link, PATIENCE))["result"] == "answered":
                 self._effects.insert(0, self._effects.pop(place))
                 return
@@ -129,19 +146,26 @@ class LinkFault(Fault):
         return self._felt or await self._look()
 
     async def _look(self) -> bool:
+        use, links = self._gauntlet_use, self.target.links
+        if use.is_counted:
+            changed = [link for link, toxics in self._effects if links.is_held(link) and can_be_felt(toxics)]
+            is_shown = await use.is_shown(changed)
+            self.proof = [use.proof if changed else "it changed nothing that members could notice"]
+            if is_shown or not self.__probed():
+                return is_shown
         now = await self._probe(PATIENCE)
         self.proof = [
             f"{link.dialer} to {link.target}: {told(before)} before, {told(after)} then"
-            for (link, _), before, after in zip(self._effects[:PROBED], self._before, now, strict=True)
+            for (link, _), before, after in zip(self.__probed(), self._before, now, strict=True)
         ]
         return any(
             felt(toxics, before, after)
-            for (_, toxics), before, after in zip(self._effects[:PROBED], self._before, now, strict=True)
+            for (_, toxics), before, after in zip(self.__probed(), self._before, now, strict=True)
         )
 
     async def _probe(self, patience: float) -> list[Probe]:
         """Twice where it is quick: a busy machine makes an answer late, and none early."""
-        links = [link for link, _ in self._effects[:PROBED]]
+        links = [link for link, _ in self.__probed()]
         ask = self.target.links.probe
         first = await asyncio.gather(*(ask(link, patience) for link in links))
         if any(probe["result"] != "answered" for probe in first):
@@ -179,6 +203,13 @@ def felt(toxics: Sequence[Toxic] | None, before: Probe, now: Probe) -> bool:
     added = delay(toxics, before["bytes"])
     slower = now["result"] != "answered" or now["ms"] - before["ms"] >= added / 2
     return added >= LEAST_DELAY and bool(slower)
+
+
+def can_be_felt(toxics: Sequence[Toxic] | None) -> bool:
+    """Returns False if there is nothing among the toxics but latencies of zero."""
+    return toxics is None or any(
+        toxic.type != "latency" or any(toxic.attributes.values()) for toxic in toxics
+    )
 
 
 def delay(toxics: Sequence[Toxic] | None, size: int) -> float:
@@ -388,6 +419,8 @@ class Bandwidth(LinkFault):
         """Was there more to carry than the limit lets through?"""
         carried = await self._measure()
         self.proof.append(f"it carried {carried:.1f} KB/s under the limit")
+        if self._gauntlet_use.is_counted and not await self._gauntlet_use.is_shown():
+            self.proof = [self._gauntlet_use.proof]
         return carried >= self._rate / 2
 
     async def _measure(self) -> float:
@@ -450,9 +483,16 @@ class Reset(Repeated):
         await self.target.links.bounce(self.id, [link for link, _ in self._effects])
 
     async def apply(self) -> None:
-        self._broke = not await self.target.links.survives(self._effects[0][0], super().apply)
+        if self._gauntlet_use.is_counted:
+            await super().apply()
+        else:
+            self._broke = not await self.target.links.survives(self._effects[0][0], super().apply)
 
     async def _look(self) -> bool:
+        if self._gauntlet_use.is_counted:
+            is_shown = await self._gauntlet_use.is_shown()
+            self.proof = [self._gauntlet_use.proof]
+            return is_shown
         self.proof = [f"a connection of ours {'broke' if self._broke else 'did not break'}"]
         return self._broke and self._before[0]["result"] == "answered"
 
@@ -607,7 +647,7 @@ class StaleLeader(LinkFault):
     """The leader is paused until another is elected, and resumes in isolation.
 
     It has not seen the time pass, so two members believe that they lead, and clients reach both. It took
-    effect when another was elected meanwhile.
+    effect when the members used its links, and another was elected meanwhile.
     """
 
     least_members = 3
@@ -640,6 +680,8 @@ class StaleLeader(LinkFault):
         return [(link, None) for link in self.around(self.members)]
 
     async def took_effect(self) -> bool:
+        if self._gauntlet_use.is_counted and not await super().took_effect():
+            return False
         self.proof = [f"{self._successor or 'no member'} was seen to take over while it was paused"]
         return self._successor is not None
 

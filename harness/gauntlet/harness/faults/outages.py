@@ -12,6 +12,7 @@ from typing import Any, Final
 
 from gauntlet.checkers.environment.effects import UNNOTICED, Effect
 from gauntlet.harness.faults.fault import Refused
+from gauntlet.harness.faults.link_use import LinkUse
 from gauntlet.harness.faults.triggered import NEVER_AROSE, LaggingMember, Triggered, watches_with_events
 from gauntlet.harness.targets.links import peer_links_of
 
@@ -43,12 +44,15 @@ class IsolateWatched(Outage, LaggingMember):
         watches = [watch for watch in own if watch.member == member]
         links = peer_links_of(self.target.links, [member])
         self.links = sorted(f"{link.dialer}>{link.target}" for link in links)
+        use = await LinkUse.before_a_fault(self.target, self.id, links)
         await self.target.links.block(self.id, links)
-        self._felt = (await self.target.links.probe(links[0]))["result"] == "refused"
         moved = await self.until(
             lambda: all(watch.member != member for watch in watches), self.longest_seconds
         )
         self.proof = [f"the watch {'moved' if moved else 'did not move'} to another member"]
+        self._felt = not use.is_counted or await use.is_shown()
+        if not self._felt:
+            self.proof = [use.proof]
 
     def words(self) -> str:
         return f"{self._member} isolated while {self._hit or 'a copy'} watched there"

@@ -38,8 +38,9 @@ class PeerToxic(LinkFault):
             raise Refused(str(error)) from error
 
     async def _look(self) -> bool:
-        """A toxic that one small request need not meet counts if Toxiproxy lists it."""
-        if self._must_be_felt():
+        """On a link that is probed, a toxic that one small request need not meet counts if Toxiproxy lists
+        it."""
+        if self._gauntlet_use.is_counted or self._must_be_felt():
             return await super()._look()
         listed = (await self.target.links.state(self._link())).toxics
         is_listed = any(toxic.name.startswith(f"{self.id}-") for toxic in listed)

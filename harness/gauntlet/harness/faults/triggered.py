@@ -22,6 +22,7 @@ from gauntlet.harness.faults.admin import KEY
 from gauntlet.harness.faults.administrator import Administrator
 from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import APPLICATION, Causes, Fault, Refused, came_into_force
+from gauntlet.harness.faults.link_use import LinkUse
 from gauntlet.harness.targets.base import PEER_NETWORK
 from gauntlet.harness.targets.capabilities import Capabilities
 from gauntlet.harness.targets.links import peer_links_of
@@ -353,6 +354,7 @@ class LaggingMember(Triggered):
         behind = self.moments.random.choice([name for name in self.target.members if name != leader])
         links = peer_links_of(self.target.links, [behind])
         self.links = sorted(f"{link.dialer}>{link.target}" for link in links)
+        use = await LinkUse.before_a_fault(self.target, self.id, links)
         await self.target.links.block(self.id, links)
         with suppress(RpcError):
             await self.advance(leader)
@@ -362,6 +364,8 @@ class LaggingMember(Triggered):
             self._felt = await self.until(lambda: self.gate.connections, 2 * SOON)
             await self.stay_away()
         self.proof = [f"it {'connected' if self._felt else 'did not connect'} to {behind}"]
+        if use.is_counted and not await use.is_shown():
+            self._felt, self.proof = False, [use.proof]
 
     async def heal(self) -> None:
         await self.target.links.release(self.id)

@@ -40,7 +40,7 @@ from gauntlet.harness.targets.errors import MemberDied as MemberDied
 from gauntlet.harness.targets.errors import NotServing as NotServing
 from gauntlet.harness.targets.errors import TargetError as TargetError
 from gauntlet.harness.targets.errors import TargetSpecError as TargetSpecError
-from gauntlet.harness.targets.links import Links
+from gauntlet.harness.targets.links import Links, note_serving
 from gauntlet.harness.targets.member import DIRECT_DIAL_SECONDS as DIRECT_DIAL_SECONDS
 from gauntlet.harness.targets.member import Member as Member
 from gauntlet.harness.targets.member import has_crashed
@@ -365,6 +365,8 @@ class Target(ABC):
             self.delay_locks(True)
         if self._gauntlet_start_seconds is None:
             self._gauntlet_start_seconds = loop.time() - began
+        if isinstance(self._links, Links):
+            note_serving(self._links)
 
     async def _wait_member(self, member: Member, began: float, timeout: float) -> None:
         loop, allowed = asyncio.get_running_loop(), timeout

@@ -41,9 +41,10 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
+from gauntlet.harness.targets.container_links import ContainerLinks
 from gauntlet.harness.targets.hidden_settings import ListenerWatch, colliding_variable, collision_error
 from gauntlet.harness.targets.launch import Launcher, without_planned_variables
-from gauntlet.harness.targets.links import CLIENT, PEER, REPLACING, Links
+from gauntlet.harness.targets.links import CLIENT, PEER, REPLACING
 from gauntlet.harness.targets.parts import Process
 from gauntlet.harness.targets.programs import MemberPlan, as_spelled
 from gauntlet.harness.text.crash_log import crash_excerpt
@@ -281,7 +282,7 @@ class ContainerCluster(Target):
                 await self._in_thread(lambda: proxy.restart(timeout=0))
             await self._in_thread(_until_it_answers, api)
 
-        made = self._links = Links(api, None, restart=restart)
+        made = self._links = ContainerLinks(api, self.members, restart)
         for name in names:
             inner = f"{name}{_ITSELF}"
             await made.create(CLIENT, "client", name, f"{inner}:{_CLIENT_PORT}", f"0.0.0.0:{links[name]}")

@@ -26,6 +26,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import math
 import os
 import time
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping
@@ -120,6 +121,8 @@ def _job(
 
 class Links:
     """The proxied connections of a cluster, from clients to members and between members."""
+
+    _served_at = -math.inf
 
     def __init__(
         self,
@@ -396,7 +399,7 @@ class Links:
         return await asyncio.shield(self._loop.run_in_executor(self._thread, job))
 
     async def counts(self) -> dict[tuple[str, str], LinkCount]:
-        """What went through each member link; empty where there is no switchboard."""
+        """What members sent through each of their links; empty where nothing counts it."""
         counts = await self._switchboard.counts() if self._switchboard is not None else {}
         return {ends: count for ends, count in counts.items() if self._is_in_use(*ends)}
 
@@ -459,6 +462,21 @@ class Links:
 def hide_spares(links: Links, spares: Mapping[str, Member]) -> None:
     """Keeps the links of those spares that are not running out of `Links.all`. The mapping may change."""
     links._spares = spares
+
+
+def note_serving(links: Links) -> None:
+    """Notes that all members serve now, so that none of them is still joining."""
+    links._served_at = asyncio.get_running_loop().time()
+
+
+def served_at(links: Links) -> float:
+    """Returns when `note_serving` was last called, in the event loop's time."""
+    return links._served_at
+
+
+def blockers_of(links: Links, link: Link) -> set[str]:
+    """Returns the holders that block the link."""
+    return {holder for holder, held in list(links._held[link.name].items()) if held.block}
 
 
 def with_spares(links: Links, kind: str | None = None) -> list[Link]:

@@ -22,6 +22,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import json
+import math
 import socket
 import struct
 import sys
@@ -39,13 +40,20 @@ _HIGH_WATER = 256 * 1024
 
 @dataclass(slots=True)
 class LinkStats:
-    """Since the start: connections through, connections refused by the link, bytes from and to the dialer."""
+    """Since the start: connections through, connections refused by the link, bytes from and to the dialer.
+    `used_at` is when the last bytes passed, on the clock of `time.monotonic`."""
 
     opened: int = 0
     active: int = 0
     refused: int = 0
     up: int = 0
     down: int = 0
+    used_at: float = -math.inf
+
+    def as_json(self) -> dict[str, float]:
+        counts = asdict(self)
+        counts["silent"] = time.monotonic() - counts.pop("used_at")
+        return counts
 
 
 @dataclass(slots=True)
@@ -86,7 +94,9 @@ class Switchboard:
 
     def stats(self) -> dict[str, Any]:
         return {
-            "links": {f"{dialer}>{target}": asdict(stats) for (dialer, target), stats in self.links.items()},
+            "links": {
+                f"{dialer}>{target}": stats.as_json() for (dialer, target), stats in self.links.items()
+            },
             "lookups": asdict(self.lookups),
         }
 
@@ -202,6 +212,7 @@ class _End(asyncio.Protocol):
             self._stats.up += len(data)
         else:
             self._stats.down += len(data)
+        self._stats.used_at = time.monotonic()
         self._other.write(data)
 
     def pause_writing(self) -> None:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import math
 import socket
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -25,13 +26,15 @@ class SwitchboardError(ToolError):
 
 @dataclass(frozen=True, slots=True)
 class LinkCount:
-    """What went through one directed link since the start; up is from the dialer."""
+    """What went through one directed link since the start; up is from the dialer. `silent` is the
+    number of seconds since members last sent bytes over it."""
 
     opened: int
     active: int
     refused: int
     up: int
     down: int
+    silent: float = field(default=math.inf, compare=False)
 
 
 class SwitchboardClient:

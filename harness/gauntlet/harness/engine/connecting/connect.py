@@ -24,6 +24,7 @@ from gauntlet.harness.engine.connecting.journal import Journal
 from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.connecting.quorum_probe import QuorumProbe, measures_outages
 from gauntlet.harness.engine.connecting.resources import leftovers, levels
+from gauntlet.harness.engine.fault_choice import possible
 from gauntlet.harness.engine.final_checks.audit import Audit
 from gauntlet.harness.engine.final_checks.audit_steps import Steps
 from gauntlet.harness.engine.final_checks.observed import Observed
@@ -35,6 +36,7 @@ from gauntlet.harness.engine.observer import Stop
 from gauntlet.harness.engine.prepare import PreparedRun
 from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.faults.fault import FaultContext, RunContext
+from gauntlet.harness.faults.link_use import LinkUse
 from gauntlet.harness.faults.member_observer import MemberObserver
 from gauntlet.harness.faults.outside import OutsideFaults
 from gauntlet.harness.faults.schedule import Schedule
@@ -43,9 +45,11 @@ from gauntlet.harness.known_bugs.matching import avoided_by_disks
 from gauntlet.harness.records.schema import Examined
 from gauntlet.harness.records.versions import versions
 from gauntlet.harness.settings.terms import probe_key
+from gauntlet.harness.targets.capabilities import PEER_NETWORK, PEER_PACKETS
 from gauntlet.harness.targets.deadlines import RECOVERY_SECONDS, deadlines_of
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.targets.examination.start import examine_again
+from gauntlet.harness.targets.links import PEER
 from gauntlet.harness.targets.member import avoid_bugs
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.tasks import ended
@@ -66,6 +70,7 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
     guard = claim.guard if claim else None
     await stack.enter_async_context(_counting_resources(run, journal))
     facts = await _learn_facts(run, journal)
+    await stop.unless(_warn_of_unused_links(run, journal))
     application = None
     if plan.relayed:
         application = Application(run, journal.epochs.root, journal.members, journal.observer.say)
@@ -207,6 +212,19 @@ async def _learn_facts(run: PreparedRun, journal: Journal) -> Facts:
         journal.view.tls = next(iter(target.members.values())).tls
         journal.view.endpoints = list(target.direct_endpoints.values())
     return facts
+
+
+async def _warn_of_unused_links(run: PreparedRun, journal: Journal) -> None:
+    """Tells the user if the run has faults between members, and those do not use their links."""
+    target, needs = run.target, {fault.needs for fault in possible(run.plan, run.faults)}
+    if needs.isdisjoint((PEER_NETWORK, PEER_PACKETS)) or not target.has_links:
+        return
+    use = await LinkUse.before_a_fault(target, "", target.links.all(PEER))
+    if use.is_counted and not await use.is_shown():
+        journal.observer.say(
+            "no member has used the links between members since the cluster began to serve, so faults on"
+            " them may have no effect: members must reach each other at the addresses in {cluster}"
+        )
 
 
 def _begin_history(run: PreparedRun, journal: Journal, clock: RunClock) -> tuple[Recorder, Carry | None]:
