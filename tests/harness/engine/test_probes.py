@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-from collections import Counter
 from contextlib import closing
 from dataclasses import astuple
 from pathlib import Path
@@ -117,8 +116,11 @@ def test_every_kind_of_acknowledgement_is_chased(default_run):
 
 
 def test_probes_remove_the_roles_that_they_add(default_run):
-    served = Counter(line["rpc"] for line in lines_of(default_run) if line.get("outcome") == "ok")
-    assert served["Auth/RoleAdd"] == served["Auth/RoleDelete"] > 0
+    """An addition that got no response may have been applied too, so there can be more deletions."""
+    served = [line for line in lines_of(default_run) if line.get("outcome") == "ok"]
+    added = {line["request"]["name"] for line in served if line["rpc"] == "Auth/RoleAdd"}
+    assert added
+    assert added <= {line["request"]["role"] for line in served if line["rpc"] == "Auth/RoleDelete"}
 
 
 def test_the_result_says_how_soon_other_members_were_read(default_run):
