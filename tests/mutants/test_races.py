@@ -92,7 +92,8 @@ def test_sharp_phases_find_it(name, monkeypatch, tmp_path):
     """The drawn faults and most of the load are left out, because they cost the time."""
     plant(name, monkeypatch)
     light = {"workload": "lease", "clients": 1, "rate": 2, "only": "s1,s2,s3", "until": 3}
-    plan = Plan(target="simulated", seed=1, auth="permission" in name, **light)
+    auth = "permission" in name  # Some seeds show this race only as a false denial.
+    plan = Plan(target="simulated", seed=2 if auth else 1, auth=auth, **light)
     assert CODES[name] in codes_of(run_once(Settings(plan), tmp_path))
 
 
