@@ -51,7 +51,6 @@ def test_the_simulator_has_most_faults():
 @pytest.mark.gauntlet_expect("valid", "unknown")
 @pytest.mark.parametrize(("name", "target", "seed", "workload"), list(cases()))
 def test_it_is_recorded_proven_and_healed(request, start, name, target, seed, workload):
-    is_uncounted = (name, target) == ("bandwidth", "docker")  # nothing counts the bytes between containers
     if target == "docker":
         target = request.getfixturevalue("containers")
     fault = known_faults()[name]
@@ -66,7 +65,7 @@ def test_it_is_recorded_proven_and_healed(request, start, name, target, seed, wo
     except RunFailed:
         # Without a load, some faults have nothing to slow down or to break, and the verdict has to say so.
         # The same goes for a file that a young member has not written yet.
-        assert workload == "none" or is_uncounted or "has no such file" in scenario.result.headline
+        assert workload == "none" or "has no such file" in scenario.result.headline
         assert scenario.result.headline.startswith(f"the fault {name} took no effect")
     (record,) = scenario.result.directory.faults()
     assert record["name"] == name
