@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.history import Run
@@ -111,6 +113,84 @@ def test_calls_that_were_given_no_time_do_not_count(hurried: bool, verdict: Verd
     given_up = [{**call("KV/Range", at, {"key": "a"}, None), "hurried": hurried} for at in range(1, 6)]
     run = run_of(call("KV/Put", 0, {"key": "a"}, answer(2)), *given_up)
     assert by_name("stats")(run).verdict is verdict
+
+
+NO_SPACE = ("RESOURCE_EXHAUSTED", "etcdserver: mvcc: database space exceeded")
+DENIED = ("PERMISSION_DENIED", "etcdserver: permission denied")
+
+
+def write(at: float, error: tuple[str, str] | None = None, took: float = 0.01) -> dict[str, object]:
+    if error is None:
+        return call("KV/Put", at, {"key": "a"}, answer(2), took=took)
+    line = call("KV/Put", at, {"key": "a"}, error=error[1], took=took)
+    return {**line, "error": {"code": error[0], "message": error[1]}}
+
+
+def alarm(at: float, action: str) -> dict[str, object]:
+    return call("Maintenance/Alarm", at, {"action": action, "alarm": "NOSPACE", "memberID": 1}, answer(2))
+
+
+def longest_outage(*lines: dict[str, object], **fields: object) -> float:
+    """Reads and deletes are served all the time, from the first second to the tenth."""
+    others = (
+        call(rpc, tenth / 10, {"key": "b"}, answer(2), took=0.01)
+        for tenth in range(100)
+        for rpc in ("KV/Range", "KV/DeleteRange")
+    )
+    run = replace(run_of(*lines, *others), **fields)
+    return round(by_name("stats")(run).details["service"]["longest_outage_seconds"], 1)
+
+
+def refusals(error: tuple[str, str]) -> list[dict[str, object]]:
+    return [write(2 + tenth / 10, error) for tenth in range(51)]
+
+
+@pytest.mark.parametrize(
+    ("error", "seconds"),
+    [
+        (NO_SPACE, 5),
+        (DENIED, 5),
+        (("RESOURCE_EXHAUSTED", "etcdserver: too many requests"), 5),
+        (("UNAVAILABLE", "etcdserver: request timed out"), 5),
+        (("NOT_FOUND", "etcdserver: requested lease not found"), 0),
+        (("INVALID_ARGUMENT", "etcdserver: request is too large"), 0),
+    ],
+)
+def test_refused_writes_are_an_outage_although_reads_and_deletes_succeed(error, seconds) -> None:
+    assert longest_outage(write(1), *refusals(error), write(7.1), direct=False) == seconds
+
+
+def test_a_user_who_may_only_read_has_no_outage_while_a_member_is_down() -> None:
+    down = [write(at + 0.05, ("UNAVAILABLE", "connection refused")) for at in range(2, 7)]
+    assert longest_outage(*refusals(DENIED), *down, direct=False) == 0
+
+
+@pytest.mark.parametrize(
+    ("alarms", "quota", "is_ours", "seconds"),
+    [
+        ([], None, True, 5),
+        ([], 300_000, True, 0),
+        ([], 300_000, False, 5),
+        ([alarm(1.5, "ACTIVATE"), alarm(7, "DEACTIVATE")], None, True, 0),
+        ([alarm(1.5, "ACTIVATE"), alarm(3.85, "DEACTIVATE")], None, True, 3),
+    ],
+)
+def test_only_the_lack_of_space_that_the_run_has_asked_for_is_no_outage(alarms, quota, is_ours, seconds):
+    flags = [f"--quota-backend-bytes={quota}"] if quota else []
+    lines = [write(1), *alarms, *refusals(NO_SPACE), write(7.1)]
+    assert longest_outage(*lines, flags=flags, direct=is_ours) == seconds
+
+
+@pytest.mark.parametrize(("later", "seconds"), [([], 5), ([write(2.1)], 0)])
+def test_a_write_that_waits_is_an_outage_until_a_later_one_is_served(later, seconds) -> None:
+    unanswered = write(2, ("DEADLINE_EXCEEDED", "no response"), took=5)
+    assert longest_outage(write(1), unanswered, *later, write(9)) == seconds
+
+
+def test_an_outage_of_all_calls_goes_on_until_a_write_is_served() -> None:
+    read = call("KV/Range", 1, {"key": "a"}, answer(2), took=1)
+    service = by_name("stats")(run_of(write(0.5), read, *refusals(NO_SPACE), write(7.1))).details["service"]
+    assert service["longest_outage_seconds"] == service["outage_seconds"] == pytest.approx(6, abs=0.1)
 
 
 def test_an_outage_goes_on_through_local_reads_and_pauses_of_its_clients() -> None:

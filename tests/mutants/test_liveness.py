@@ -9,7 +9,9 @@ from gauntlet.api import errors
 from gauntlet.checkers import Tally
 from gauntlet.checkers.etcd.watches import Delivery
 from gauntlet.checkers.service.silence import Promptness, lost_responses, stalled_watches
+from gauntlet.harness.engine.connecting.connections import _Witness
 from gauntlet.harness.engine.final_checks.steps import FinalChecks
+from gauntlet.harness.faults.leaderless import LOOK_SECONDS
 from gauntlet.harness.known_bugs.shows import ABANDONED
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.lease_expirer import LeaseExpirer
@@ -218,11 +220,35 @@ def test_a_watch_that_stops_and_a_store_that_knows_it(run, monkeypatch, nodes):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("ignores", [False, True])
-def test_streams_that_require_a_leader(run, monkeypatch, ignores):
+@pytest.mark.parametrize("options", [{"auth": True}, {"flags": ("--election-timeout=3000",)}])
+def test_streams_that_require_a_leader(run, monkeypatch, ignores, options):
     if ignores:
         monkeypatch.setattr("gauntlet.reference.services.base._WithLeader._leader_lost", nothing)
-    _, liveness = run("register", faults="leaderless", rate=2)
+    result, liveness = run("register", faults="leaderless", rate=2, duration=1.0, seed=1, **options)
+    assert result.record.faults["without_effect"] == []
     assert liveness.details["guarantees"]["require_leader"]["state"] == ("invalid" if ignores else "valid")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("obstacle", ["a refused status", "a check that judges nothing"])
+def test_a_fault_for_one_guarantee_took_no_effect_unless_that_was_judged(run, monkeypatch, obstacle):
+    monkeypatch.setattr("gauntlet.reference.services.base._WithLeader._leader_lost", nothing)
+    if obstacle == "a refused status":
+        call = _Witness.call
+
+        async def refuse(witness, rpc, request, seconds):
+            if rpc == "Maintenance/Status" and seconds < LOOK_SECONDS:
+                raise errors.PERMISSION_DENIED.fresh()
+            return await call(witness, rpc, request, seconds)
+
+        monkeypatch.setattr(_Witness, "call", refuse)
+        said = "a request for the status failed: etcdserver: permission denied"
+    else:
+        monkeypatch.setattr("gauntlet.harness.analysis.liveness._check_leaderless", nothing)
+        said = "liveness.require_leader, which was not judged"
+    result, _ = run("register", faults="leaderless", rate=2, duration=1.0, seed=1)
+    assert (result.verdict, result.record.faults["took_effect"]) == ("unknown", 0)
+    assert said in result.record.faults["without_effect"][0]["evidence"]["proof"]
 
 
 def test_a_stream_that_outlasts_its_server_is_no_silent_watch():

@@ -19,9 +19,9 @@ from gauntlet.harness.targets.base import (
     Member,
     TargetError,
 )
-from gauntlet.harness.targets.health import healthy_by_http
+from gauntlet.harness.targets.health import Health, health_by_http
 from gauntlet.harness.targets.joining import TURNED_AWAY
-from gauntlet.harness.targets.member import version_by_http
+from gauntlet.harness.targets.member import note_health, version_by_http
 from gauntlet.harness.targets.parts import (
     Clock,
     ConfigurableProcess,
@@ -77,7 +77,8 @@ class SimulatedMember(Member):
     async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
         """Asks by HTTP. Other packets would change what every recorded seed does."""
         address = self.endpoint if through_link else self.direct
-        return bool(await healthy_by_http(partial(http.request, address, "GET", timeout=timeout)))
+        health = await health_by_http(partial(http.request, address, "GET", timeout=timeout))
+        return note_health(self, health or Health("/health gave no response"))
 
     async def ask_version(self) -> str:
         return await version_by_http(self)

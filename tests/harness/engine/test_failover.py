@@ -1,7 +1,9 @@
 """A run holds its leader until another serves, and a cluster that cannot fail over does not pass."""
 
 import asyncio
+import json
 from collections import Counter
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -14,7 +16,8 @@ from gauntlet.harness.faults.network import Isolate
 from gauntlet.harness.faults.plan import FailoverFault
 from gauntlet.harness.faults.process import Kill
 from gauntlet.harness.records.schema import faults_of, members_of
-from gauntlet.harness.testing import ClusterUnderTest, HarnessError, Plan, Settings, run_once
+from gauntlet.harness.testing import ClusterUnderTest, HarnessError, Plan, RunFailed, Settings, run_once
+from gauntlet.reference.node import Node
 from gauntlet.reference.raft.log import Log
 from gauntlet.reference.raft.raft import Raft, Role
 from gauntlet.workloads.client import Client
@@ -225,6 +228,97 @@ class TestANodeThatNeverCampaignsAgain:
             assert scenario.result.verdict == "invalid"
 
 
+@pytest.fixture
+def drop_proposals(monkeypatch):
+    """Returns a function that makes every node drop the named requests while a member is killed."""
+    propose, take_down, bring_back, down = Node.propose, Kill.take_down, Kill.bring_back, set()
+    monkeypatch.setattr(Kill, "take_down", lambda fault, name: (down.add(name), take_down(fault, name))[1])
+    monkeypatch.setattr(Kill, "bring_back", lambda fault, name: (down.clear(), bring_back(fault, name))[1])
+
+    def drop(*names):
+        def unless_dropped(node, name, *more, **options):
+            if not (down and name in names):
+                propose(node, name, *more, **options)
+
+        monkeypatch.setattr(Node, "propose", unless_dropped)
+
+    return drop
+
+
+def own_writes(result):
+    """Returns the recorded lines of the writes that were to prove a failover."""
+    lines = result.directory.history_file.read_text().splitlines()
+    return [line for line in map(json.loads, lines) if "/failover/m" in str(line.get("request"))]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("dropped", "victim", "options"),
+    [
+        (["put", "txn", "delete_range"], "leader", {}),
+        (["put"], "leader", {}),
+        (["put"], "follower", {"auth": True}),
+        (["txn"], "leader", {"workload": "kubernetes", "profile": "kubernetes"}),
+    ],
+)
+def test_a_quorum_that_takes_no_write_has_not_failed_over(tmp_path, drop_proposals, dropped, victim, options):
+    drop_proposals(*dropped)
+    schedule = (
+        f"[[phase]]\nquiet = 1.5\n[[phase.fault]]\nname = 'kill'\nmembers = [{victim!r}]\nseconds = 20\n"
+    )
+    (tmp_path / "schedule.toml").write_text(schedule)
+    result = run(tmp_path, phases=str(tmp_path / "schedule.toml"), duration=20, **options)
+    assert result.verdict == "invalid", result.describe()
+    assert "served reads but took no write" in headline(result)
+    assert result.record.went_through.failovers == 0
+
+
+@pytest.mark.integration
+def test_a_brief_time_without_writes_is_an_outage(tmp_path, drop_proposals):
+    drop_proposals("put", "txn")
+    result = run_file(tmp_path, ("kill", ["follower"], 4), max_outage=3)
+    assert "outage too long" in headline(result)
+    assert result.record.stats["service"]["longest_outage_seconds"] == pytest.approx(4, abs=0.7)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("options", "rpcs", "refusal"),
+    [
+        ({}, {"KV/Put"}, ""),
+        ({"calls": "KV/Range,KV/Txn"}, {"KV/Txn"}, ""),
+        ({"calls": "KV/Range"}, set(), "the run may send no write"),
+    ],
+)
+def test_the_write_is_recorded_and_of_a_kind_that_the_run_may_send(tmp_path, options, rpcs, refusal):
+    result = run(tmp_path, faults="isolate", duration=2, **options)
+    result.check()
+    (trial,) = members_of(result.directory).quorums
+    assert (trial.served, trial.refusal) == (True, refusal)
+    assert {line["rpc"] for line in own_writes(result)} == rpcs
+
+
+@pytest.mark.parametrize("is_broken", [False, True])
+def test_a_scenario_without_a_workload_keeps_its_revisions(tmp_path, drop_proposals, is_broken):
+    if is_broken:
+        drop_proposals("txn")
+    with ClusterUnderTest(Settings.of({"target": "simulated", "seed": 1}), tmp_path) as cluster:
+        scenario = cluster.scenario(max_outage=30)
+        with suppress(HarnessError, RunFailed), scenario:
+            before = scenario.client("m1").put("a", "1")
+            with scenario.fault("kill", "follower"):
+                scenario.sleep(9 if is_broken else 3)
+            assert scenario.client("m1").put("a", "2") == before + 1
+    assert scenario.result.verdict == ("invalid" if is_broken else "valid")
+    assert own_writes(scenario.result)
+
+
+def test_a_lack_of_space_that_the_run_has_asked_for_is_no_outage(tmp_path):
+    result = run_file(tmp_path, ("no-space", ["m1"], 1.5), max_outage=1, nodes=1)
+    result.check()
+    assert "database space exceeded" in result.directory.history_file.read_text()
+
+
 @pytest.mark.parametrize("name", ["kill", "isolate"])
 def test_a_minority_owes_nothing(tmp_path, name):
     result = run_file(tmp_path, (name, ["leader", "follower"], 15), rate=3)
@@ -246,6 +340,7 @@ def test_a_real_leader_that_stands_still_without_a_fault_is_named(tmp_path):
     happened = scenario.result.record.went_through
     assert leader in happened.stalled
     assert happened.failovers >= 1
+    assert happened.longest_absence_seconds[leader] > 0.5
     assert not faults_of(scenario.result.directory)
     assert "/probe/" in scenario.result.directory.history_file.read_text()
 

@@ -1,27 +1,42 @@
-"""The outages of a cluster: the times in which it served no call that needs a quorum.
+"""The outages of a cluster: the times in which it took no write, or served no call that needs a quorum.
 
 Rules:
-1. Writes, grants, compactions and linearizable reads need one. A status or a serializable read does not.
+1. A write is a put, or a transaction with one. Deletes, grants and linearizable reads need a quorum too, but
+   a store can serve those and still take no write. A status or a serializable read needs none.
 2. An outage lies between two successes in a row. It lasts from the first call that waited or failed there to
    the end of the last, so a time in which nobody asked is none.
 3. Its resolution is the time in which nobody asked: at its two ends together, or in its longest pause.
-4. The final checks ask one member at a time, and do not count.
+4. A write that waits says nothing of the cluster once a later one has been served.
+5. A write is also served if its request or its user explains the refusal, or an alarm that the run has
+   raised, or a small quota that it has set. On an external cluster, a user who could write must stay able to.
+6. The final checks ask one member at a time, and do not count.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from itertools import pairwise
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
 
+from gauntlet.checkers.environment.description import environment
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd import calls as c
+from gauntlet.checkers.etcd.requests import puts
+from gauntlet.checkers.facts import DEFAULT_QUOTA
 from gauntlet.checkers.run import UNLIMITED, Run, error_of, once
+from gauntlet.checkers.service.refusals import ANSWERS
+from gauntlet.checkers.timeline.alarms import alarms_of
+from gauntlet.checkers.timeline.presence import Window
 from porcupine.history import Operation
 
 SHORTEST_NS: Final = 500_000_000  # of an outage
 _WAITED_NS: Final = 200_000_000  # a call that took so long was held up, however it ended
 _UNSERVED: Final = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "INTERNAL", "DATA_LOSS", "UNKNOWN")
+_DENIED: Final = ("PERMISSION_DENIED", "UNAUTHENTICATED")
+_NO_SPACE: Final = "etcdserver: mvcc: database space exceeded"
+_TOO_MANY_REQUESTS: Final = "etcdserver: too many requests"
 _WITH_A_QUORUM: Final = (c.Range, c.Put, c.Delete, c.Txn, c.Grant, c.Revoke)
 
 
@@ -37,26 +52,91 @@ class Outage(NamedTuple):
 
 @once
 def outages(run: Run) -> list[Outage]:
-    until = min(run.end_ns, run.load.end_ns if run.load else UNLIMITED)
-    served, held_up = [run.begin_ns], []
-    for operation in run.history:
-        start, end = operation.call_time_ns, operation.return_time_ns or operation.call_time_ns
-        if start > until or end < run.begin_ns or not _needs_a_quorum(operation):
-            continue
-        if operation.is_ok and not isinstance(operation.response, c.Refused):
-            served.append(end)
-        has_failed = error_of(operation).get("code") in _UNSERVED and not operation.tags.get("hurried")
-        if has_failed or end - start >= _WAITED_NS:
-            held_up.append(Span(start, end))
-    waits = Windows(held_up)
+    calls = list(_calls(run))
+    served = [_span(call).end for call in calls if _succeeded(call)]
+    held_up = (_span(call) for call in calls if _has_failed(call) or _has_waited(call))
+    total = _outages(run, served, held_up)
+    of_writes = _of_writes(run, [call for call in calls if any(puts(call.call))], total)
+    found: list[Outage] = []
+    for outage in sorted([*total, *of_writes], key=lambda outage: (outage.start_ns, -outage.end_ns)):
+        if not found or outage.end_ns > found[-1].end_ns:  # else it is a part of the one before
+            found.append(outage)
+    return found
+
+
+def usual_error(run: Run, outage: Outage) -> str:
+    """Returns the error with which members responded most often during the outage, or an empty text."""
+    during = (call for call in _calls(run) if outage.start_ns <= _span(call).end <= outage.end_ns)
+    messages = (str(error_of(call).get("message")) for call in during)
+    counts = Counter(message for message in messages if message.startswith("etcdserver: "))
+    return max(counts, key=counts.__getitem__, default="")
+
+
+def _of_writes(run: Run, writes: list[Operation], total: list[Outage]) -> list[Outage]:
+    """An outage of all calls, from `total`, becomes a part of one of writes that it borders on."""
+    served, held_up, writers = [], [], set()
+    for write in writes:
+        user, code = write.tags.get("user"), error_of(write).get("code")
+        is_locked_out = code in _DENIED and user in writers and not run.direct
+        if write.is_ok:
+            writers.add(user)
+        is_served = not is_locked_out and (write.is_ok or code in ANSWERS or _is_full_on_purpose(run, write))
+        is_refused = is_locked_out or error_of(write).get("message") in (_NO_SPACE, _TOO_MANY_REQUESTS)
+        if is_served:
+            served.append(_span(write))
+        if _has_waited(write) or (not is_served and (is_refused or _has_failed(write))):
+            held_up.append(_span(write))
     served.sort()
+    starts = [span.start for span in served]
+    first_end = [*accumulate((span.end for span in reversed(served)), min, initial=UNLIMITED)][::-1]
+    waits = [Span(span.start, min(span.end, first_end[bisect_left(starts, span.start)])) for span in held_up]
+    alone = Windows(waits)
+    for start, end, _ in total:
+        if alone.touches(start - _WAITED_NS, end + _WAITED_NS):
+            waits.append(Span(start, end))
+    return _outages(run, [span.end for span in served], waits)
+
+
+def _is_full_on_purpose(run: Run, write: Operation) -> bool:
+    if error_of(write).get("message") != _NO_SPACE:
+        return False
+    if run.direct and 0 < environment(run).settings.quota_bytes < DEFAULT_QUOTA:
+        return True
+    return alarms_of(run).may_be_requested("NOSPACE", Window(*_span(write)[:2]))
+
+
+def _calls(run: Run) -> Iterator[Operation]:
+    """Yields the calls that need a quorum, without those of the final checks and of other epochs."""
+    until = min(run.end_ns, run.load.end_ns if run.load else UNLIMITED)
+    for operation in run.history:
+        if not isinstance(operation.call, _WITH_A_QUORUM) or c.is_serializable(operation.call):
+            continue
+        if operation.call_time_ns <= until and _span(operation).end >= run.begin_ns:
+            yield operation
+
+
+def _span(operation: Operation) -> Span:
+    return Span(operation.call_time_ns, operation.return_time_ns or operation.call_time_ns)
+
+
+def _succeeded(operation: Operation) -> bool:
+    return operation.is_ok and not isinstance(operation.response, c.Refused)
+
+
+def _has_failed(operation: Operation) -> bool:
+    return error_of(operation).get("code") in _UNSERVED and not operation.tags.get("hurried")
+
+
+def _has_waited(operation: Operation) -> bool:
+    return (operation.return_time_ns or 0) - operation.call_time_ns >= _WAITED_NS
+
+
+def _outages(run: Run, successes: list[int], held_up: Iterable[Span]) -> list[Outage]:
+    waits = Windows(held_up)
+    served = sorted([run.begin_ns, *successes])
     served += waits.ends[-1:]  # for an outage that never ended
     found = (_between(*gap, waits) for gap in pairwise(served) if gap[1] - gap[0] >= SHORTEST_NS)
     return [outage for outage in found if outage and outage.end_ns - outage.start_ns >= SHORTEST_NS]
-
-
-def _needs_a_quorum(operation: Operation) -> bool:
-    return isinstance(operation.call, _WITH_A_QUORUM) and not c.is_serializable(operation.call)
 
 
 def _between(served: int, served_again: int, waits: Windows) -> Outage | None:

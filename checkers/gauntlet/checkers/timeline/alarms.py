@@ -51,6 +51,8 @@ class Alarms:
                 if action in ("ACTIVATE", "DEACTIVATE") and alarm[1] != ALL_ALARMS:
                     changes[alarm].append((moment(operation), action == "ACTIVATE"))
         self.requested = {alarm for alarm, own in changes.items() if any(is_raised for _, is_raised in own)}
+        at_first = UNKNOWN if run.continued else False
+        self._by_requests = {alarm: Fact(at_first, own) for alarm, own in changes.items()}
         self.disarmed = [
             (alarm, at) for alarm, own in changes.items() for at, is_raised in own if not is_raised
         ]
@@ -79,6 +81,11 @@ class Alarms:
         alarm restricts the whole cluster."""
         named = Truth.any(fact.holds(window) for alarm, fact in self.raised.items() if alarm[1] == kind)
         return named | Truth.at_most(self._unnamed[kind].holds(window).is_possible)
+
+    def may_be_requested(self, kind: str, window: Window) -> bool:
+        """Returns whether an alarm of this kind may have been on because the run had raised it."""
+        facts = (fact for alarm, fact in self._by_requests.items() if alarm[1] == kind)
+        return any(fact.holds(window).is_possible for fact in facts)
 
     def _needs_no_request(self, kind: str) -> bool:
         """Returns whether members, or clients outside the history, may have raised such an alarm."""

@@ -2,10 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
+from gauntlet.checkers.verdict import CheckResult
+from gauntlet.harness.faults.declaration import declaration_of
+from gauntlet.harness.faults.registry import BUILT_IN
 from gauntlet.harness.records.schema import FaultOutcome, FaultRecord, RequestedFault
 from msgspec.structs import replace
+
+_PURPOSES = {kind.name(): purpose for kind in BUILT_IN if (purpose := declaration_of(kind).exists_for)}
+
+
+def needed_checks(faults: Iterable[FaultRecord]) -> set[str]:
+    """Returns the names of the checks for whose guarantees these faults exist."""
+    return {_PURPOSES[fault.name][0] for fault in faults if fault.name in _PURPOSES}
+
+
+def discount_unjudged(faults: Iterable[FaultRecord], checked: Mapping[str, CheckResult]) -> bool:
+    """Takes its effect from each fault that exists for a guarantee which was not judged. Returns whether
+    there was such a fault."""
+    found = False
+    for fault in faults:
+        if fault.carried or fault.name not in _PURPOSES or not fault.evidence.took_effect:
+            continue
+        check, guarantee = _PURPOSES[fault.name]
+        guarantees = checked[check].details.get("guarantees", {}) if check in checked else {}
+        if not guarantees.get(guarantee, {}).get("judged"):
+            fault.evidence.took_effect, found = False, True
+            fault.evidence.proof = f"it exists for the guarantee {check}.{guarantee}, which was not judged"
+    return found
 
 
 def account(requests: Sequence[RequestedFault], faults: Sequence[FaultRecord]) -> list[RequestedFault]:

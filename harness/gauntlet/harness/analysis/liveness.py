@@ -6,7 +6,7 @@ from gauntlet.checkers.check import checker
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
-from gauntlet.checkers.service.downtime import outages
+from gauntlet.checkers.service.downtime import outages, usual_error
 from gauntlet.checkers.service.silence import (
     LOSSES,
     Promptness,
@@ -17,10 +17,10 @@ from gauntlet.checkers.service.silence import (
 )
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.cluster import Cluster
+from gauntlet.harness.errors import printable
+from gauntlet.harness.faults.leaderless import ELECTION_TIMEOUTS, ENDED, OPEN
 from gauntlet.harness.records.schema import EARLIER_SPEED, FaultRecord, QuorumTrial, Trial
 from msgspec import to_builtins
-
-LEADERLESS = 6  # election time-outs; etcd ends streams after three or four
 
 
 @checker(
@@ -32,7 +32,8 @@ LEADERLESS = 6  # election time-outs; etcd ends streams after three or four
     delivers="an open watch catches up with the events that its member has sent to others, and an "
     "observer with its election",
     require_leader="a member without a leader ends the streams that require one (fault: leaderless)",
-    failover="a quorum that the faults have left up and connected serves within the deadline of an election",
+    failover="a quorum that the faults have left up and connected takes a write within the deadline of "
+    "an election",
     outage="no outage lasts longer than --max-outage, if that is given",
 )
 def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
@@ -65,7 +66,11 @@ def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
     subject = f"{len({each.service for each in trials})} services"
     subject += f"; slowest recovery {max(recovery.values()):.1f} s" if recovery else ""
     result = tally.result("liveness", subject, to_builtins(details))
-    if skipped := [f"{each.service} ({each.not_owed})" for each in members.trials if each.not_owed]:
+    skipped = [f"{each.service} ({each.not_owed})" for each in members.trials if each.not_owed]
+    skipped += dict.fromkeys(
+        f"failover of writes ({each.refusal})" for each in members.quorums if each.refusal
+    )
+    if skipped:
         result.summary += f"; not tried: {', '.join(skipped)}"
     if members.leftovers:
         left = (
@@ -119,15 +124,19 @@ def _check_outages(run: Run, cluster: Cluster, tally: Tally) -> None:
     longest = max(outages(run), key=lambda outage: outage.seconds, default=None)
     if longest is not None and longest.seconds > limit:
         brief = f"{what} unavailable for {longest.seconds:.2f} s, and --max-outage allows {limit:g} s"
+        if error := usual_error(run, longest):
+            brief += f" (most often: {printable(error)})"
         text = (
             f"From {longest.start_ns / 1e9:.2f} s to {longest.end_ns / 1e9:.2f} s of the run, no endpoint"
-            f" served a write or a linearizable read: {brief}."
+            f" took a write: {brief}."
         )
         middle = (longest.start_ns + longest.end_ns) // 2
         tally.fail(Finding("outage", Code.OUTAGE_TOO_LONG, text, at_ns=middle, brief=brief))
 
 
 def _check_quorum(trial: QuorumTrial, tally: Tally) -> None:
+    if trial.refusal and not trial.served:
+        return
     tally.saw("failover", excuse="a slow machine" if trial.doubt else "")
     if trial.doubt:
         tally.doubt("failover", f"{trial.failure}, but {trial.doubt}")
@@ -144,9 +153,10 @@ def _check_quorum(trial: QuorumTrial, tally: Tally) -> None:
 
 
 def _check_leaderless(fault: FaultRecord, election_ms: int | None, tally: Tally) -> None:
-    if election_ms is None or (seconds := fault.measured.get("open_without_leader")) is None:
+    """Without the election timeout, a stream that stays open proves nothing."""
+    if (seconds := fault.measured.get(OPEN)) is None or not (election_ms or fault.measured.get(ENDED)):
         return
     tally.saw("require_leader")
-    if seconds * 1000 > LEADERLESS * election_ms:
+    if election_ms and seconds * 1000 > ELECTION_TIMEOUTS * election_ms:
         text = f"A stream that requires a leader stayed open while its member had none for {seconds:.0f} s."
         tally.fail(Finding("require_leader", Code.REQUIRE_LEADER_IGNORED, text, at_ns=fault.end_ns or 0))

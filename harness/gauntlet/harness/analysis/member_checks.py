@@ -35,7 +35,10 @@ def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
         elif not fault.unplanned:
             done.append(fault)
             if not fault.evidence.took_effect:
-                in_vain.append({"id": fault.id, "name": fault.name, "evidence": whole.get("evidence", {})})
+                evidence = whole.get("evidence", {})
+                if evidence.get("took_effect"):  # until the guarantee that it exists for went unjudged
+                    evidence = {**evidence, "took_effect": False, "proof": fault.evidence.proof}
+                in_vain.append({"id": fault.id, "name": fault.name, "evidence": evidence})
     details = {
         "total": len(done),
         "took_effect": len(done) - len(in_vain),

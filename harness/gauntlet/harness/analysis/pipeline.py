@@ -23,7 +23,7 @@ from gauntlet.checkers.timeline.misreported import correct_revisions
 from gauntlet.checkers.traits import apply_traits
 from gauntlet.checkers.verdict import CheckResult, first_explanation
 from gauntlet.harness.analysis import long_run
-from gauntlet.harness.analysis.account import account
+from gauntlet.harness.analysis.account import account, discount_unjudged, needed_checks
 from gauntlet.harness.analysis.budget import limit
 from gauntlet.harness.analysis.cluster import Cluster
 from gauntlet.harness.analysis.diagnosis import add_diagnosis
@@ -216,7 +216,8 @@ def judge(
     absent = {
         "logs": not facts.managed,
         "guard": cluster.members.guard is None,
-        "liveness": not (
+        "liveness": "liveness" not in needed_checks(cluster.faults)
+        and not (
             cluster.members.trials or cluster.members.quorums or cluster.members.border or plan.max_outage > 0
         ),
         "members": cluster.members.border,
@@ -240,6 +241,8 @@ def judge(
                 checked[name] = applied(of_members.get(name) or find(name), run)
             except (HistoryError, UnknownCheck) as error:
                 raise RunDirectoryError(f"{directory.history_file}: {error}") from error
+        if discount_unjudged(cluster.faults, checked):
+            checked["faults"] = applied(of_members["faults"], run)
         unused = plan.relayed and not (run.processes or run.undecoded or plan.scripted)
         has_parts = APPLICATION in checked and (bool(run.processes) if plan.scripted else plan.relayed)
         weakened, hints = weakened_rules(facts, run), _hints(facts, run, checked.values())

@@ -14,7 +14,8 @@ from gauntlet.harness.plan import NO_WORKLOAD, Plan
 from gauntlet.harness.records.examination import SLOW_DISK_REMEDY
 from gauntlet.harness.records.schema import Undecided
 from gauntlet.harness.settings.options import Options
-from gauntlet.harness.settings.terms import DISPOSABLE
+from gauntlet.harness.settings.terms import DISPOSABLE, MIB
+from gauntlet.harness.targets.examination.survey import NO_SPACE_REMEDY
 from porcupine.search import Verdict
 
 # What hides the rest comes first: where a member ended by itself, few operations succeed.
@@ -47,7 +48,11 @@ def why_undecided(
             "a workload that keeps to self.prefix, to its own leases and to --write-budget",
             f"{DISPOSABLE}, if this cluster and its data may be destroyed",
         ]
-        return Undecided(guard.summary, [] if guard.details.get("trouble") else advice)
+        reason, account = guard.summary, cluster.members.guard
+        if account and account.slowed and account.budget < int(plan.write_budget * MIB):
+            reason += "; the budget was cut, because a member has little space left below its quota"
+            advice = [f"more space: raise the quota, or {NO_SPACE_REMEDY}"]
+        return Undecided(reason, [] if guard.details.get("trouble") else advice)
     searched = [name for name in unknown if name not in ORDER]
     first = next((name for name in (*ORDER[:3], *searched, *ORDER[3:]) if name in unknown), None)
     if first is None:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
 from gauntlet.checkers.environment.description import HOLDS, SECOND, environment
-from gauntlet.checkers.environment.effects import ANY, Cause, Effect, causes_of
+from gauntlet.checkers.environment.effects import ANY, OUTSIDE, Cause, Effect, causes_of
 from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.run import CARRIED
@@ -18,6 +18,7 @@ from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Stall, WentThrough, stalls_of
 
 _STOP_A_LEADER: Final = frozenset((Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.UNDECLARED))
+_SILENCE: Final = frozenset((Effect.RESTART, Effect.CLIENTS))  # a deposed leader still responds
 _ELECTS: Final = b" became "  # Raft logs this at the same level as a snapshot
 _NOTICED_NS: Final = 300_000_000  # until the observer has seen the leader of a cluster that serves
 _TRANSFER: Final = "Maintenance/MoveLeader"
@@ -69,6 +70,7 @@ def went_through(directory: RunDirectory, run: Run, cluster: Cluster, facts: Fac
         crashes=_crashes(cluster),
         snapshots_installed=_snapshots(directory, facts),
         stalled=sorted({stall.stalled for stall in stalls_of(directory) if _has_no_cause(stall, run)}),
+        longest_absence_seconds=_longest(_absences(directory, run, cluster)),
     )
 
 
@@ -88,32 +90,53 @@ def in_total(epochs: Sequence[WentThrough]) -> WentThrough:
         else total(epoch.crashes for epoch in epochs),
         snapshots_installed=total(epoch.snapshots_installed for epoch in epochs),
         stalled=sorted({member for epoch in epochs for member in epoch.stalled}),
+        longest_absence_seconds=_longest(
+            absence for epoch in epochs for absence in epoch.longest_absence_seconds.items()
+        ),
     )
 
 
+def _absences(directory: RunDirectory, run: Run, cluster: Cluster) -> Iterator[tuple[str, float]]:
+    """Yields the member and the seconds of each time that one gave no status, without a fault of the run."""
+    for stall in stalls_of(directory):
+        if _has_no_cause(stall, run):
+            yield stall.stalled, (stall.at_ns - stall.since_ns) / SECOND
+    for fault in cluster.faults:
+        if fault.kind == OUTSIDE and fault.end_ns and not _SILENCE.isdisjoint(fault.effects or ()):
+            yield from ((member, (fault.end_ns - fault.start_ns) / SECOND) for member in fault.targets)
+
+
+def _longest(absences: Iterable[tuple[str, float]]) -> dict[str, float]:
+    return {member: round(seconds, 3) for member, seconds in sorted(absences)}
+
+
 def _failover_seconds(change: _Change, run: Run, cluster: Cluster) -> float | None:
-    """Returns the time from the fault until the new leader served or was seen, whichever was recorded first.
-    Returns None if nothing held the old leader then."""
+    """Returns the time from the fault until its quorum took a write. If none was being asked for, the time
+    ends when the new leader was seen. Returns None if nothing held the old leader, or the quorum failed."""
+    trials = cluster.members.quorums
     served = {
         trial.fault: trial.at_ns
-        for trial in cluster.members.quorums
-        if trial.served and change.old not in trial.members and trial.at_ns > change.led_ns
+        for trial in trials
+        if trial.served and change.old not in trial.members
+        if trial.at_ns > change.led_ns and trial.at_ns - trial.seconds * SECOND <= change.at_ns
     }
-    held = [(stall, stall.start, change.at_ns) for stall in environment(run).stalls]
+    failed = {trial.fault for trial in trials if trial.has_failed}
+    held = [(stall, stall.start, change.at_ns, change.at_ns) for stall in environment(run).stalls]
     for fault, record in zip(cluster.faults, run.faults, strict=True):
-        if fault.graceful or fault.name in earlier.GRACEFUL:
+        if fault.graceful or fault.name in earlier.GRACEFUL or fault.id in failed:
             continue
-        until = min(change.at_ns, served.get(fault.id, change.at_ns))
+        until = served.get(fault.id, change.at_ns)
+        elected = min(change.at_ns, until)
         leaves_a_quorum = 2 * len(fault.targets) < len(cluster.members.versions)
         for cause in causes_of(record):
             end = cause.end
             if cause.effect is Effect.RESTART and leaves_a_quorum:  # it comes back as a follower
                 end = cause.served + _NOTICED_NS
-            held.append((cause._replace(end=end), max(cause.start, fault.since_ns), until))
+            held.append((cause._replace(end=end), max(cause.start, fault.since_ns), elected, until))
     times = (
         round((until - max(since, change.led_ns)) / SECOND, 3)
-        for cause, since, until in held
-        if since <= until <= cause.end and _holds_the_leader(cause, change)
+        for cause, since, elected, until in held
+        if since <= elected <= cause.end and _holds_the_leader(cause, change)
     )
     return max(times, default=None)
 

@@ -7,7 +7,6 @@ import os
 import shutil
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable
 from random import Random
 from typing import ClassVar, Final, cast
 
@@ -23,6 +22,7 @@ from gauntlet.harness.targets import PROCESS, Target, TargetError
 from gauntlet.harness.targets.base import LOCAL_FILES
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.local_member import LocalMember
+from gauntlet.harness.targets.member import Member, last_failure
 from gauntlet.harness.tools.spawn import spawn, tail
 from gauntlet.workloads.membership import cluster
 from google.protobuf.message import Message
@@ -85,7 +85,7 @@ class Restart(Timed):
         await leader.terminate()
         begin = time.monotonic()
         await leader.restart()
-        await _until(leader.is_healthy, _patience(scene.target))
+        await _until_it_serves(leader, _patience(scene.target))
         return {"seconds": time.monotonic() - begin}
 
 
@@ -118,7 +118,7 @@ class Restore(Timed):
                 raise TargetError(f"the snapshot cannot be restored: {' '.join(tail(log, 2))}")
             await member.restart()
         for member in members:
-            await _until(member.is_healthy, _patience(scene.target))
+            await _until_it_serves(member, _patience(scene.target))
         return {"seconds": time.monotonic() - begin, "cpu": _children_cpu() - cpu}
 
 
@@ -203,7 +203,7 @@ class Join(Timed):
         begin = time.monotonic()
         await spare.join(cluster(added.members, spare))
         await _when_allowed(to, MEMBER_PROMOTE, pb.MemberPromoteRequest(ID=added.member.ID))
-        await _until(spare.is_healthy, _patience(scene.target))
+        await _until_it_serves(spare, _patience(scene.target))
         found = time.monotonic() - begin
         await _when_allowed(to, MEMBER_REMOVE, pb.MemberRemoveRequest(ID=added.member.ID))
         await spare.leave()
@@ -239,13 +239,15 @@ def _patience(target: Target) -> float:
     return max(LONGEST, deadlines_of(target).recovery)
 
 
-async def _until(healthy: Callable[[float], Awaitable[bool]], seconds: float) -> None:
+async def _until_it_serves(member: Member, seconds: float) -> None:
     try:
         async with asyncio.timeout(seconds):
-            while not await healthy(LOOK_SECONDS):  # noqa: ASYNC110 - a process tells nobody when it serves
+            while not await member.is_healthy(LOOK_SECONDS):  # noqa: ASYNC110 - a process tells nobody when it serves
                 await asyncio.sleep(LOOK)
     except TimeoutError:
-        raise TargetError(f"a member does not serve after {seconds:.0f} s") from None
+        raise TargetError(
+            f"{member.name} does not serve after {seconds:.0f} s{last_failure(member)}"
+        ) from None
 
 
 async def _first_write(channels: list[Http2Channel], request: bytes) -> None:

@@ -104,7 +104,7 @@ class Claim:
             try:
                 await self._session.call("KV/Range", pb.RangeRequest(key=probe_key(guard.prefix)))
                 self.warning = await look_at_prefix(self._session, guard.prefix, self._allow_used_prefix)
-                guard.budget = min(guard.budget, await room.require())
+                guard.keep_within(await room.require())
                 self._say(announcement(self._load, guard.prefix, guard.budget, self._command))
                 if self.warning:
                     self._say(f"warning: {self.warning}")
@@ -139,8 +139,7 @@ class Claim:
     async def _keep_measuring(self, room: Room) -> None:
         while True:
             await asyncio.sleep(MEASURED_EVERY)
-            left = await room.measure()
-            self.guard.budget = min(self.guard.budget, self.guard.spent + left)
+            self.guard.keep_within(await room.measure())
 
     async def _keep_marker(self) -> None:
         while True:

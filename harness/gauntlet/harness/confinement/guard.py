@@ -7,7 +7,8 @@ Rules:
 3. Every lease has an ID from the run's range, which follows from the prefix. So the leases of a killed run
    can be found. A grant without an ID gets the next one of the range.
 4. A request is charged before it leaves with an estimate of what it adds to the database. A put also pays
-   for the tombstone of its key, so deletes are free, and possible when the budget is spent.
+   for the tombstone of its key, so deletes are free, and possible when the budget is spent. So is a branch
+   that cannot run.
 5. No transaction passes that is known to make members of any etcd release diverge.
 6. A refusal names no key and no lease: either may be another client's.
 """
@@ -69,6 +70,12 @@ class OverBudget(Refused):
     option = f"a larger --write-budget, or {DISPOSABLE}"
 
 
+class OverQuota(OverBudget):
+    """The budget was cut to the space that the members have left, and the request would write more."""
+
+    option = "more space below the members' quota"
+
+
 def lease_ids(prefix: str, count: int) -> range:
     """The lease IDs of the run with this prefix."""
     first = 1 << 62 | int.from_bytes(sha256(prefix.encode()).digest()[:8]) >> 3
@@ -99,6 +106,12 @@ class Guard:
         self.is_split = False  # then other processes know of leases that `granted` lacks
         self._unused = self.leases[::-1]  # clients that number their leases themselves count upwards
         self._largest_value = 0
+        self._over_budget = OverBudget
+
+    def keep_within(self, room: int) -> None:
+        """Cuts the budget, if need be, so that at most `room` more bytes are written."""
+        if self.spent + room < self.budget:
+            self.budget, self._over_budget = self.spent + room, OverQuota
 
     def check(self, path: str, request: bytes) -> None:
         """Refused unless the request could leave now."""
@@ -162,7 +175,7 @@ class Guard:
             message = _decoded(path, request)
             cost = rule(self, message)
             if cost and self.spent + cost > self.budget:
-                raise OverBudget("exceeds the write budget")
+                raise self._over_budget("exceeds the write budget")
         except Refused as refusal:
             raise self._counted(refusal, path) from None
         return message, cost
@@ -214,7 +227,10 @@ class Guard:
         for compare in request.compare:
             _known_values(compare, "result", "target")
             self._own_keys(compare.key, compare.range_end)
-        return max(sum(map(self._operation, branch)) for branch in (request.success, request.failure))
+        success, failure = (
+            sum(map(self._operation, branch)) for branch in (request.success, request.failure)
+        )
+        return failure if any(map(_cannot_hold, request.compare)) else max(success, failure)
 
     def _operation(self, operation: Any) -> int:
         kind = operation.WhichOneof("request")
@@ -276,6 +292,12 @@ def _decoded(path: str, request: bytes) -> Any:
     if message.ByteSize() != size:
         raise Refused("has a field that is unknown to the guard")
     return message
+
+
+def _cannot_hold(compare: Any) -> bool:
+    """Returns whether it asks for a negative version of one key. A missing key has the version 0."""
+    is_less = compare.target == pb.Compare.VERSION and compare.result == pb.Compare.LESS
+    return is_less and compare.version <= 0 and not compare.range_end
 
 
 def _known_values(message: Any, *enums: str) -> None:

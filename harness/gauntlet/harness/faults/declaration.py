@@ -50,6 +50,8 @@ class Declaration:
     """Parameters to use in place of the drawn ones while nobody writes."""
     in_a_block: Mapping[str, Any] = field(default_factory=dict)
     """Parameters to use in place of the drawn ones in a scenario, where those decide who is down."""
+    exists_for: tuple[str, str] | None = None
+    """The check and the guarantee that it exists to test. It took no effect unless that was judged."""
     sends: Collection[str] = ()
     """The RPCs with which it changes the cluster. Those that only read are left out."""
 

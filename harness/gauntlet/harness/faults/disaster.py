@@ -24,10 +24,17 @@ from signal import SIGTERM
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from gauntlet.api.errors import RpcError
 from gauntlet.harness.faults.administrator import SECONDS, Administrator, NotYet, hastily, is_hasty
 from gauntlet.harness.faults.declaration import declares
-from gauntlet.harness.faults.fault import MEMBERS, Fault, FaultContext, Params, Refused, came_into_force
+from gauntlet.harness.faults.fault import (
+    MEMBERS,
+    Fault,
+    FaultContext,
+    Params,
+    Refused,
+    came_into_force,
+    noting_failure,
+)
 from gauntlet.harness.faults.membership import Newcomer
 from gauntlet.harness.faults.process import until_it_responds, until_it_serves
 from gauntlet.harness.provision.needs import ALL_LINKS
@@ -35,6 +42,7 @@ from gauntlet.harness.targets.base import LOCAL_FILES, RESTORED, NotServing
 from gauntlet.harness.targets.data import DATABASE
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.links import PEER, with_spares
+from gauntlet.harness.targets.member import last_failure
 from gauntlet.harness.targets.programs import release
 from gauntlet.harness.targets.restoration import Restoration
 from gauntlet.harness.tools.tasks import shielded
@@ -162,12 +170,14 @@ class Disaster(Fault):
         wait = until_it_responds if is_hasty(self.params) else until_it_serves
         if not await wait(member, max(SECONDS, deadlines_of(self.target).recovery)):
             log = "\n".join(member.log_tail())
-            raise NotServing(f"{member.name} does not serve after {self.name()}", log, member.name)
+            raise NotServing(
+                f"{member.name} does not serve after {self.name()}{last_failure(member)}", log, member.name
+            )
         await self._admit_clients(member)
 
     async def _try(self, rpc: str, member: str = "", /, **fields: Any) -> Any:
         """None after an error, which is for the checks to judge: the store may be full, or compacted."""
-        with suppress(RpcError):
+        with noting_failure(self, rpc):
             return await self._admin.ask(rpc, member, **fields)
         return None
 

@@ -13,11 +13,18 @@ from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
-from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.armed import ArmedPoint, effects_of, points_of
 from gauntlet.harness.faults.declaration import declares
-from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused, came_into_force
+from gauntlet.harness.faults.fault import (
+    Causes,
+    Fault,
+    FaultContext,
+    Params,
+    Refused,
+    came_into_force,
+    noting_failure,
+)
 from gauntlet.harness.faults.process import Kill
 from gauntlet.harness.faults.recovery import BACK_SECONDS, KEYS, SnapshotRecovery
 from gauntlet.harness.targets.base import FAILPOINTS, Member
@@ -59,7 +66,7 @@ class CrashAt(Kill):
                 await armed.arm()
                 async with asyncio.timeout(REACH_SECONDS if len(points) > 1 else BACK_SECONDS):
                     while member.pid is not None and not self._reached:
-                        await _lead_to(point, name, self.context)
+                        await _lead_to(point, name, self)
                         await asyncio.sleep(0.05)
                         self._reached = point if await armed.count() else ""
             if member.pid is None or self._reached:
@@ -159,7 +166,7 @@ class SleepAt(Fault):
                     await armed.arm()
                     came_into_force(self)
                     async with asyncio.timeout(REACH_SECONDS):
-                        await _lead_to(point, member.name, self.context)
+                        await _lead_to(point, member.name, self)
 
     async def took_effect(self) -> bool:
         for armed in self._armed:
@@ -209,11 +216,12 @@ async def _points(fault: Fault, member: Member, of_snapshots: bool) -> list[str]
     return points
 
 
-async def _lead_to(point: str, member: str, context: FaultContext) -> None:
+async def _lead_to(point: str, member: str, fault: Fault) -> None:
     """Asks for what the load seldom does. To other points it leads by itself."""
     from gauntlet.api.messages import etcdserverpb as pb  # lists of faults do without
 
-    with suppress(RpcError):
+    context = fault.context
+    with noting_failure(fault, "the request that leads to the failpoint"):
         if point.startswith("compact"):
             client = context.connect(member)
             await client.compact((await client.put(f"{KEYS}/0", f"{point}.{client.number}")).header.revision)

@@ -21,11 +21,13 @@ from __future__ import annotations
 import asyncio
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
 
+from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.declaration import is_built_in
 from gauntlet.harness.faults.roles import FOLLOWER, ROLES, assign_roles, wait_for_leader
@@ -55,8 +57,9 @@ T = TypeVar("T")
 Causes = tuple[Effect, ...] | None
 Params = Mapping[str, Any]  # JSON values only; drawn by the plan, recorded as they are
 AwaitQuorum = Callable[["Fault", Collection["Fault"], bool], Coroutine[Any, Any, None]]
-"""Takes a fault, a live view of all that are active, and whether a write is needed. Returns once the members
-that the faults have left alone serve. Raises TargetError if they are a quorum, and do not."""
+"""Takes a fault, a live view of all that are active, and whether the fault lasts until this returns. Returns
+once the members that the faults have left alone serve. Raises TargetError if they are a quorum, and do
+not."""
 
 
 class Refused(Exception):
@@ -197,6 +200,7 @@ class Fault(ABC):
     files: list[str]
     """The names of the files that it has damaged."""
     _gauntlet_in_force_at: float | None = None  # see `came_into_force`
+    _gauntlet_failures: Mapping[str, str] = {}  # see `note_failure`
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         self.id = id
@@ -330,6 +334,20 @@ def came_into_force(fault: Fault) -> float:
     if fault._gauntlet_in_force_at is None:
         fault._gauntlet_in_force_at = asyncio.get_running_loop().time()
     return fault._gauntlet_in_force_at
+
+
+def note_failure(fault: Fault, request: str, error: RpcError) -> None:
+    """Adds the error to the fault's recorded proof. Only the last one of each `request` is kept."""
+    fault._gauntlet_failures = {**fault._gauntlet_failures, request: f"{request} failed: {error.message}"}
+
+
+@contextmanager
+def noting_failure(fault: Fault, request: str) -> Iterator[None]:
+    """Lets the fault go on after an RpcError in the block, which it notes as `note_failure` does."""
+    try:
+        yield
+    except RpcError as error:
+        note_failure(fault, request, error)
 
 
 async def observed_leader(

@@ -7,11 +7,9 @@ import errno
 import socket
 from abc import abstractmethod
 from collections.abc import Sequence
-from contextlib import suppress
 from random import Random
 from typing import Any, Final
 
-from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator, hastily, is_hasty
 from gauntlet.harness.faults.declaration import declares
@@ -23,6 +21,7 @@ from gauntlet.harness.faults.fault import (
     Refused,
     as_meant,
     came_into_force,
+    noting_failure,
 )
 from gauntlet.harness.faults.membership import Replacement
 from gauntlet.harness.faults.process import Kill, ProcessFault, until_it_serves
@@ -349,7 +348,7 @@ class Stalling(ProcessFault):
         self._before = member.disk_counts().held
         await self.stall(member)
         came_into_force(self)
-        with suppress(RpcError):  # gives it something to sync, whatever the clients do
+        with noting_failure(self, "a put"):  # gives it something to sync, whatever the clients do
             await self.context.connect(name).put(STALLED_KEY, self.id)
 
     @abstractmethod
@@ -428,7 +427,7 @@ class UnreadLog(Fault):
         self._before = member.disk_counts().held
         await member.hold_log(True)
         came_into_force(self)
-        with suppress(RpcError):
+        with noting_failure(self, "moving the lead"):
             await self._make_it_print(member.name)
 
     async def _make_it_print(self, name: str) -> None:

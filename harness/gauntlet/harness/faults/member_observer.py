@@ -8,13 +8,13 @@ of failover make their own calls on the same connections.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Mapping
-from contextlib import aclosing, asynccontextmanager
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import aclosing, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from gauntlet.api.errors import RpcError
+from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.faults.leader import LeaderObserver
 from gauntlet.harness.faults.protocols import Clock, Writer
@@ -54,6 +54,24 @@ class MemberObserver(LeaderObserver):
         """Asks these members from now on."""
         self.view.calls = {name: witness.call for name, witness in witnesses.items()}
         self.follow(self._target.witnesses(witnesses))
+
+    @contextmanager
+    def lending_logins(self) -> Iterator[None]:
+        """Lets the waits for health ask for the members' statuses as the run's user."""
+        members = [*self._target.members.values(), *self._target.spares.values()]
+        for member in members:
+            member._gauntlet_status_as_user = partial(self._status_of, member.name)
+        try:
+            yield
+        finally:
+            for member in members:
+                member._gauntlet_status_as_user = None
+
+    async def _status_of(self, member: str) -> pb.StatusResponse:
+        if (call := self.view.calls.get(member)) is None:
+            raise RpcError(Code.UNAUTHENTICATED, "the run has not logged in there")
+        status: pb.StatusResponse = await call("Maintenance/Status", pb.StatusRequest(), STATUS_SECONDS)
+        return status
 
     async def _note(self, asked_ns: int, outcomes: Mapping[str, pb.StatusResponse | RpcError]) -> None:
         self.has_seen_a_leader = self.has_seen_a_leader or self.current() is not None

@@ -39,7 +39,7 @@ def record_of(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -
         "checks": list(fault.checks),
         "restarts": fault.takes_down and not (fault.only_holds or fault.paused),
         "params": dict(fault.params),
-        "evidence": {**evidence, "proof": "; ".join(fault.proof)},
+        "evidence": {**evidence, "proof": "; ".join((*fault.proof, *fault._gauntlet_failures.values()))},
     }
     held = fault.members if fault.takes_down or fault.needs == CLOCK else []
     stops = [

@@ -14,7 +14,15 @@ from gauntlet.api.errors import NO_SPACE, RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.administrator import Administrator
 from gauntlet.harness.faults.declaration import declares
-from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused, came_into_force
+from gauntlet.harness.faults.fault import (
+    Causes,
+    Fault,
+    FaultContext,
+    Params,
+    Refused,
+    came_into_force,
+    noting_failure,
+)
 from gauntlet.harness.faults.process import wake
 from gauntlet.harness.targets.base import PATIENCE, PEER_NETWORK, Member
 from gauntlet.harness.targets.deadlines import deadlines_of
@@ -127,7 +135,7 @@ class SnapshotRecovery(Fault):
         """A leader that has sent a snapshot keeps its log for 30 s, and so sends no second one."""
         admin, leader = Administrator(self.context), self.context.leader()
         if leader is not None and leader in others:
-            with suppress(RpcError):
+            with noting_failure(self, "moving the lead"):
                 heir = await admin.id_of(next(name for name in others if name != leader))
                 await admin.ask("Maintenance/MoveLeader", leader, targetID=heir)
 
@@ -185,7 +193,7 @@ class SnapshotRecovery(Fault):
             return
         first, last = self._revisions[0], self._revisions[-1]
         revision = {"first": first, "middle": (first + last) // 2, "newest": last}[self.params["compact"]]
-        with suppress(RpcError, TimeoutError):
+        with suppress(TimeoutError), noting_failure(self, "the compaction"):
             async with asyncio.timeout(BACK_SECONDS):
                 await self.context.connect(member.name).compact(revision)
                 self.proof.append(f"compacted at revision {revision}")

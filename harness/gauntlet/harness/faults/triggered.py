@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from contextlib import suppress
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, ClassVar, Final
@@ -21,7 +20,7 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.admin import KEY
 from gauntlet.harness.faults.administrator import Administrator
 from gauntlet.harness.faults.declaration import declares
-from gauntlet.harness.faults.fault import APPLICATION, Causes, Fault, Refused, came_into_force
+from gauntlet.harness.faults.fault import APPLICATION, Causes, Fault, Refused, came_into_force, noting_failure
 from gauntlet.harness.targets.base import PEER_NETWORK
 from gauntlet.harness.targets.capabilities import Capabilities
 from gauntlet.harness.targets.links import peer_links_of
@@ -354,7 +353,7 @@ class LaggingMember(Triggered):
         links = peer_links_of(self.target.links, [behind])
         self.links = sorted(f"{link.dialer}>{link.target}" for link in links)
         await self.target.links.block(self.id, links)
-        with suppress(RpcError):
+        with noting_failure(self, "a write at the leader"):
             await self.advance(leader)
         for member in (leader, behind):
             self.gate.member = member
@@ -424,6 +423,7 @@ class PauseHolder(OfALease):
         await self.expire(keys)
 
 
+@declares(exists_for=("application", "fenced"))
 class LateWrite(OfALease):
     """The holder of a declared lock is frozen as it writes, and the write arrives after its lease expired."""
 

@@ -193,7 +193,8 @@ class Trial(Struct):
 class QuorumTrial(Struct):
     """A fault left these `members` up and connected. They were asked to serve for `seconds` until `at_ns`.
 
-    `doubt` says why a failure may not be the store's fault.
+    `doubt` says why a failure may not be the store's fault. `refusal` says why no write was judged: then a
+    read has `served`, or nothing was judged at all.
     """
 
     fault: str
@@ -204,11 +205,20 @@ class QuorumTrial(Struct):
     served: bool
     control_seconds: float = 0.0
     doubt: str = ""
+    refusal: str = ""
+    served_reads: bool = False
+    last_error: str = ""
+
+    @property
+    def has_failed(self) -> bool:
+        return not (self.served or self.refusal)
 
     @property
     def failure(self) -> str:
         names = " and ".join(filter(None, [", ".join(self.members[:-1]), *self.members[-1:]]))
-        return printable(f"no failover: with {self.words}, {names} did not serve for {self.seconds:.0f} s")
+        failed = "served reads but took no write" if self.served_reads else "did not serve"
+        error = f" (last error: {self.last_error})" if self.last_error else ""
+        return printable(f"no failover: with {self.words}, {names} {failed} for {self.seconds:.0f} s{error}")
 
 
 class WentThrough(Struct):
@@ -223,6 +233,7 @@ class WentThrough(Struct):
     crashes: int | None = 0
     snapshots_installed: int | None = None
     stalled: list[str] = []  # members that were silent for a while without a fault
+    longest_absence_seconds: dict[str, float] = {}  # by member, where no fault of the run was the reason
 
     def __str__(self) -> str:
         if self.failovers:
@@ -238,7 +249,10 @@ class WentThrough(Struct):
         if self.snapshots_installed is not None:
             said.append(f"{counted(self.snapshots_installed, 'snapshot')} installed")
         stalls = f"; stalled without a fault: {', '.join(self.stalled)}" if self.stalled else ""
-        return printable(", ".join(said) + stalls)
+        absences = ", ".join(
+            f"{name} {seconds:.1f} s" for name, seconds in self.longest_absence_seconds.items()
+        )
+        return printable(", ".join(said) + stalls + (absences and f"; longest absence: {absences}"))
 
 
 class Resolution(Struct):

@@ -431,7 +431,7 @@ class Options:
         validators.NO_LIMIT,
         Scope.RUN,
         "--max-outage TIME",
-        "Fail if the cluster serves no call that needs a quorum for longer than this; -1 is no limit.",
+        "Fail if the cluster takes no write for longer than this; -1 is no limit.",
         validate=validators.outage,
     )
 

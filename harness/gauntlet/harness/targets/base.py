@@ -43,7 +43,7 @@ from gauntlet.harness.targets.errors import TargetSpecError as TargetSpecError
 from gauntlet.harness.targets.links import Links
 from gauntlet.harness.targets.member import DIRECT_DIAL_SECONDS as DIRECT_DIAL_SECONDS
 from gauntlet.harness.targets.member import Member as Member
-from gauntlet.harness.targets.member import has_crashed
+from gauntlet.harness.targets.member import has_crashed, last_failure
 from gauntlet.harness.targets.parts import (
     Clock,
     Disk,
@@ -380,7 +380,8 @@ class Target(ABC):
                     elif not await self._serves(member, through_link):  # else it caught up as we watched
                         where = " through its client link" if through_link else ""
                         raise NotServing(
-                            f"{self.name}: {member.name} does not serve{where} after {allowed:.0f} s",
+                            f"{self.name}: {member.name} does not serve{where} after {allowed:.0f} s"
+                            + last_failure(member),
                             detail="\n".join(member.log_tail()),
                             member=member.name,
                         )

@@ -11,8 +11,8 @@ from typing import Final
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.harness.settings.terms import PREFIX, probe_key
-from gauntlet.harness.targets.health import NOT_PERMITTED
-from gauntlet.harness.targets.member import Member
+from gauntlet.harness.targets.health import NOT_PERMITTED, Health
+from gauntlet.harness.targets.member import Member, note_health
 
 _UNSUPPORTED: Final = re.compile(r"unsupported|not (?:yet )?(?:supported|implemented)", re.IGNORECASE)
 
@@ -35,8 +35,9 @@ class ApiOnlyMember(Member):
             try:
                 await client.get(probe_key(self.prefix))
             except RpcError as error:
-                return error.code in NOT_PERMITTED
-        return True
+                if error.code not in NOT_PERMITTED:
+                    return note_health(self, Health(f"a read failed: {error.message}"))
+        return note_health(self, Health())
 
 
 async def offers_all(member: Member) -> bool:

@@ -16,10 +16,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from gauntlet.api.errors import RpcError
+from gauntlet.harness.errors import printable
 from gauntlet.harness.settings.terms import PREFIX, probe_key
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.targets.failpoints import Failpoints
-from gauntlet.harness.targets.health import healthy_by_grpc
+from gauntlet.harness.targets.health import AskStatus, Health, health_by_grpc
 from gauntlet.harness.targets.parts import (
     Clock,
     CorruptibleDisk,
@@ -71,6 +72,8 @@ class Member:
     _gauntlet_http_url = ""  # where it serves HTTP, if that is known to be apart from gRPC
     _gauntlet_may_be_down = False  # because a fault has ended it, or has broken its disk
     _gauntlet_avoided_bugs: frozenset[str] = frozenset()
+    _gauntlet_status_as_user: AskStatus | None = None  # while a run observes it
+    _gauntlet_last_failure = ""  # see `note_health`
     __host_pid: int | None = None
 
     def __init__(self, name: str, endpoint: str, direct: str = "", log: Path | None = None) -> None:
@@ -295,9 +298,10 @@ class Member:
         get = partial(get_page, self, timeout=timeout)
         try:
             async with self.__client(address, timeout) as client, asyncio.timeout(timeout):
-                return await healthy_by_grpc(client, probe_key(PREFIX), get)
+                health = await health_by_grpc(client, probe_key(PREFIX), get, self._gauntlet_status_as_user)
         except TimeoutError:
-            return False
+            health = Health(f"it gave no response for {timeout:g} s")
+        return note_health(self, health)
 
     async def received_snapshots(self) -> int:
         """How many snapshots this process has had from other members; 0 when it does not say."""
@@ -372,6 +376,17 @@ def find_part(member: Member, kind: type[Part]) -> Part | None:
 def has_crashed(member: Member) -> bool:
     """Says whether the member's process has ended although no fault gave it a cause."""
     return find_part(member, Process) is not None and member.pid is None and not member._gauntlet_may_be_down
+
+
+def note_health(member: Member, health: Health) -> bool:
+    """Returns whether the member serves, and keeps the reason against it for `last_failure`."""
+    member._gauntlet_last_failure = health.failure
+    return health.serves
+
+
+def last_failure(member: Member) -> str:
+    """Returns the end of a sentence about a wait that failed, with what the member did at the last look."""
+    return f": {printable(member._gauntlet_last_failure)}" if member._gauntlet_last_failure else ""
 
 
 async def get_page(member: Member, path: str, timeout: float = _ASK_SECONDS) -> http.HttpAnswer:

@@ -34,6 +34,8 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
 )
 from gauntlet.harness.targets.capabilities import Capabilities
+from gauntlet.harness.targets.health import Health
+from gauntlet.harness.targets.member import note_health
 from gauntlet.harness.targets.programs import installed_instead, program
 from gauntlet.harness.text.crash_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
@@ -210,5 +212,6 @@ class ProxiedTarget(Target):
             try:
                 await client.get(probe_key(self.options.prefix))
             except RpcError as error:
-                return error.message in (USER_EMPTY.message, PERMISSION_DENIED.message)
-        return True
+                if error.message not in (USER_EMPTY.message, PERMISSION_DENIED.message):
+                    return note_health(member, Health(f"a read through its proxy failed: {error.message}"))
+        return note_health(member, Health())

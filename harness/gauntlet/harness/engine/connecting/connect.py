@@ -24,6 +24,7 @@ from gauntlet.harness.engine.connecting.journal import Journal
 from gauntlet.harness.engine.connecting.live_run import LiveRun
 from gauntlet.harness.engine.connecting.quorum_probe import QuorumProbe, measures_outages
 from gauntlet.harness.engine.connecting.resources import leftovers, levels
+from gauntlet.harness.engine.connecting.service_writes import ServiceWrites
 from gauntlet.harness.engine.final_checks.audit import Audit
 from gauntlet.harness.engine.final_checks.audit_steps import Steps
 from gauntlet.harness.engine.final_checks.observed import Observed
@@ -94,6 +95,7 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
     if add_to_facts(facts, target):
         save_facts(journal.epochs.root, facts, target)
     members = MemberObserver(target, connections.witnesses(), run.prefix, clock, journal.leaders)
+    stack.enter_context(members.lending_logins())
     trials = Trials(run, facts, journal, clients, connections, load, observed, members, clock)
     audit = Audit(Steps(run, load, clients, observed, connections.scope, recorder.reveal), trials)
     if run.nemesis.follows_other_runs:  # what they have left is unknown to the checks until it is listed
@@ -102,17 +104,21 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
         await _probe_compactions(run, connections, load, stop, stack) if facts.others_compact else ended
     )
 
+    load_runs = asyncio.Event()
+    load_runs.set()
+    failover_writes = ServiceWrites(trials, "failover", lambda: target.direct_endpoints, load_runs, claim)
     context: FaultContext = RunContext(
         target,
         members.current,
         clients.lend,
+        load_runs,
         down=set(run.absent),
         reserved=load.reserved(),
         as_root=clients.as_root,
         may_lose_quorum=plan.allow_quorum_loss,
         look_at=audit.glance,
         observer=members,
-        await_quorum=FailoverWatch(trials).await_quorum,
+        await_quorum=FailoverWatch(trials, failover_writes).await_quorum,
     )
     if application:
         stack.push_async_callback(application.close)
@@ -126,8 +132,10 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
     recorder.now_and_then = lambda: _checkpoint(journal, recorder, load, schedule.unwritten(clock.ns()))
     observing = await _observe(run, members, schedule, journal, clock, stack)
     beside = await stack.enter_async_context(AsyncExitStack())
+    beside.push_async_callback(failover_writes.close)
     if measures_outages(run):
-        probe = QuorumProbe(run, trials.client_of, clock)
+        writes = ServiceWrites(trials, "outage", lambda: target.tested_endpoints, load_runs, claim)
+        probe = QuorumProbe(run, trials.client_of, writes, recorder, clock)
         recorder.taps.append(probe.note)
         beside.push_async_callback(ended, asyncio.create_task(probe.run(), name="quorum probe"))
     if not facts.managed:

@@ -1,14 +1,16 @@
 """The guarantee of failover: a quorum that the faults have left up and connected has to serve.
 
 Rules:
-1. Its members are asked in turn, past the links of clients and outside the history. A write deletes a key
-   that does not exist, so it goes through the log and changes nothing.
+1. Its members are asked in turn, past the links of clients. One that serves a linearizable read gets a
+   recorded write (service_writes.py), and only that proves a failover. The read is enough if the run or its
+   user may not write, or if the run has left the store no space on purpose.
 2. They get the deadline of an election. It begins anew whenever the faults change, and while the members
-   get on: their terms rise, or they apply entries. On Gauntlet's own cluster a slow control prolongs it too.
-   So does a time in which Gauntlet has a token for none of them, because its logins may have been lost.
+   get on: their terms rise, or they apply entries and serve no read yet. On Gauntlet's own cluster a slow
+   control prolongs it too. So does a time in which Gauntlet has a token for none of them, because its logins
+   may have been lost.
 3. However they get on, the wait ends after `ROUNDS` deadlines, or after that of a recovery.
 4. A failure is a violation only if nothing got on, the control was prompt, and the election timeout is known.
-5. Members that are no quorum owe nothing. Nothing follows from a request that the store refuses.
+5. Members that are no quorum owe nothing. A refused read is recorded, and nothing follows from it.
 """
 
 from __future__ import annotations
@@ -16,12 +18,14 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.environment.effects import Effect, causes_of
+from gauntlet.harness.engine.connecting.service_writes import ServiceWrites
 from gauntlet.harness.engine.final_checks.control import Control
 from gauntlet.harness.engine.final_checks.trials import Trials
 from gauntlet.harness.faults.fault import Fault
@@ -31,6 +35,7 @@ from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.targets.examination.sighting import listed_members
+from gauntlet.harness.targets.foreign import not_offered
 from gauntlet.harness.targets.health import NOT_PERMITTED
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import OLD_TOKEN, Avoided
@@ -47,26 +52,36 @@ class _Outcome(Enum):
     OTHER_FAULTS = auto()
 
 
+@dataclass(slots=True)
+class _Responses:
+    """What the members have said in one trial. `readers` are those that have served a read."""
+
+    readers: set[str] = field(default_factory=set)
+    last_error: str = ""
+    refusal: str = ""
+
+
 class FailoverWatch:
-    def __init__(self, trials: Trials) -> None:
+    def __init__(self, trials: Trials, writes: ServiceWrites) -> None:
+        self._writes = writes
         self._trials, self._run, self._target = trials, trials.run, trials.run.target
         self._members, self._clock = trials.members, trials.clock
         self._deadlines = deadlines_of(self._target)
         self._pause = min(self._deadlines.election / _REQUESTS_IN_A_DEADLINE, 0.5)
 
-    async def await_quorum(self, fault: Fault, active: Collection[Fault], with_write: bool) -> None:
+    async def await_quorum(self, fault: Fault, active: Collection[Fault], holds_the_fault: bool) -> None:
         """Does what `AwaitQuorum` says, and records the trial."""
         if not is_clear_cut(fault):
             return
         since = self._clock.seconds()
-        if not with_write:  # no election is over sooner, so a brief block gets no request
+        if not holds_the_fault:  # no election is over sooner, so a brief block gets no request
             await asyncio.sleep(min(self._target._gauntlet_election_timeout or 1.0, 2.0))
         is_undisturbed = True
         while True:
             quorum = survivors(self._target, active)
-            if quorum and await self._try(fault, quorum, active, with_write, since, is_undisturbed):
+            if quorum and await self._try(fault, quorum, active, holds_the_fault, since, is_undisturbed):
                 return
-            if with_write and not quorum and all(other is fault for other in active):
+            if holds_the_fault and not quorum and all(other is fault for other in active):
                 return
             await asyncio.sleep(self._pause)
             since, is_undisturbed = self._clock.seconds(), False
@@ -76,13 +91,13 @@ class FailoverWatch:
         fault: Fault,
         quorum: list[str],
         active: Collection[Fault],
-        with_write: bool,
+        holds_the_fault: bool,
         since: float,
         is_undisturbed: bool,
     ) -> bool:
         """Returns False if the faults have changed before the quorum served or failed."""
         trials, deadline = self._trials, self._deadlines.election
-        if not with_write and 2 * len(quorum) <= len(self._target.members):
+        if not holds_the_fault and 2 * len(quorum) <= len(self._target.members):
             return False
         control = Control(
             self._run, trials.load.usage, {name: trials.connections.direct[name] for name in quorum}
@@ -91,14 +106,15 @@ class FailoverWatch:
         # A member that another fault has just released may still be starting.
         waits_for_the_machine = trials.facts.managed or not is_undisturbed
         due = max(since, self._settled_at()) + deadline
+        responses = _Responses()
         while True:
             async with control.measuring():
-                outcome, got_on, lacked_tokens = await self._ask_until(due, quorum, active, with_write)
+                outcome, got_on, lacked_tokens = await self._ask_until(due, quorum, active, responses)
             if outcome is _Outcome.OTHER_FAULTS:
                 return False
-            if outcome is _Outcome.SERVED:
+            if outcome in (_Outcome.SERVED, _Outcome.REFUSED):
                 break
-            if outcome is _Outcome.REFUSED or not await self._is_a_quorum(quorum):
+            if not await self._is_a_quorum(quorum):
                 return True
             may_be_slow = got_on or lacked_tokens or (waits_for_the_machine and not control.was_prompt)
             if not may_be_slow or self._clock.seconds() >= limit:
@@ -113,14 +129,16 @@ class FailoverWatch:
             served=outcome is _Outcome.SERVED,
         )
         trials.journal.members.quorums.append(trial)
-        if trial.served:
+        if outcome is not _Outcome.SILENT:
+            trial.refusal = responses.refusal
             return True
+        trial.served_reads, trial.last_error = bool(responses.readers), responses.last_error
         trial.members = list(map(examination_of(self._target).label, quorum))
         trial.control_seconds, trial.doubt = round(control.slowest, 3), self._doubt(control, got_on)
         raise TargetError(trial.failure)
 
     async def _ask_until(
-        self, due: float, quorum: list[str], active: Collection[Fault], with_write: bool
+        self, due: float, quorum: list[str], active: Collection[Fault], responses: _Responses
     ) -> tuple[_Outcome, bool, bool]:
         """Returns the outcome, whether the members got on meanwhile, and whether all lacked a token at times.
 
@@ -133,7 +151,7 @@ class FailoverWatch:
         try:
             for member in itertools.cycle(quorum):
                 is_last = self._clock.seconds() >= due  # also if Gauntlet was held up until then
-                requests.append(asyncio.create_task(self._ask(member, with_write)))
+                requests.append(asyncio.create_task(self._ask(member, responses)))
                 waiting = [request for request in requests if not request.done()]
                 await asyncio.sleep(self._pause)
                 outcomes = {request.result() for request in waiting if request.done()}
@@ -148,34 +166,53 @@ class FailoverWatch:
                 if is_last or (outcome is _Outcome.REFUSED and self._members.current() in quorum):
                     break
                 if before is None and self._clock.seconds() >= settled:
-                    before = self._progress(quorum)
+                    before = self._progress(quorum, responses)
         finally:
             await ended(*requests)
-        return outcome, self._progress(quorum) != before, lacked_tokens
+        return outcome, self._progress(quorum, responses) != before, lacked_tokens
 
-    async def _ask(self, member: str, with_write: bool) -> _Outcome:
-        """A store with only a part of etcd's API, or a run with only some calls, gets a read for a write."""
-        plan, view, seconds = self._run.plan, self._members.view, self._deadlines.election
+    async def _ask(self, member: str, responses: _Responses) -> _Outcome:
+        view = self._members.view
         try:
-            if with_write and self._target.whole and not (plan.profile or plan.calls):
-                await view.calls[member]("KV/DeleteRange", pb.DeleteRangeRequest(key=view.key), seconds)
-            else:
-                await view.calls[member]("KV/Range", pb.RangeRequest(key=view.key), seconds)
-        except Avoided:
-            return _Outcome.REFUSED
+            await view.calls[member]("KV/Range", pb.RangeRequest(key=view.key), self._deadlines.election)
         except RpcError as error:
-            if error.message in OLD_TOKEN and self._lacks_a_token(member):
-                return _Outcome.SILENT  # its login is still under way
-            return _Outcome.REFUSED if error.code in _REFUSALS else _Outcome.SILENT
-        return _Outcome.SERVED
+            responses.last_error = error.message
+            awaits_a_login = error.message in OLD_TOKEN and self._lacks_a_token(member)
+            if awaits_a_login or error.code not in _REFUSALS:
+                return _Outcome.SILENT
+            responses.refusal = f"a read was refused: {error.message}"
+            return _Outcome.REFUSED
+        responses.readers.add(member)
+        responses.refusal = ""
+        return await self._write(member, responses)
+
+    async def _write(self, member: str, responses: _Responses) -> _Outcome:
+        write = self._writes.send(member)
+        error = await asyncio.shield(write) if write else Avoided()
+        if error is None:
+            return _Outcome.SERVED
+        if isinstance(error, Avoided):
+            responses.refusal = "the run may send no write"
+            return _Outcome.SERVED
+        responses.last_error = error.message
+        is_not_for_us = error.code in NOT_PERMITTED and error.message not in OLD_TOKEN
+        if is_not_for_us or not_offered(error) or self._writes.is_refused_on_purpose(error.message):
+            responses.refusal = f"a write was refused: {error.message}"
+            return _Outcome.SERVED
+        return _Outcome.SILENT
 
     def _lacks_a_token(self, member: str) -> bool:
         client = self._trials.connections.watchers.get(member)
-        return client is not None and client.needs_token
+        return (client is not None and client.needs_token) or self._writes.awaits_a_login(member)
 
-    def _progress(self, quorum: Sequence[str]) -> list[tuple[int, int]]:
-        statuses = (self._members.statuses.get(name) for name in quorum)
-        return [(status.raftTerm, status.raftAppliedIndex) for status in statuses if status]
+    def _progress(self, quorum: Sequence[str], responses: _Responses) -> list[tuple[int, int | None]]:
+        """A member that has served a read has caught up, so the entries that it applies are no progress."""
+        statuses = self._members.statuses
+        return [
+            (statuses[name].raftTerm, None if name in responses.readers else statuses[name].raftAppliedIndex)
+            for name in quorum
+            if name in statuses
+        ]
 
     def _settled_at(self) -> float:
         """Returns the second of the run from which no earlier fault can keep the members apart.
