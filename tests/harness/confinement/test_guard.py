@@ -14,7 +14,7 @@ from gauntlet.api.messages import services
 from gauntlet.harness.confinement.channel import admit_http, guarded
 from gauntlet.harness.confinement.guard import GRANT, Guard, OverBudget, Refused
 from gauntlet.harness.transport.gateway import as_json, gateway_path
-from gauntlet.workloads.client import PATHS, get, put, txn
+from gauntlet.workloads.client import PATHS, compare, get, put, txn
 
 OWN = (b"/p/", b"/p/\0", b"/p/a", b"/p/a/b", b"/p/\xff")
 FOREIGN = (b"\0", b"/", b"/p", b"/p\0", b"/p.\xff", b"/p0", b"/p0\0", b"/pa", b"/q/a", b"a", b"\xff")
@@ -153,6 +153,21 @@ def test_the_budget_counts_nested_puts_and_values_that_are_kept():
     assert 20_000 < guard.spent <= guard.budget
     guard.budget = 0
     assert guard.admit(PATHS["KV/DeleteRange"], pb.DeleteRangeRequest(key=b"/p/a").SerializeToString())
+
+
+def test_without_space_only_a_put_that_cannot_run_passes_and_no_option_is_advised():
+    def guarded_put(*comparison, key="/p/a"):
+        request = pb.TxnRequest(compare=[compare("/p/a", *comparison)], success=[put(key)])
+        return guard.admit(PATHS["KV/Txn"], request.SerializeToString())
+
+    guard = Guard("/p", 30_000)
+    guard.keep_within(0)
+    assert guarded_put("version", "<", 0)
+    with pytest.raises(Refused, match="outside"):
+        guarded_put("version", "<", 0, key="/q/a")
+    for comparison in (("version", "<", 1), ("version", "=", 0), ("version", "<", 0, "/p/b")):
+        with pytest.raises(OverBudget, match=r"needs more space below the members' quota$"):
+            guarded_put(*comparison)
 
 
 def test_processes_share_the_budget_and_no_lease():

@@ -4,15 +4,16 @@ import json
 import signal
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import pytest
 import support
+from gauntlet.api.errors import RpcError
 from gauntlet.harness.conformance.runner import NEEDS_DISPOSABLE
 from gauntlet.harness.plan import NotPossible, Plan
 from gauntlet.harness.targets import TargetError
-from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
+from gauntlet.harness.testing import ClusterUnderTest, RunFailed, Settings, run_once
 from gauntlet.workloads.registry import BUILT_IN
 from support.bystander import LEASES, PASSWORD, SECRET, Bystander, leaks, real_etcd
 
@@ -228,6 +229,23 @@ def test_a_small_quota_slows_the_load_and_a_full_one_stops_it(tmp_path, out):
         support.wait_until(lambda: used.call("Maintenance/Status").dbSize > 700_000)
         with pytest.raises(TargetError, match="80% of its quota"):
             run_once(settings, out)
+
+
+@short
+@pytest.mark.gauntlet_expect("invalid")
+def test_a_quota_that_fills_during_a_rollout_is_an_outage(tmp_path, out):
+    with Bystander(real_etcd(), tmp_path / "etcd", flags=["--quota-backend-bytes=1000000"]) as used:
+        settings = Settings(Plan(target=used.target, rate=20, clients=2, toxiproxy="embedded"))
+        with ClusterUnderTest(settings, out) as cluster:
+            scenario = cluster.scenario(workload="register", max_outage=1.5)
+            with suppress(RunFailed), scenario:
+                with suppress(RpcError):  # the put that meets the quota
+                    for _ in range(100):
+                        used.call("KV/Put", key=b"large", value=bytes(600_000))
+                scenario.sleep(3)
+    (liveness,) = (check for check in scenario.result.record.checks if check.name == "liveness")
+    (outage,) = (finding for finding in liveness.findings if finding["code"] == "outage-too-long")
+    assert "database space exceeded" in str(outage)
 
 
 @long
