@@ -9,6 +9,8 @@ from gauntlet.api import errors
 from gauntlet.checkers import Tally
 from gauntlet.checkers.etcd.watches import Delivery
 from gauntlet.checkers.service.silence import Promptness, lost_responses, stalled_watches
+from gauntlet.harness.conformance.sequences.search import Search
+from gauntlet.harness.conformance.sequences.steps import Begin, End, Entry, Script, SwitchAuth
 from gauntlet.harness.engine.connecting.connections import _Witness
 from gauntlet.harness.engine.final_checks.steps import FinalChecks
 from gauntlet.harness.faults.leaderless import LOOK_SECONDS
@@ -227,6 +229,13 @@ def test_streams_that_require_a_leader(run, monkeypatch, ignores, options):
     result, liveness = run("register", faults="leaderless", rate=2, duration=1.0, seed=1, **options)
     assert result.record.faults["without_effect"] == []
     assert liveness.details["guarantees"]["require_leader"]["state"] == ("invalid" if ignores else "valid")
+
+
+def test_streams_are_judged_right_after_authentication_was_turned_on(monkeypatch):
+    monkeypatch.setattr("gauntlet.reference.services.base._WithLeader._leader_lost", nothing)
+    steps = (SwitchAuth(True), Begin("leaderless", {"members": ["m2"]}), End("leaderless"))
+    script = Script([Entry(step, 0, 0) for step in steps], 1, 3, ("--bcrypt-cost=4",), faults_are_drawn=True)
+    assert "requires a leader stayed open" in asyncio.run(Search(["simulated"]).judge(script)).failure
 
 
 @pytest.mark.integration

@@ -28,6 +28,7 @@ ELECTION_TIMEOUTS: Final = 6  # for which a stream may stay open; etcd ends it a
 LOOK_SECONDS: Final = 0.2
 OPEN: Final = "open_without_leader"  # the measured seconds
 ENDED: Final = "ended_streams"  # the measured number, if the member ended all
+_LOGIN_SECONDS: Final = 5.0
 _PATIENCE: Final = 3  # times as long as the check needs, for the loss of the leader and for late statuses
 
 
@@ -44,9 +45,11 @@ class Leaderless(Isolate):
 
         async with AsyncExitStack() as stack:
             view = await stack.enter_async_context(view_of(self.target, observer_of(self.context)))
+            if call := view.calls.get(self.members[0]):
+                await self.__has_a_leader(call, _LOGIN_SECONDS)  # it logs in, which takes a quorum
             streams = await self.__open_streams(stack)
             await super().begin()
-            if streams and (call := view.calls.get(self.members[0])):
+            if streams and call:
                 await self.__measure(streams, call)
 
     async def took_effect(self) -> bool:
@@ -87,12 +90,12 @@ class Leaderless(Isolate):
                 return
         self.measured |= {OPEN: without, ENDED: len(streams)}
 
-    async def __has_a_leader(self, call: Call) -> bool | None:
-        """Returns None if the member does not say so promptly."""
+    async def __has_a_leader(self, call: Call, seconds: float = LOOK_SECONDS / 2) -> bool | None:
+        """Returns None if the member does not say so in time."""
         from gauntlet.api.messages import etcdserverpb as pb  # lists of faults do without
 
         with noting_failure(self, "a request for the status"):
-            return bool((await call("Maintenance/Status", pb.StatusRequest(), LOOK_SECONDS / 2)).leader)
+            return bool((await call("Maintenance/Status", pb.StatusRequest(), seconds)).leader)
         return None
 
 
