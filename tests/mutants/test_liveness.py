@@ -231,6 +231,7 @@ def test_streams_that_require_a_leader(run, monkeypatch, ignores, options):
     assert liveness.details["guarantees"]["require_leader"]["state"] == ("invalid" if ignores else "valid")
 
 
+@pytest.mark.integration
 def test_streams_are_judged_right_after_authentication_was_turned_on(monkeypatch):
     monkeypatch.setattr("gauntlet.reference.services.base._WithLeader._leader_lost", nothing)
     steps = (SwitchAuth(True), Begin("leaderless", {"members": ["m2"]}), End("leaderless"))

@@ -15,7 +15,7 @@ def absences(folder, *spans):
         FaultRecord(kind=kind, targets=[member], end_ns=int(seconds * 1e9), effects=[effect])
         for member, seconds, effect, kind in spans
     ]
-    directory = SimpleNamespace(leaders=list, members=folder, leaders_file=folder / "none")
+    directory = SimpleNamespace(leaders=lambda *_: [], members=folder, leaders_file=folder / "none")
     return went_through(directory, Run(), Cluster(Members(), faults, {}, False, {}), Facts())
 
 
