@@ -187,15 +187,17 @@ class FakeTarget(Target):
             raise TargetError("m3 does not serve", detail="the end of its log")
 
     async def _watch(self, requests: Any, _context: Any) -> AsyncIterator[pb.WatchResponse]:
-        """All events from a revision on, as they happen."""
+        """The events of a range from a revision on, as they happen."""
         async for request in requests:
-            start = request.create_request.start_revision
+            wanted = request.create_request
             yield pb.WatchResponse(header=self.store.header(), created=True)
             told = 0
             while not self.stopped:
                 for event in self.store.events[told:]:
                     told += 1
-                    if event.kv.mod_revision >= start:
+                    key, end = event.kv.key, wanted.range_end
+                    is_within = key == wanted.key or (key > wanted.key and (end == b"\0" or key < end))
+                    if is_within and event.kv.mod_revision >= wanted.start_revision:
                         yield pb.WatchResponse(header=self.store.header(), events=[event])
                 await asyncio.sleep(0.01)
 

@@ -231,8 +231,8 @@ def _directives(file: Path, verb: str) -> Iterator[str]:
 
 def _folder_in(directive: str, file: Path) -> Path | None:
     """Returns the folder that a `replace` of this file names; None if it names a module."""
-    target = directive.rpartition("=>")[2].strip().strip('"`')
-    return (file.parent / target).resolve() if target.startswith((".", "/")) else None
+    path = directive.rpartition("=>")[2].strip().strip('"`')
+    return (file.parent / path).resolve() if path.startswith((".", "/")) else None
 
 
 def _folders_outside(root: Path) -> list[Path]:
