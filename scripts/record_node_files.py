@@ -36,6 +36,7 @@ from gauntlet.harness.tools.ports import PortPool
 
 DEADLINE = 60.0  # seconds
 CLUSTER = ("m1", "m2", "m3")
+CLUSTER_VERSION = "3.7.0"
 SNAPSHOTS = ("--snapshot-count=24", "--snapshot-catchup-entries=2")
 CLIENT_ROUTES = (
     *("/version", "/health", "/health?exclude=NOSPACE", "/metrics", "/debug/vars", "/v3beta/kv/range"),
@@ -124,6 +125,9 @@ class Member:
 
     def log_in(self) -> None:
         self._token = self.call("auth/authenticate", name="root", password="root")["token"]  # noqa: S106
+
+    def has_cluster_version(self) -> bool:
+        return bool(json.loads(self._request(self._port, "/version")[1])["etcdcluster"] == CLUSTER_VERSION)
 
     def snapshot(self) -> bytes:
         _, body = self._request(self._port, "/v3/maintenance/snapshot", "{}")
@@ -218,6 +222,8 @@ def _record_cluster(checkout: Path, folder: Path) -> dict[str, Any]:
         _fill(first)
         with closing(Member(checkout, folder, "m3", CLUSTER, *SNAPSHOTS)) as third:
             _wait(third.serves)
+            # The leader sets the cluster's version once it has reached all members.
+            _wait(lambda: all(member.has_cluster_version() for member in (first, second, third)))
             expected = {"content": third.content(), "members": third.members()}
             for member in (third, second, first):
                 member.process.terminate()
