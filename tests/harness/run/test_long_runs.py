@@ -2,6 +2,7 @@
 
 import errno
 import json
+import re
 import os
 import shutil
 import signal
@@ -61,7 +62,7 @@ def test_how_many_epochs_a_run_has(changes, epochs, tmp_path):
 @pytest.mark.integration
 def test_epochs_add_up_to_one_run(tmp_path, monkeypatch):
     monkeypatch.setattr(old_keys, "KEPT_KEYS", 3)
-    changes = {"workload": "set,lease,watch", "faults": "kill,isolate", "rate": 10, "unattended": False}
+    changes = {"workload": "set,lease,watch", "faults": "kill,isolate", "rate": 30, "unattended": False}
     result = run(tmp_path, duration=12, epoch=4, auth=True, **changes)
     result.check()
     epochs = result.directory.epochs()
@@ -69,6 +70,10 @@ def test_epochs_add_up_to_one_run(tmp_path, monkeypatch):
     assert [each.read_plan()["continued"] for each in epochs] == [False, True, True]
     operations = [each.read_results()["stats"]["operations"] for each in epochs]
     assert result.record.stats["operations"] == sum(operations)
+    written = set(
+        re.findall(r'"/gauntlet/e1/set/\d/[\d.]+"', "".join(epochs[0].text_of(epochs[0].history_file)))
+    )
+    assert len(written) > 3, "the first epoch has too few keys for any to be deleted"
     first = json.loads(next(epochs[2].text_of(epochs[2].history_file)))
     assert sum(kv["key"].startswith("/gauntlet/e1/") for kv in first["response"]["kvs"]) == 3
     assert [each.path for each in find_runs(tmp_path)] == [result.directory.path]
