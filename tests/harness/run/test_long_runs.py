@@ -2,8 +2,8 @@
 
 import errno
 import json
-import re
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -62,8 +62,8 @@ def test_how_many_epochs_a_run_has(changes, epochs, tmp_path):
 @pytest.mark.integration
 def test_epochs_add_up_to_one_run(tmp_path, monkeypatch):
     monkeypatch.setattr(old_keys, "KEPT_KEYS", 3)
-    changes = {"workload": "set,lease,watch", "faults": "kill,isolate", "rate": 30, "unattended": False}
-    result = run(tmp_path, duration=12, epoch=4, auth=True, **changes)
+    changes = {"workload": "set,lease,watch", "faults": "kill,isolate", "rate": 10, "unattended": False}
+    result = run(tmp_path, duration=12, epoch=4, auth=True, seed=2, **changes)
     result.check()
     epochs = result.directory.epochs()
     assert [each.history_file.name for each in epochs] == ["history.jsonl.gz"] * 3

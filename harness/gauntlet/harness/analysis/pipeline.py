@@ -200,10 +200,8 @@ def judge(
     facts = facts_of(directory)
     asked, kernel = planned_checks(directory), choose().name
     checked: dict[str, CheckResult] = {}
-    left_out, interrupted = (
-        (stored.get("schedule") or {}).get("refused") or {},
-        state in (INTERRUPTED, FAILED),
-    )
+    left_out = (stored.get("schedule") or {}).get("refused") or {}
+    interrupted = state in (INTERRUPTED, FAILED)
     logs = cache(lambda: read_logs(directory.path, members_of(directory)))
     cluster = Cluster(
         members_of(directory),

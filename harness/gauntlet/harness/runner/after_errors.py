@@ -32,7 +32,6 @@ def recording_until_an_error(prepared: PreparedRun, path: Path) -> Iterator[RunD
 def _has_a_violation(directory: RunDirectory) -> bool:
     with suppress(HarnessError):  # which must not hide the first exception
         if directory.read_members().get("error"):
-            return bool(
-                judge(RunDirectory.open(directory.path), keep_epochs=True)["verdict"] == Verdict.INVALID
-            )
+            results = judge(RunDirectory.open(directory.path), keep_epochs=True)
+            return Verdict(results["verdict"]) is Verdict.INVALID
     return False
