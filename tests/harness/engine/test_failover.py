@@ -274,6 +274,23 @@ def test_a_quorum_that_takes_no_write_has_not_failed_over(tmp_path, drop_proposa
 
 
 @pytest.mark.integration
+def test_our_own_writes_hide_no_outage_of_the_workloads(tmp_path, monkeypatch):
+    propose, times = Node.propose, []
+
+    def only_ours(node, name, body, *more, **options):
+        times.append(asyncio.get_running_loop().time())
+        is_stuck = name in ("put", "txn") and 2 < times[-1] - times[0] < 10
+        if not is_stuck or "/outage/" in str(body):
+            propose(node, name, body, *more, **options)
+
+    monkeypatch.setattr(Node, "propose", only_ours)
+    result = run(tmp_path, faults="none", duration=12, max_outage=3)
+    assert "/outage/m" in result.directory.history_file.read_text()
+    assert result.record.stats["service"]["longest_outage_seconds"] > 3
+    assert "outage too long" in headline(result)
+
+
+@pytest.mark.integration
 def test_a_brief_time_without_writes_is_an_outage(tmp_path, drop_proposals):
     drop_proposals("put", "txn")
     result = run_file(tmp_path, ("kill", ["follower"], 4), max_outage=3)

@@ -9,7 +9,9 @@ Rules:
 4. A write that waits says nothing of the cluster once a later one has been served.
 5. A write is also served if its request or its user explains the refusal, or an alarm that the run has
    raised, or a small quota that it has set. On an external cluster, a user who could write must stay able to.
-6. The final checks ask one member at a time, and do not count.
+6. A write of Gauntlet's own is no service where the load's writes at that member, before and after it, got
+   no response or were refused, and no fault explains that.
+7. The final checks ask one member at a time, and do not count.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
 
 from gauntlet.checkers.environment.description import environment
+from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.environment.windows import Span, Windows
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.etcd.requests import puts
@@ -75,7 +78,10 @@ def usual_error(run: Run, outage: Outage) -> str:
 def _of_writes(run: Run, writes: list[Operation], total: list[Outage]) -> list[Outage]:
     """An outage of all calls, from `total`, becomes a part of one of writes that it borders on."""
     served, held_up, writers = [], [], set()
+    stand_ins = _stand_ins(run, writes)
     for write in writes:
+        if write.id in stand_ins:
+            continue
         user, code = write.tags.get("user"), error_of(write).get("code")
         is_locked_out = code in _DENIED and user in writers and not run.direct
         if write.is_ok:
@@ -95,6 +101,29 @@ def _of_writes(run: Run, writes: list[Operation], total: list[Outage]) -> list[O
         if alone.touches(start - _WAITED_NS, end + _WAITED_NS):
             waits.append(Span(start, end))
     return _outages(run, [span.end for span in served], waits)
+
+
+def _stand_ins(run: Run, writes: list[Operation]) -> set[int]:
+    """Returns the IDs of the successful writes that rule 6 leaves out."""
+    if run.load is None:
+        return set()
+    faults = environment(run).windows(Effect)
+    found: set[int] = set()
+    since_a_failure: dict[object, list[int]] = {}  # by member, while the load's last write there has failed
+    for write in sorted(writes, key=lambda write: write.call_time_ns):
+        member = write.tags.get("member")
+        if write.client not in run.load.clients:
+            if write.is_ok and member in since_a_failure:
+                since_a_failure[member].append(write.id)
+            continue
+        between = since_a_failure.pop(member, [])
+        error = error_of(write)
+        is_unanswered = error.get("code") == "DEADLINE_EXCEEDED" and _has_failed(write)
+        is_refused = error.get("message") in (_NO_SPACE, _TOO_MANY_REQUESTS)
+        if (is_unanswered or is_refused) and not faults.touches(*_span(write)[:2]):
+            found.update(between)
+            since_a_failure[member] = []
+    return found
 
 
 def _is_full_on_purpose(run: Run, write: Operation) -> bool:
