@@ -22,7 +22,7 @@ from gauntlet.harness.targets.base import DiskCounts, TargetError
 from gauntlet.harness.targets.clock import of_threads, stands
 from gauntlet.harness.targets.power import PowerFailure
 from gauntlet.harness.targets.proc import missing_for_attaching, process_state
-from gauntlet.harness.targets.unsynced import FATES, LOST, in_words
+from gauntlet.harness.targets.unsynced import LOST, in_words
 from gauntlet.harness.tools.spawn import Child, launching, spawn
 
 _CALLS = "write,pwrite64,writev,pwritev,fsync,fdatasync,fallocate,ftruncate"
@@ -127,8 +127,8 @@ class Disk:
             text = record.read_text(encoding="ascii")
             record.unlink()  # it has what was sent to clients, tokens too
             # Only a moment's writes are at stake, and one member that kept them would give them to the rest.
-            possible = (LOST,) if failure.of_a_quorum else FATES
-            return in_words(await asyncio.to_thread(written.lose_power, text, random, possible))
+            only = LOST if failure.of_a_quorum else ""
+            return in_words(await asyncio.to_thread(written.lose_power, text, random, only))
 
     async def _kill(self, child: Child) -> None:
         child.signal(signal.SIGKILL)

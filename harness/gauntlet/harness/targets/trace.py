@@ -10,7 +10,7 @@ import array
 import os
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,7 +18,7 @@ from random import Random
 from typing import BinaryIO, Final
 
 from gauntlet.harness.targets.copies import Copy
-from gauntlet.harness.targets.unsynced import FATES, Changes
+from gauntlet.harness.targets.unsynced import Changes
 
 _OPENS: Final = ("open", "openat", "openat2", "creat")
 _WRITES: Final = ("write", "writev", "pwrite64", "pwritev", "pwritev2")
@@ -148,7 +148,7 @@ class Files:
             else:
                 self._call(said, {})
 
-    def lose_power(self, record: str, random: Random, possible: Sequence[str] = FATES) -> Counter[str]:
+    def lose_power(self, record: str, random: Random, only: str = "") -> Counter[str]:
         """Writes what is left of them after what `record` tells (see `follow`). Gives what became of those
         with changes that were not safe, which is one of the `possible` fates."""
         self.follow(record)
@@ -161,7 +161,7 @@ class Files:
             if doubt := file.doubt or (not file.explains(path) and UNEXPLAINED):
                 fates[doubt] += 1
             else:
-                file.lose_power(random, fates, possible)
+                file.lose_power(random, fates, only)
                 file.safe.restore(path)
         return fates
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from random import Random
 
 SECTOR = 512
@@ -35,12 +35,15 @@ class Changes(ABC):
         """Whether a write that is not synced spans several sectors."""
         return any(data and offset % SECTOR + len(data) > SECTOR for offset, data in self._unsynced)
 
-    def lose_power(self, random: Random, fates: Counter[str], possible: Sequence[str] = FATES) -> None:
-        """The system's cache has one copy of a sector: it is stored as it was after some of its writes."""
+    def lose_power(self, random: Random, fates: Counter[str], only: str = "") -> None:
+        """The system's cache has one copy of a sector: it is stored as it was after some of its writes.
+
+        The fate of the unsynced writes is drawn, unless `only` names it.
+        """
         pieces = [piece for change in self._unsynced for piece in _by_sector(*change)]
         self._unsynced.clear()
         if pieces:
-            fate = random.choice(possible)
+            fate = only or random.choice(FATES)
             fates[fate] += 1
             if fate == LOST:
                 pieces = []
@@ -86,8 +89,8 @@ class File(Changes):
         end = self.size if length is None else min(offset + length, self.size)
         return bytes(self.data[offset:end]).ljust(end - offset, b"\0")
 
-    def lose_power(self, random: Random, fates: Counter[str], possible: Sequence[str] = FATES) -> None:
-        super().lose_power(random, fates, possible)
+    def lose_power(self, random: Random, fates: Counter[str], only: str = "") -> None:
+        super().lose_power(random, fates, only)
         self.data, self.size = bytearray(self._safe), self._safe_size
 
     def flip(self, at: int, bit: int) -> None:
