@@ -39,6 +39,8 @@ def unpack(side: str, folder: Path) -> Path:
         raise NotCompared(f"{side} is neither a commit nor a folder with Gauntlet's source")
     folder.mkdir()
     subprocess.run(["tar", "-x", "-C", folder], input=archive.stdout, check=True)
+    if not (folder / "harness" / "gauntlet").is_dir():  # the installed Gauntlet would run in its place
+        raise NotCompared(f"{side} does not have Gauntlet's source")
     return folder
 
 

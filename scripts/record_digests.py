@@ -7,7 +7,8 @@ records     a hash of each history, and of each list of faults, that the run has
 checks      each check's verdict, what it judged and excused, the codes of its findings, and its known bugs
 exit code   of the command
 
-It has to run on any commit, so it uses commands where it can, and takes their names from that commit.
+It has to run on any commit from 0.5.0 on, so it uses commands where it can, and takes the names of workloads
+and faults from that commit.
 """
 
 from __future__ import annotations

@@ -54,7 +54,11 @@ def test_a_planted_change_is_noticed(where, tmp_path):
 
 @pytest.mark.parametrize(
     ("arguments", "why"),
-    [(["no-such-commit"], "is neither a commit nor"), ([TOP, "--only", "nothing"], "no run is named")],
+    [
+        (["no-such-commit"], "is neither a commit nor"),
+        (["HEAD:docs"], "Gauntlet's source"),
+        ([TOP, "--only", "nothing"], "no run is named"),
+    ],
 )
 def test_what_cannot_be_compared_is_not_called_equal(arguments, why):
     done = compare(*arguments)
