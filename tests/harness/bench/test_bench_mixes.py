@@ -132,7 +132,8 @@ def test_an_exception_in_a_class_shows_its_place_and_keys_can_be_written(folder,
 @pytest.mark.integration
 def test_an_exit_in_a_step_shows_its_place(folder, capsys):
     assert cli.call(f"bench --load own_mixes:Exits {SHORT}".split()) == 3
-    assert "own_mixes.py:29: SystemExit: no configuration" in " ".join(capsys.readouterr().err.split())
+    said = " ".join(capsys.readouterr().err.split())
+    assert "own_mixes.py:29: RuntimeError: the workload raised SystemExit('no configuration')" in said
 
 
 @pytest.mark.nightly

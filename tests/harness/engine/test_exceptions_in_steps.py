@@ -1,13 +1,15 @@
 """An exception in a workload discards no history: a violation wins, and without one it stays an error."""
 
+import asyncio
 import json
+import sys
 from itertools import islice
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.cli import call
 from gauntlet.harness.hunt import sitting
-from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
+from gauntlet.harness.testing import ClusterUnderTest, RunFailed, Settings, run_once
 from gauntlet.reference.apply import operations
 from gauntlet.workloads import Workload, beside, step
 from gauntlet.workloads.register import Register
@@ -97,6 +99,42 @@ def options(workload):
     return [f"--{name}" if value is True else f"--{name}={value}" for name, value in values.items()]
 
 
+class Exits(Mistaken):
+    @step(1)
+    async def write(self):
+        await self.etcd.put(self.a_key(), self.fresh())
+        sys.exit(0)
+
+
+class AwaitsACancelledTask(Mistaken):
+    @step(1)
+    async def write(self):
+        await self.etcd.put(self.a_key(), self.fresh())
+        task = asyncio.create_task(asyncio.sleep(1))
+        task.cancel()
+        await task
+
+
+@pytest.mark.parametrize(
+    ("workload", "raised"), [(Exits, "SystemExit"), (AwaitsACancelledTask, "CancelledError")]
+)
+def test_no_step_ends_a_client_or_the_command_in_silence(workload, raised, tmp_path, capsys):
+    assert call(["run", *options(workload), f"--out={tmp_path / 'out'}"]) == 3
+    said = "".join(capsys.readouterr().err.split())
+    assert f"errorat{__file__}" in said
+    assert f"raised{raised}" in said
+
+
+@pytest.mark.gauntlet_expect("invalid")
+def test_a_scenario_fails_with_the_violation(lossy_store, tmp_path):
+    with (
+        ClusterUnderTest(Settings.of({"target": "simulated", "seed": 1}), tmp_path) as running,
+        pytest.raises(RunFailed, match="also had an exception"),
+        running.scenario(workload=ReadsBack) as cluster,
+    ):
+        cluster.wait_until(lambda: cluster.client().get("never written"))
+
+
 def only_run(folder):
     (plan,) = (path for path in folder.rglob("plan.json") if "epochs" not in path.parts)
     return str(plan.parent)
@@ -126,6 +164,9 @@ def test_without_a_violation_it_stays_an_error(workload, more, tmp_path, capsys)
     assert call(["recheck", only_run(tmp_path)]) == 3
     last_line = capsys.readouterr().out.splitlines()[-1]
     assert last_line.startswith(f"UNKNOWN: error at {__file__}")
+    if not more:
+        assert call(["check", only_run(tmp_path)]) == 2
+        assert "the run had an exception" in capsys.readouterr().out
     assert call(["runs", str(tmp_path), "--json"]) == 0
     assert [run["state"] for run in json.loads(capsys.readouterr().out)] == ["failed"]
 

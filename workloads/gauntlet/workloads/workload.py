@@ -23,7 +23,8 @@ from __future__ import annotations
 import asyncio
 import inspect
 import random
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Any, ClassVar, Final, Protocol, TypeVar, cast
@@ -437,11 +438,25 @@ async def take_step(workload: Workload, method: Step | None = None) -> bool:
     return True
 
 
+@contextmanager
+def exits_as_errors() -> Iterator[None]:
+    """Raises RuntimeError in place of what would end a client or the process without a word: `sys.exit`, and
+    a CancelledError although nobody has cancelled this task."""
+    try:
+        yield
+    except (SystemExit, asyncio.CancelledError) as error:
+        task = asyncio.current_task()
+        if isinstance(error, asyncio.CancelledError) and (task is None or task.cancelling()):
+            raise
+        raise RuntimeError(f"the workload raised {error!r}").with_traceback(error.__traceback__) from None
+
+
 async def _attempt(workload: Workload, method: Callable[..., Awaitable[object]], *arguments: object) -> bool:
     """False, after a rest, for one that the cluster refused or did not answer. A member that is down refuses
     at once, and its clients would take the turns of those that can get something done."""
     try:
-        await method(*arguments)
+        with exits_as_errors():
+            await method(*arguments)
     except (RpcError, TimeoutError):
         pass
     except _OF_WRONG_RESPONSES as error:

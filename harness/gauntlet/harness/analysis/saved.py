@@ -29,7 +29,7 @@ from gauntlet.checkers.txn.anomalies import MODELS as LEVELS
 from gauntlet.checkers.txn.anomalies import STRICT_SERIALIZABLE
 from gauntlet.checkers.verdict import CheckResult, Explanation, overall
 from gauntlet.harness.analysis.budget import limit
-from gauntlet.harness.errors import HarnessError, unknown
+from gauntlet.harness.errors import HarnessError, printable, unknown
 from gauntlet.harness.records.rundir import RunDirectory
 from porcupine import certificate, evidence, loading
 from porcupine.checking import Result, worst
@@ -88,6 +88,8 @@ class Saved:
     """Which file of a run has lost lines."""
     required: Container[str] | None = None
     """The checks that must have had something to look at; None: all."""
+    error: str = ""
+    """The exception that a run has had."""
 
     @property
     def operations(self) -> Sequence[Operation]:
@@ -222,6 +224,7 @@ def _directory(path: Path, format: str, model: str | None, options: Options) -> 
         checks,
         missing=directory.missing_lines(),
         required=required_checks(directory),
+        error=str(directory.read_members().get("error", "")),
     )
 
 
@@ -357,6 +360,9 @@ def judge(saved: Saved, seconds: float | None, kernel: str | None, executor: Exe
         except ValueError as error:
             raise SavedError(f"{saved.path}: {error}") from error
         if verdict is Verdict.VALID and saved.loaded and (reason := saved.loaded.missing_evidence):
+            verdict, checks = Verdict.UNKNOWN, [CheckResult(saved.model, Verdict.UNKNOWN, reason)]
+        if verdict is Verdict.VALID and saved.error and saved.model == AS_RUN:
+            reason = f"no violation was found, but the run had an exception: {printable(saved.error)}"
             verdict, checks = Verdict.UNKNOWN, [CheckResult(saved.model, Verdict.UNKNOWN, reason)]
         if verdict is Verdict.INVALID and saved.loaded and saved.loaded.name == TXN:
             _try_initial(saved, saved.loaded, seconds)

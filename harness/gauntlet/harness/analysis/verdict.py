@@ -54,7 +54,9 @@ def add_error(results: Results, error: str) -> None:
     results.error = error
     if error and results.verdict is not Verdict.INVALID:
         results.verdict, results.exit_code = Verdict.UNKNOWN, ERROR
-        results.undecided = Undecided(f"{error} (see {RunDirectory.crash_file.name}); no check explains it")
+        results.undecided = Undecided(
+            f"{error} (see {RunDirectory.crash_file.name}); the history has no violation up to there"
+        )
 
 
 def _unknown(reason: str, *advice: str) -> Decision:

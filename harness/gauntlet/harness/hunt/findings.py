@@ -182,7 +182,8 @@ class Findings(Watched):
             more = f" (and {finding.times - 1} more)" if finding.times > 1 else ""
             yield f"{finding.example}{more}", finding.example.plan.command()
         for reason, outcome in self.first_failed.items():
-            what = f"the harness failed in {self.failed[reason]} of {self.runs} runs, first with {outcome}"
+            failure = "an exception was raised" if outcome.raised else "the harness failed"
+            what = f"{failure} in {self.failed[reason]} of {self.runs} runs, first with {outcome}"
             yield what, outcome.plan.command()
 
     def new(self, strict: bool = False) -> list[Finding]:

@@ -452,6 +452,8 @@ class Scenario(Verbs[Mode]):
         forgotten = self._session.never_awaited()
         if error is not None:
             for result in self.results:
+                if isinstance(error, ScenarioError) and result.record.error:  # which has ended the run
+                    result.check()
                 if result.verdict is Verdict.INVALID:
                     error.add_note(f"The history is INVALID too: {result.headline}")
             return

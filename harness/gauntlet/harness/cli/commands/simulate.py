@@ -130,8 +130,9 @@ def simulate(
             }
         )
         return FOUND if found.counting else UNDECIDED * found.proves_little
+    failures = f"{found.failed.total()} of {found.runs} seeds ended in an error"
     if as_json:
-        raise HarnessError(f"{found.failed.total()} of {found.runs} seeds could not be run")
+        raise HarnessError(f"{failures}, first {next(iter(found.first_failed.values()))}")
     print(f"{found.runs} seeds from {begin} on, {found.seconds / 3600:.2f} virtual hours")
     width = layout.width_of(sys.stdout)
     for line in found.describe_undecided():
@@ -144,7 +145,7 @@ def simulate(
     for directory in filter(None, kept):
         print(f"kept in {directory}")
     if found.failed and not found.counting:
-        raise HarnessError(f"{found.failed.total()} of {found.runs} seeds could not be run")
+        raise HarnessError(failures)
     print(layout.folded(f"target: {found.tested or plan.target}", width, indent="    "))
     settings.print_notes()
     if found.counting:

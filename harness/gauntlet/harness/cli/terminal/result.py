@@ -61,7 +61,7 @@ def _verdict(result: RunResult) -> str:
         return f"FAILED: {how}"
     if undecided := result.record.undecided:
         rest = "; no violation was found" if result.record.epochs else ", so this run is inconclusive"
-        return f"UNKNOWN: {undecided.reason}{rest}"
+        return f"UNKNOWN: {undecided.reason}{'' if result.record.error else rest}"
     if result.verdict is Verdict.INVALID:
         return f"INVALID: {(result.explanation.splitlines() or result.reasons)[0]}"
     return f"VALID: {all_valid(result.record.checks)}"

@@ -14,6 +14,7 @@ from typing import Protocol
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads.client import Avoided, Client
+from gauntlet.workloads.workload import exits_as_errors
 
 READ_ATTEMPTS = 3  # of one final read; each is recorded as an operation of its own
 _ASK_AGAIN = 0.1  # seconds between two rounds of questions
@@ -31,7 +32,7 @@ async def final_reads(
 
     async def ask(workload: Writer, client: Client) -> None:
         for _ in range(attempts):
-            with contextlib.suppress(RpcError, TimeoutError, Avoided):
+            with contextlib.suppress(RpcError, TimeoutError, Avoided), exits_as_errors():
                 await workload.finish(client)
                 return
 

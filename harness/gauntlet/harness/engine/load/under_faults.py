@@ -71,7 +71,7 @@ class LoadUnderFaults:
             if not live.stop.asked:
                 await _wait_for_all(asked, load.tasks, self._plan.timeout + _LOOK_AGAIN)
         finally:
-            load.goes_on = False
+            load.goes_on, journal.load_seconds = False, journal.load_seconds or self._clock.seconds()
             await ended(*borders, *load.tasks, faults, over, asked)
             await live.audit.stop()
         raise_errors((*load.tasks, faults))
