@@ -350,7 +350,8 @@ def test_a_deposed_leader_may_revoke_only_what_has_run_out_on_etcd(
             asyncio.get_running_loop().call_soon(self.propose, "lease_revoke", request, lambda _: None)
 
     monkeypatch.setattr(Node, "_follow_leader", revoking)
-    result = run("lease", faults="pause", nodes=3, duration=6, rate=60, clients=6, bugs_of=bugs_of)
+    seed = 2  # with which a lease that was renewed at the new leader runs out at the old one
+    result = run("lease", faults="pause", nodes=3, duration=6, rate=60, clients=6, bugs_of=bugs_of, seed=seed)
     assert result.verdict == verdict
     (check,) = [check for check in result.record.checks if check.name == "lease"]
     assert verdict == "invalid" or "revoked by a deposed leader" in check.known_bugs
