@@ -17,7 +17,6 @@ PINS = {
     "rich": "13",
     "markdown-it-py": "2.2",
     "requests": "2.31",
-    "urllib3": "1.21.1",  # through requests
     "toxiproxy-python": "0.1.1",
     "prometheus-client": "0.20",
     "PyYAML": "6",
