@@ -64,8 +64,11 @@ def test_a_run_from_plan_to_verdict(fakes: list[Any], tmp_path: Path) -> None:
     assert {line["member"] for line in calls if line["request"] == everything} == {"m1", "m2", "m3"}
     told = {line["member"] for line in history if line.get("response", {}).get("events")}
     assert told == {"m1", "m2", "m3"}, "every member tells of all changes"
-    ends = [line["return_ns"] for line in calls]
-    assert ends == sorted(ends)
+    # grpcio stamps a response before its caller resumes, so only each client's own lines are in order.
+    for client in {line["client"] for line in calls}:
+        own = [line for line in calls if line["client"] == client]
+        times = [line[moment] for line in own for moment in ("call_ns", "return_ns")]
+        assert times == sorted(times)
     plan = directory.read_plan()
     assert plan["state"] == "complete"
     assert plan["versions"]["members"] == {"m1": "3.7.4", "m2": "3.7.4", "m3": "3.7.4"}
