@@ -1,10 +1,11 @@
-"""Plays one batch of drawn sequences on simulated etcd, for harness_cost.py.
+"""Draws or plays one batch of sequences on simulated etcd, for harness_cost.py.
 
-    python benchmarks/drawn_sequences.py TARGET BATCH
+    python benchmarks/drawn_sequences.py TARGET FILE [--draw BATCH]
 
 A batch is what `gauntlet conformance --for` plays in turn: seven sequences with drawn recoveries, and one of
 another kind, each in a process of its own. The script has to run on any commit from 8e4f1ff2 on, so it draws
-only the kinds of that commit. It prints a line of JSON, with the CPU seconds of the workers and members.
+only the kinds of that commit. With `--draw` it saves the batch of that number in FILE, which a later commit
+can play too. Otherwise it plays FILE, and prints a line of JSON with the CPU seconds of workers and members.
 """
 
 from __future__ import annotations
@@ -13,7 +14,12 @@ import argparse
 import asyncio
 import json
 import os
+import pickle
+from dataclasses import fields, is_dataclass
+from functools import partial
+from pathlib import Path
 from random import Random
+from typing import Any
 
 from gauntlet.harness.conformance.sequences import draw
 from gauntlet.harness.conformance.sequences.pairs import Pairs
@@ -35,6 +41,15 @@ def scripts_of(search: Search, batch: int) -> list[Script]:
     return [*scripts, on_any_cluster(other, abilities)]
 
 
+class ByFieldNames(pickle.Pickler):
+    """Saves a dataclass by the names of its fields, so that a later commit can add fields with defaults."""
+
+    def reducer_override(self, value: Any) -> Any:
+        if isinstance(value, type) or not is_dataclass(value):
+            return NotImplemented
+        return partial(type(value), **{each.name: getattr(value, each.name) for each in fields(value)}), ()
+
+
 def play(search: Search, script: Script) -> str:
     """Returns why the sequence did not pass, or nothing."""
     judgement = asyncio.run(search.judge(script))
@@ -49,10 +64,16 @@ async def play_all(workers: Workers, search: Search, scripts: list[Script]) -> l
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("target")
-    parser.add_argument("batch", type=int)
+    parser.add_argument("file", type=Path)
+    parser.add_argument("--draw", type=int, metavar="BATCH")
     asked = parser.parse_args()
     search = Search([asked.target])
-    scripts = scripts_of(search, asked.batch)  # which builds etcd, if that is needed
+    search.abilities()  # builds etcd, if that is needed
+    if asked.draw is not None:
+        with asked.file.open("wb") as file:
+            ByFieldNames(file).dump(scripts_of(search, asked.draw))
+        return
+    scripts = pickle.loads(asked.file.read_bytes())
     warm_up()
     before = sum(os.times()[:4])
     reasons = asyncio.run(play_all(Workers(), search, scripts))

@@ -10,7 +10,7 @@ OLD/bin and NEW/bin are the folders of two environments' programs, with pytest a
 made by `go test -c ./robustness` in the folder `tests` of etcd's source. With it, the part `run` also
 measures etcd's robustness tests, on the same etcd. CPU time is that of all processes, with the members.
 
-It needs an idle machine, Go, strace, and 20 minutes. The exit code is 1 if a goal is missed, or a test fails.
+It needs an idle machine, Go, strace, and 25 minutes. The exit code is 1 if a goal is missed, or a test fails.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from statistics import median
+from statistics import fmean, median
 from tempfile import TemporaryDirectory
 from typing import Final, NamedTuple
 
@@ -120,23 +120,34 @@ def compare_init(comparison: Comparison, rounds: int) -> Iterator[str]:
     yield comparison.goal(figures, f"at most {INIT_TIME}", new <= INIT_TIME * old)
 
 
-def compare_sequences(comparison: Comparison, batches: int) -> Iterator[str]:
+def play_sequences(comparison: Comparison, side: str, drawn_by: str, batch: int, folder: Path) -> list[float]:
+    """Returns the mean CPU seconds of a sequence in the batch, or nothing if it could not be played."""
     script = Path(__file__).absolute().with_name("drawn_sequences.py")
-    target = f"simulated:etcd:{comparison.version}"
-    played = dict.fromkeys(comparison.programs, 0)
-    cpu_seconds = dict.fromkeys(comparison.programs, 0.0)
+    arguments = [script, f"simulated:etcd:{comparison.version}", "sequences.pickle"]
+    comparison.execute(comparison.programs[drawn_by] / "python", [*arguments, "--draw", batch], folder)
+    output = comparison.execute(comparison.programs[side] / "python", arguments, folder).output
+    if not output:
+        return []
+    result = json.loads(output.splitlines()[-1])
+    name = f"{side}, batch {batch} as {drawn_by} draws it"
+    comparison.problems += [f"{name}: {why}" for why in result["failed"]]
+    print(f"sequences, {name}: {result['cpu_seconds']:.1f} s of CPU", flush=True)
+    return [result["cpu_seconds"] / result["played"]]
+
+
+def compare_sequences(comparison: Comparison, batches: int) -> Iterator[str]:
+    """Both play what the old installation draws. The new one also plays its own, which may do more."""
+    cpu_seconds: dict[str, list[float]] = {"old": [], "new": [], "own": []}
     for side, batch, folder in comparison.turns(batches):
-        cost = comparison.execute(comparison.programs[side] / "python", [script, target, batch], folder)
-        if not cost.output:
-            return
-        result = json.loads(cost.output.splitlines()[-1])
-        played[side] += result["played"]
-        cpu_seconds[side] += result["cpu_seconds"]
-        comparison.problems += [f"{side}, batch {batch}: {why}" for why in result["failed"]]
-        print(f"sequences, {side}, batch {batch}: {result['cpu_seconds']:.1f} s of CPU", flush=True)
-    old, new = (60 * played[side] / cpu_seconds[side] for side in ("old", "new"))
-    figures = f"sequences in a CPU minute: old {old:.1f}, new {new:.1f}, ratio {new / old:.2f}"
+        cpu_seconds[side] += play_sequences(comparison, side, "old", batch, folder)
+        if side == "new":
+            cpu_seconds["own"] += play_sequences(comparison, side, "new", batch, folder)
+    if any(len(played) < batches for played in cpu_seconds.values()):
+        return
+    old, new, own = (60 / fmean(played) for played in cpu_seconds.values())
+    figures = f"the same sequences in a CPU minute: old {old:.1f}, new {new:.1f}, ratio {new / old:.2f}"
     yield comparison.goal(figures, f"at least {MORE_SEQUENCES}", new >= MORE_SEQUENCES * old)
+    yield f"sequences as the new installation draws them: {own:.1f} in a CPU minute, ratio {own / old:.2f}"
 
 
 def default_run(comparison: Comparison, side: str, folder: Path, *options: object) -> Checked:

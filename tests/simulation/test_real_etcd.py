@@ -24,7 +24,7 @@ from gauntlet.harness.tools.machine import cores
 from gauntlet.simulation import simulated_cluster
 from gauntlet.simulation.etcd import protocol
 from gauntlet.simulation.etcd.disk import copy_out
-from gauntlet.simulation.etcd.life import _MEASURED
+from gauntlet.simulation.etcd.sockets import _MEASURED
 from porcupine.search import Verdict
 from support import tiers
 

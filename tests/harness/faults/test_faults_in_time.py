@@ -8,6 +8,8 @@ from gauntlet.harness.engine.fault_choice import is_punctual
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.faults import FaultContext, FaultPlan, Phase, PlannedFault, Schedule
 from gauntlet.harness.faults.fault import Fault
+from gauntlet.harness.faults.plan import overhead_of
+from gauntlet.harness.faults.process import Restart, Upgrade
 from gauntlet.harness.plan import Plan
 from gauntlet.simulation.net import Conditions, Network
 from gauntlet.simulation.running_loop import VirtualTime
@@ -78,6 +80,14 @@ def test_a_fault_with_a_large_overhead_gives_way_to_the_next_unless_it_is_owed()
     phases = (ON_TIME, ON_TIME, (1, Slow, {}), (1, Slow, {}), ON_TIME)
     assert carried_out(*phases)[0] == ["f1", "f2", "f5"]
     assert carried_out(*phases, owed=["slow"])[0] == ["f1", "f2", "f3", "f5"]
+
+
+def test_a_restart_has_its_overhead_for_each_member_and_an_upgrade_once():
+    def overhead(kind, *members):
+        return overhead_of(PlannedFault("f1", kind, 0.0, 1.0, {"members": members, "rolling": False}))
+
+    assert overhead(Restart, "m1", "m2", "m3") == 3 * overhead(Restart, "leader") == 3 * Restart.overhead
+    assert overhead(Upgrade, "m1", "m2", "m3") == Restart.overhead
 
 
 def test_faults_go_on_until_one_has_taken_effect():

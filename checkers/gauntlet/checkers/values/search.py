@@ -56,7 +56,6 @@ RESERVE: Final = 40_000  # configurations for the hard parts of any history
 RESERVE_PER_ACTION: Final = 10
 DELETIONS: Final = 500_000  # of single keys, which the range deletes of any history may stand for
 DELETIONS_PER_OPERATION: Final = 20
-_NO_SPACE: Final = "etcdserver: mvcc: database space exceeded"  # etcd also says this after the write
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,7 +179,8 @@ def _why_irrelevant(operation: Operation, run: Run, is_distrusted: bool) -> str:
         return "serializable reads"
     if is_distrusted:
         return ""
-    has_failed = operation.outcome is Outcome.FAILED and error_of(operation).get("message") != _NO_SPACE
+    lacks_space = error_of(operation).get("message") == c.NO_SPACE_MESSAGE  # also said after the write
+    has_failed = operation.outcome is Outcome.FAILED and not lacks_space
     if has_failed or isinstance(operation.response, c.Refused):
         return "requests that failed"
     if run.continued and operation.is_ok and (operation.return_time_ns or 0) < run.begin_ns:

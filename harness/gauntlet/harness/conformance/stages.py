@@ -275,7 +275,8 @@ class Stages:
             if not await self._sets_aside(stage, workers, job, done):
                 return
             stage.set_aside += len(done.symptoms) if job[0] is stage_jobs.run_cases else 1
-            stage.judged += not done.judged  # a member did not serve, as on the base
+            if not done.judged:  # a member did not serve, as on the base
+                stage.judged += 1
             for _ in range(_MOST_RESTS):
                 if (rest := done.rest) is None:
                     return

@@ -20,8 +20,8 @@ from gauntlet.harness.engine.stimuli import check_episodes, faults_named
 from gauntlet.harness.faults import FaultPlan, Phase, make_plan, parse_faults
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.failover import with_a_failover
-from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault, as_meant
-from gauntlet.harness.faults.plan import LONG, LONG_SECONDS, QUIET_EVERY, SERVES_AGAIN
+from gauntlet.harness.faults.fault import APPLICATION, USERS, Fault
+from gauntlet.harness.faults.plan import LONG, LONG_SECONDS, QUIET_EVERY, SERVES_AGAIN, overhead_of
 from gauntlet.harness.faults.plan_file import read_plan
 from gauntlet.harness.faults.registry import ChosenFaults
 from gauntlet.harness.faults.rounds import with_triggered_faults
@@ -184,7 +184,7 @@ def overtime_notice(plan: Plan, faults: FaultPlan, new_clusters: bool) -> str:
             break
         seconds += phase.seconds + SERVES_AGAIN
         if not plan.spec.features.virtual_time:
-            seconds += max(as_meant(planned.fault).overhead for planned in phase.faults)
+            seconds += max(map(overhead_of, phase.faults))
         first_turns = waiting & {planned.name for planned in phase.faults}
         waiting -= first_turns
         if first_turns and round(seconds) > faults.duration:

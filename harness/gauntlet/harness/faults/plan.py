@@ -38,6 +38,7 @@ from gauntlet.harness.faults.decisive import (
 from gauntlet.harness.faults.fault import Fault, as_meant
 from gauntlet.harness.faults.haste import sometimes_hasty
 from gauntlet.harness.faults.legacy import ALIASES, for_cluster_of
+from gauntlet.harness.faults.process import Restart
 from gauntlet.harness.faults.registry import ChosenFaults
 from gauntlet.harness.targets.capabilities import BACKEND_LINKS, Capabilities
 
@@ -111,6 +112,18 @@ class SharpenedPhase(Phase):
     """Its quiet begins with a sharp phase for each of these slight faults (sharp.py)."""
 
     sharp: tuple[PlannedFault, ...] = ()
+
+
+def overhead_of(planned: PlannedFault) -> float:
+    """Returns the seconds that a fault usually takes beyond its planned end.
+
+    `restart` stops its members one after another, and each waits for its clients' streams to end. An upgrade
+    does too, but is what a target of several versions is for, so that is not held against it.
+    """
+    overhead = as_meant(planned.fault).overhead
+    if planned.fault is Restart:
+        return overhead * len(planned.params["members"])
+    return overhead
 
 
 def sharp_faults(*phases: Phase) -> list[PlannedFault]:

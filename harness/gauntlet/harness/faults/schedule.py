@@ -22,7 +22,7 @@ from dataclasses import replace
 from itertools import chain
 from typing import Any
 
-from gauntlet.harness.faults.fault import Fault, FaultContext, as_meant, names_no_leader, observed_leader
+from gauntlet.harness.faults.fault import Fault, FaultContext, names_no_leader, observed_leader
 from gauntlet.harness.faults.injector import Injector
 from gauntlet.harness.faults.legacy import also_with_target
 from gauntlet.harness.faults.link_use import LinkUse
@@ -33,6 +33,7 @@ from gauntlet.harness.faults.plan import (
     HeldFault,
     Phase,
     PlannedFault,
+    overhead_of,
     sharp_faults,
 )
 from gauntlet.harness.faults.protocols import Clock, SharpLoad, Writer
@@ -166,7 +167,7 @@ class Schedule(Injector):
         faults = tuple(
             planned
             for planned in phase.faults
-            if quiet + planned.end + as_meant(planned.fault).overhead <= left
+            if quiet + planned.end + overhead_of(planned) <= left
             or planned.name in owed
             or isinstance(planned, FailoverFault)
         )

@@ -448,27 +448,39 @@ class LocalCluster(Target):
         return make_certificates(self.options.directory / "tls")
 
     async def _halt(self, grace: float) -> None:
-        """Each step is tried whatever became of others. The links between members go first: otherwise a
-        leader waits to hand over to a member that is stopping too, and each waits for its peers to leave."""
+        """Stops everything. Each step is tried whatever became of the others.
+
+        The links go before the members. Otherwise a leader waits to hand over to a member that is stopping
+        too, and gRPC waits a second for connections that Toxiproxy has kept after their clients left. Only a
+        member with a backend needs its link to the end.
+        """
         members, self._local = self._local, {}
         switchboard, self._switchboard = self._switchboard, None
         results: list[BaseException | None] = []
         if switchboard is not None:
             results += await asyncio.gather(switchboard.stop(), return_exceptions=True)
+        if not self._to_backends:
+            results += await asyncio.gather(self._stop_links(), return_exceptions=True)
         results += await asyncio.gather(
             *(member.stop(grace) for member in members.values()), return_exceptions=True
         )
         self._launcher.close()
         self._listeners = None
-        links, self._links = self._links, None
-        server, self.toxiproxy = self.toxiproxy, None
+        results += await asyncio.gather(self._stop_links(), return_exceptions=True)
         ports, self._ports = self._ports, None
-        if links is not None:
-            await links.close(delete=server is not None and server.child is None)
-        if server is not None:
-            results += await asyncio.gather(server.stop(), return_exceptions=True)
         if ports is not None:
             ports.close()
         for result in results:
             if isinstance(result, BaseException):
                 raise TargetError(f"{self.name} did not stop cleanly: {result}") from result
+
+    async def _stop_links(self) -> None:
+        """Stops our Toxiproxy, or deletes our proxies from somebody else's. A second call does nothing."""
+        links, self._links = self._links, None
+        server, self.toxiproxy = self.toxiproxy, None
+        try:
+            if links is not None:
+                await links.close(delete=server is not None and server.child is None)
+        finally:
+            if server is not None:
+                await server.stop()

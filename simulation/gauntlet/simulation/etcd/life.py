@@ -8,8 +8,8 @@ Rules:
 4. A goroutine spins if it stays busy for BUSY_SECONDS, or never ends a step. That ends the member, with the
    stack in its log.
 5. Once a trap has made a file operation fail, an exit is no crash.
-6. gRPC measures a connection with a ping after most requests. The response to that ping gets no step of its
-   own, but waits for the next one, which a member's timers bring within a heartbeat.
+6. What is in no hurry (see `sockets`) gets no step of its own. It waits for the next one, which a member's
+   timers bring within a heartbeat.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from gauntlet.api.wire.frames import ping
 from gauntlet.harness.settings.instrumentation import COUNTERS, counters_file
 from gauntlet.simulation.etcd.disk import Disk, copy_out
 from gauntlet.simulation.etcd.protocol import DELAY_LOCKS, FRAME, HOLD_LOG, STEP, Child
@@ -33,7 +32,6 @@ from gauntlet.simulation.world import SECOND
 
 BUSY_SECONDS: Final = 20
 SPINS: Final = "a goroutine spins"
-_MEASURED: Final = ping(bytes((2, 4, 16, 16, 9, 14, 7, 7)), ack=True)  # `bdpPing` of grpc-go
 _ROLE: Final = re.compile(r"became (leader|follower|candidate|pre-candidate) at term (\d+)")
 _BUSY: Final = re.compile(r"^goroutine .*\[runn(?:ing|able).*\n(?:.+\n)+", re.MULTILINE)
 
@@ -62,7 +60,7 @@ class EtcdLife(Life):
         self._timer: Handle | None = None
         self._leads = 0
         self._handlers: dict[bytes, Callable[[int, int, bytes], object]] = {
-            **Sockets(self.loop, process.machine, self._send).handlers,
+            **Sockets(self.loop, process.machine, self._send, self._queue).handlers,
             **Disk(self, self._send).handlers,
             **launch.trap.handlers,
             b"g": self._logged,
@@ -100,9 +98,12 @@ class EtcdLife(Life):
         assert self._child is not None
         return self._child.goroutines()
 
-    def _send(self, kind: bytes, id: int, number: int, data: bytes) -> None:
+    def _queue(self, kind: bytes, id: int, number: int, data: bytes) -> None:
         self._inbox += FRAME.pack(kind, id, number, len(data)), data
-        if not self._step_due and data != _MEASURED:
+
+    def _send(self, kind: bytes, id: int, number: int, data: bytes) -> None:
+        self._queue(kind, id, number, data)
+        if not self._step_due:
             self._step_due = True
             self.loop.call_soon(self._step)
 

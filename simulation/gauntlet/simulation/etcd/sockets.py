@@ -1,21 +1,30 @@
-"""The sockets of one etcd process, on the simulated network."""
+"""The sockets of one etcd process, on the simulated network.
+
+Two things are frequent and in no hurry, so they wait for etcd's next step: the response to the ping with
+which gRPC measures a connection after most requests, and the refusal of an address that keeps refusing.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+from collections import Counter
 from collections.abc import Callable
-from typing import cast
+from typing import Final, cast
 
+from gauntlet.api.wire.frames import ping
 from gauntlet.simulation.loop import Loop
-from gauntlet.simulation.net import Listener, Machine, Transport
+from gauntlet.simulation.net import PROMPT_REFUSALS, Listener, Machine, Transport
 
 Send = Callable[[bytes, int, int, bytes], None]  # a frame, to etcd
+_MEASURED: Final = ping(bytes((2, 4, 16, 16, 9, 14, 7, 7)), ack=True)  # `bdpPing` of grpc-go
 
 
 class Sockets:
-    def __init__(self, loop: Loop, machine: Machine, send: Send) -> None:
-        self.send = send
+    """`send` gives etcd a frame at once, and `queue` with its next step."""
+
+    def __init__(self, loop: Loop, machine: Machine, send: Send, queue: Send) -> None:
+        self.send, self.queue = send, queue
         self.connected: dict[int, Transport] = {}
         self.handlers = {
             b"L": self._listen,
@@ -27,6 +36,7 @@ class Sockets:
         self._loop, self._machine = loop, machine
         self._listeners: dict[int, Listener] = {}
         self._dialing: dict[int, asyncio.Task[None]] = {}
+        self._refusals: Counter[str] = Counter()  # in a row, by address
         self._ids = itertools.count(1 << 31)  # the lower ones are etcd's
 
     def _listen(self, id: int, _number: int, address: bytes) -> None:
@@ -47,7 +57,11 @@ class Sockets:
                 lambda: _End(self, id), host, int(port) if port.isdecimal() else 0
             )
         except OSError:
-            self.send(b"C", id, 0, b"")
+            self._refusals[address] += 1
+            tell = self.queue if self._refusals[address] > PROMPT_REFUSALS else self.send
+            tell(b"C", id, 0, b"")
+        else:
+            del self._refusals[address]
         del self._dialing[id]
 
     def _write(self, id: int, _number: int, data: bytes) -> None:
@@ -67,7 +81,8 @@ class Sockets:
 
 class _End(asyncio.Protocol):
     def __init__(self, sockets: Sockets, id: int, listener: int = 0) -> None:
-        self._connected, self._send, self._id, self._listener = sockets.connected, sockets.send, id, listener
+        self._connected, self._id, self._listener = sockets.connected, id, listener
+        self._send, self._queue = sockets.send, sockets.queue
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._connected[self._id] = cast(Transport, transport)
@@ -75,7 +90,8 @@ class _End(asyncio.Protocol):
         self._send(kind, self._id, self._listener, "{}:{}".format(*transport.get_extra_info(name)).encode())
 
     def data_received(self, data: bytes) -> None:
-        self._send(b"W", self._id, 0, data)
+        tell = self._queue if data == _MEASURED else self._send
+        tell(b"W", self._id, 0, data)
 
     def eof_received(self) -> bool:
         self._send(b"E", self._id, 0, b"")
