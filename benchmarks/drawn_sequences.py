@@ -73,7 +73,7 @@ def main() -> None:
         with asked.file.open("wb") as file:
             ByFieldNames(file).dump(scripts_of(search, asked.draw))
         return
-    scripts = pickle.loads(asked.file.read_bytes())
+    scripts = pickle.loads(asked.file.read_bytes())  # noqa: S301 - this script has written it
     warm_up()
     before = sum(os.times()[:4])
     reasons = asyncio.run(play_all(Workers(), search, scripts))
