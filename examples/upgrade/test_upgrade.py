@@ -10,12 +10,14 @@ MEMBERS = ["m1", "m2", "m3"]
 
 pytestmark = pytest.mark.gauntlet(
     target=f"etcd:{OLD},{OLD},{OLD},{NEW}",
-    # A flag with a member's name in front is that member's own, so a restart replaces it.
+    # Each member gets the flags as its own, as in `m1:--flag`, so that `restart_member` replaces them.
     flags=[f"{member}:{flag}" for member in MEMBERS for flag in OLD_FLAGS],
 )
 
 
-@pytest.mark.gauntlet(faults=["snapshot-recovery"])  # so that the members keep a short log
+# Naming the fault injects nothing in a scenario, but makes the members keep a short log. The variable is
+# etcd's default. With less, a restart would need a snapshot, and etcd would send no other one for 30 s.
+@pytest.mark.gauntlet(faults=["snapshot-recovery"], env=["ETCD_SNAPSHOT_CATCHUP_ENTRIES=5000"])
 def test_the_upgrade_keeps_every_guarantee(gauntlet_cluster):
     with gauntlet_cluster.scenario(workload="kv,watch,lease,lock") as cluster:
         write_your_data(cluster.client())

@@ -109,6 +109,16 @@ def by(member, revision, **fields):
 GRANT = call("Lease/LeaseGrant", 1, {"ID": 7, "TTL": 60}, by(1, 1, ID=7, TTL=60))
 
 
+def test_a_list_without_a_revoked_lease_is_not_blamed_when_that_lease_comes_back():
+    def codes_with_a_list_at(moment):
+        revocations = [call("Lease/LeaseRevoke", at, {"ID": 7}, by(1, 1)) for at in (3, 7)]
+        lines = [GRANT, *revocations, call("Lease/LeaseLeases", moment, {}, by(1, 1))]
+        return codes("lease", *sorted(lines, key=lambda line: line["call_ns"]))
+
+    assert codes_with_a_list_at(5) == {"lease-came-back"}
+    assert "lease-not-listed" in codes_with_a_list_at(2)
+
+
 def test_only_a_member_that_lags_may_omit_a_lease():
     assert codes("lease", GRANT, call("Lease/LeaseLeases", 2, {}, by(1, 1))) == {"lease-not-listed"}
     assert not codes("lease", GRANT, call("Lease/LeaseLeases", 2, {}, by(2, 1)))

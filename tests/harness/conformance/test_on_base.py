@@ -165,7 +165,7 @@ def test_a_bug_of_the_base_hides_no_other_in_the_same_work(stores, capsys, work)
     assert code == 1
     assert f"fails too:\n  {OLD}\n" in printed
     assert f"\nfrom the patch: {NEW} (the patch shows it in 6 of 6 replays" in printed
-    assert printed.splitlines()[-1].endswith("the base lacks it; set aside as not from the patch: 1 symptom")
+    assert printed.splitlines()[-1].endswith("causes the failure; set aside as not from the patch: 1 symptom")
     assert stores.plays["base", work] >= repeat.misses_needed(6, 6)
     assert stores.shrunk in ([], [NEW])
 

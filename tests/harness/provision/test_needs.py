@@ -167,3 +167,16 @@ def test_a_proxy_gets_its_links_although_no_case_needs_any(tmp_path):
     with Bystander(real_etcd(), tmp_path) as cluster:
         target = f"proxy:gateway:{cluster.target}"
         assert call(["conformance", "--target", target, "--case", "kv.put_of_an_empty_value"]) == 0
+
+
+@pytest.mark.parametrize("member", ["", "m1:"])
+def test_a_needed_flag_gives_way_to_its_experimental_name(member):
+    needed, given = "--compaction-batch-limit=5", "--experimental-compaction-batch-limit=7"
+    options = provide(Options("etcd:3.6.17", flags=(member + given,)), Needs((needed, QUOTA))).options
+    assert options.flags_of("m1") == [QUOTA, given]
+    assert options.flags_of("m2") == ([needed, QUOTA] if member else [QUOTA, given])
+
+
+def test_both_names_reach_etcd_if_the_user_gives_both():
+    both = ("--compaction-batch-limit=5", "--experimental-compaction-batch-limit=7")
+    assert provide(Options("etcd:3.6.17", flags=both), Needs()).options.flags_of("m1") == [*both]

@@ -74,6 +74,9 @@ class Listings:
                         )
                         self.tally.accuse("listed", Code.REVOKED_LEASE_LISTED, text, each.operation, listing)
                 continue
+            revoked = (each for each in line.lease.revokes if each.firm and each.call >= line.grants[0].back)
+            if any(each.back < listing.call_time_ns for each in revoked):
+                continue  # rightly missing; if a later request finds it, that request is wrong
             found, due = line.found_after(back), line.certainly_alive(listing.call_time_ns, back)
             if due and not (found or line.undisturbed(back)):  # a change of the leader can end a lease
                 gone = Observation(listing, listing.call_time_ns, back, True)

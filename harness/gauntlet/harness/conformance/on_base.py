@@ -93,6 +93,7 @@ class Base:
         self._built: dict[tuple[str, bool], str] = {}
         self._turns: defaultdict[Workers, asyncio.Lock] = defaultdict(asyncio.Lock)  # each has its own loop
         self._began, self._recheck_seconds = time.monotonic(), 0.0
+        self._has_a_failure = False  # from the patch
 
     def has_shown(self, symptom: Symptom) -> bool:
         return symptom.is_in(shown for shown, entry in self.set_aside.items() if entry.confirmed)
@@ -146,7 +147,8 @@ class Base:
 
     async def _settle(self, symptom: Symptom, replays: _Replays) -> Blame:
         """Applies rules 1 and 2."""
-        self._say(f"replaying on the base {self.commit[:12]}: {symptom}")
+        if not self._has_a_failure:  # otherwise this is about to be cancelled
+            self._say(f"replaying on the base {self.commit[:12]}: {symptom}")
         try:
             await replays.build()
             async with asyncio.timeout(REPLAY_SECONDS):
@@ -155,6 +157,7 @@ class Base:
             has, why = Has.UNKNOWN, str(error)
         except TimeoutError:
             has, why = Has.UNKNOWN, f"{REPLAY_SECONDS:.0f} s were too short: {replays.tally(symptom)}"
+        self._has_a_failure |= has is Has.LACKS
         self._say(str(blame := Blame(symptom, has, why)))
         return blame
 

@@ -246,7 +246,7 @@ class Stages:
                 await self._do_job(stage, workers, job, must_finish=until >= self._allowed)
 
         def progress() -> None:
-            replays = "" if self._clock.is_running else "; the clock waits for replays"
+            replays = "" if self._clock.is_running else "; replaying, which does not count for the time"
             self._say(f"{self._time()}: {stage.name}: {stage.judged} judged{replays}")
 
         telling = asyncio.create_task(every(EVERY, progress))
@@ -304,7 +304,9 @@ class Stages:
                 return True
         if done.failure:
             stage.fail(done.failure, blame)
-            raise _Failed(self._shrinking(job, done, blame), blame.symptom if blame else None)
+            # Holding on to one symptom keeps a sequence long, so it is done only beside a bug of the base.
+            symptom = blame.symptom if blame and base and base.set_aside else None
+            raise _Failed(self._shrinking(job, done, symptom), symptom)
         if blame and blame.has is Has.LACKS:  # so a slow machine is not why a member does not serve
             stage.fail("\n".join(done.undecided).replace(INCONCLUSIVE, ""), blame)
             raise _Failed(None, None)
@@ -312,10 +314,10 @@ class Stages:
         stage.is_unrecovered |= done.is_unrecovered
         return False
 
-    def _shrinking(self, job: Job, done: Done, blame: Blame | None) -> Job | None:
+    def _shrinking(self, job: Job, done: Done, symptom: Symptom | None) -> Job | None:
         """Returns a job that makes the report of a failure shorter, and leaves the base's part out of it."""
         if job[0] is stage_jobs.play_sequence:
-            return (*job, blame and blame.symptom, SHRINK_SECONDS)
+            return (*job, symptom, SHRINK_SECONDS)
         if job[0] is stage_jobs.run_cases and self.base and any(map(self.base.has_shown, done.symptoms)):
             names = [symptom.check for symptom in done.symptoms if not self.base.has_shown(symptom)]
             return (*job[:2], names)

@@ -115,7 +115,10 @@ class SnapshotRecovery(Fault):
             self.context.down.difference_update(self.members)
 
     async def took_effect(self) -> bool:
-        self.proof.append(f"it received {'a' if self._installed else 'no'} snapshot")
+        if self._installed:
+            self.proof.append("it received a snapshot")
+        else:
+            self.proof.append("it received no snapshot, as when the leader sent one in the last 30 s")
         return self._installed
 
     def words(self) -> str:

@@ -61,8 +61,9 @@ class Patch:
         try:
             base = ask([*git, "merge-base", "--end-of-options", ref, "HEAD"]).split()[0]
         except ToolError as error:
+            hint = "" if "/" in ref else f" (a clone may have that branch only as origin/{ref})"
             raise ToolError(
-                f"--since {ref}: git cannot compare {checkout} with that", error.detail
+                f"--since {ref}: git cannot compare {checkout} with that{hint}", error.detail
             ) from error
         untracked = ask([*git, "ls-files", "--others", "--exclude-standard", *_SOURCE]).splitlines()
         sources = {

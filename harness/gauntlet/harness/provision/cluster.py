@@ -22,9 +22,11 @@ from gauntlet.harness.settings.instrumentation import NONE
 from gauntlet.harness.settings.member_settings import (
     MemberSettings,
     command_of,
+    experimental_settings,
     parse_flags,
     read_settings,
     same_value,
+    without_settings,
 )
 from gauntlet.harness.settings.options import OPTIONS, Options
 from gauntlet.harness.settings.spec import TargetSpec
@@ -142,7 +144,7 @@ def _needed_flags(options: Options, needs: Needs, directory: Path) -> list[str]:
     """Returns the needed flags that the members can be given.
 
     The user's flags follow these, and so win. A setting in the user's command or config file would lose, and
-    etcd refuses a flag beside its variable, so those flags are left out.
+    etcd refuses a flag beside its variable or its experimental name, so those flags are left out.
     """
     spec = TargetSpec.parse(options.target)
     if not spec.features.takes_flags:
@@ -151,12 +153,8 @@ def _needed_flags(options: Options, needs: Needs, directory: Path) -> list[str]:
     given = parse_flags(for_member(flag)[1] for flag in options.flags)
     files = [word for flag in given if flag.setting == "config-file" for word in flag.words]
     taken = read_settings(files, variables, command=command_of(spec), directory=directory, merged=True).values
-    words = list(needs.flags)
-    for flag in parse_flags(needs.flags):
-        if flag.setting in taken:
-            at = words.index(flag.words[0])
-            del words[at : at + len(flag.words)]
-    return words
+    for_all = [flag for flag in options.flags if not for_member(flag)[0]]
+    return without_settings(needs.flags, {*taken, *experimental_settings(for_all)})
 
 
 def _why_no_spares(target: Target, needs: Needs) -> str:

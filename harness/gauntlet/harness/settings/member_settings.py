@@ -17,7 +17,7 @@ import os
 import re
 import shlex
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
@@ -133,6 +133,24 @@ def parse_flags(words: Iterable[str]) -> list[Flag]:
             value = remaining.popleft()
             flags.append(Flag(setting, value, (word, value)))
     return flags
+
+
+def without_settings(words: Sequence[str], settings: Collection[str]) -> list[str]:
+    """Returns the words of a command line without its flags for these settings."""
+    kept = list(words)
+    for flag in parse_flags(words):
+        if flag.setting in settings:
+            at = kept.index(flag.words[0])
+            del kept[at : at + len(flag.words)]
+    return kept
+
+
+def experimental_settings(words: Iterable[str]) -> set[str]:
+    """Returns the settings that these flags give by their experimental names.
+
+    etcd 3.6 knows both names of such a setting, and refuses to start if it gets both."""
+    flags = parse_flags(words)
+    return {flag.setting for flag in flags if flag.words[0].lstrip("-").startswith("experimental-")}
 
 
 def setting_of_variable(variable: str) -> str | None:

@@ -12,6 +12,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
+from gauntlet.harness.settings.member_settings import experimental_settings, without_settings
 from gauntlet.harness.settings.spec import Kind, TargetSpec
 from gauntlet.harness.settings.terms import PREFIX
 from gauntlet.harness.targets.capabilities import (
@@ -121,7 +122,8 @@ class TargetOptions:
     serve_timeout: float = 0.0  # seconds that every wait for the members gets at least (deadlines.py)
 
     def flags_of(self, member: str) -> list[str]:
-        return [*self.flags, *self.member_flags.get(member, ())]
+        own = self.member_flags.get(member, ())
+        return [*without_settings(self.flags, experimental_settings(own)), *own]
 
     def env_of(self, member: str) -> dict[str, str]:
         return {**self.env, **self.member_env.get(member, {})}

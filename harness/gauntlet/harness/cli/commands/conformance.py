@@ -284,7 +284,8 @@ def _patch(since: str, target: str, against: str | None) -> Patch:
     checkouts = [Build(word).checkout for word in TargetSpec.parse(target).etcds]
     if against or len(checkouts) != 1 or checkouts[0] is None:
         raise HarnessError(
-            "--since needs one target, a git checkout of etcd: --target etcd:/path/to/checkout"
+            "--since needs one target, a git checkout of etcd: --target etcd:/path/to/checkout."
+            " A relative path begins with ./"
         )
     return Patch.since(checkouts[0], since)
 

@@ -99,7 +99,9 @@ def _described(entry: SetAside) -> Iterator[str]:
 def _of_the_base(stages: Stages) -> Iterator[str]:
     """Yields the clauses of the last line."""
     if has := stages.done[-1].base:
-        yield "the base lacks it" if has is Has.LACKS else "cannot tell whether the base has it too"
+        yield (
+            "the patch causes the failure" if has is Has.LACKS else "cannot tell whether the base has it too"
+        )
     if set_aside := _set_aside(stages):
         yield f"set aside as not from the patch: {counted(len(set_aside), 'symptom')}"
     mostly = [f"`{stage.name}`" for stage in stages.done if 2 * stage.set_aside > stage.judged]
@@ -119,7 +121,7 @@ def _changed_lines(stages: Stages) -> list[str]:
 def _last_line(stages: Stages) -> str:
     extent = f"{stages.seconds:.0f} s"
     if _set_aside(stages) or stages.done[-1].base:
-        extent += f" and {stages.further_seconds:.0f} s of builds and replays"
+        extent += f" of tests and {stages.further_seconds:.0f} s of builds and replays"
     extent += f", seed {stages.setup.seed}"
     if stages.verdict is Verdict.VALID:
         return f"PASSED: {counted(len(stages.done), 'stage')} in {extent}"
