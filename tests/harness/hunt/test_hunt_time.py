@@ -75,6 +75,16 @@ def test_a_resumed_hunt_shrinks_within_the_time_that_it_was_given(tmp_path, time
     assert time_to_shrink[0] <= 4 * (1 + sitting.AFTERWARDS)
 
 
+def test_a_resumed_hunt_gives_no_run_the_folder_of_an_earlier_one(tmp_path):
+    plan = Plan("simulated", seed=0)
+    with closing(HuntDirectory.create(tmp_path, ASKED)) as directory:
+        directory.place(Plan("simulated", seed=1))  # of a run that is given up
+        (kept := directory.place(plan)).mkdir(parents=True)
+        directory.note(Outcome(plan, Verdict.INVALID, (STALE,)))
+    with closing(HuntDirectory(tmp_path)) as directory:
+        assert directory.place(plan) > kept
+
+
 @pytest.mark.usefixtures("time_to_shrink")
 def test_a_report_is_named_only_once_it_is_written(tmp_path):
     def named(search: Search, directory: HuntDirectory) -> tuple[bool, bool]:

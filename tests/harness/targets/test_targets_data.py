@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mmap
 import shutil
 import subprocess
 from collections.abc import Callable, Coroutine
@@ -63,6 +64,19 @@ def test_bits_flip_in_the_lengths_of_large_records_too(tmp_path: Path, spare_len
         hit.add((at // size, at % size < 8))
         log.write_bytes(whole)
     assert hit == {(record, in_length) for record in range(3) for in_length in (not spare_lengths, False)}
+
+
+@pytest.mark.parametrize("commits", [(255, 256), (257, 256)])
+def test_a_bit_of_a_database_flips_only_in_its_older_meta_page(tmp_path, commits):
+    database = tmp_path / "member/snap/db"
+    database.parent.mkdir(parents=True)
+    pages = [(bytes(64) + commit.to_bytes(8, "little")).ljust(mmap.PAGESIZE, b"\0") for commit in commits]
+    hit = set()
+    for seed in range(20):
+        database.write_bytes(whole := b"".join(pages))
+        assert flip_bit(tmp_path, Random(seed)) is not None
+        hit |= {at // mmap.PAGESIZE for at, byte in enumerate(database.read_bytes()) if byte != whole[at]}
+    assert hit == {commits.index(min(commits))}
 
 
 def test_a_torn_log_has_all_its_records_and_a_part_of_another(tmp_path: Path) -> None:

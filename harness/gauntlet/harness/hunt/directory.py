@@ -200,7 +200,9 @@ class HuntDirectory:
         self._read()
         self.table, self._learned, self._table_due = self._read_table(), False, 0.0
         self.steering: Steering | None = None
-        self._number = len(self.outcomes)
+        # Runs that were given up have had a number too, and have left no outcome.
+        numbers = (folder.name.partition("-")[0] for folder in self._runs.glob("*-*"))
+        self._number = max([len(self.outcomes), *(int(number) for number in numbers if number.isdecimal())])
         self._began = time.monotonic()
         self._log = LineWriter(self._runs_file)
 

@@ -20,6 +20,7 @@ from gauntlet.harness.targets.unsynced import SECTOR
 DATABASE = "member/snap/db"  # in a data directory
 _LENGTH = struct.Struct("<Q")  # before each record of a log; the highest byte counts padding, to 8 bytes
 _ROOT = 32  # where the first two pages of a database tell the number of its root page
+_COMMIT = 64  # and the number of the transaction that wrote them
 _TORN_BYTES = 4096
 _TORN_HEAD = bytes.fromhex("0802 1001 1af91f")  # an entry; a checksum; 4,089 bytes of data follow
 
@@ -68,8 +69,8 @@ class Damage:
 
 
 def flip_bit(data: Path, random: Random, spare_lengths: bool = False) -> Damage | None:
-    """In what a member keeps with a checksum: records of its log, snapshots, and the pages with which its
-    database begins. In the rest of a database nobody notices, nor does any etcd promise to.
+    """Flips a bit in what a member keeps with a checksum: a record of its log, a snapshot, or the older meta
+    page of its database. No etcd promises to notice a flip in the rest of a database.
 
     In a log it is as often in the length of a record as anywhere else: those few bytes say where the checksum
     is, so it does not protect them. With `spare_lengths` it is never there."""
@@ -77,8 +78,7 @@ def flip_bit(data: Path, random: Random, spare_lengths: bool = False) -> Damage 
     in_a_log = _in_a_record if spare_lengths else _in_a_log
     places: dict[Path, Sequence[int]] = {log: in_a_log(log, random) for log in sorted(logs)}
     places |= {snapshot: range(snapshot.stat().st_size) for snapshot in snapshots}
-    meta = [page + byte for page in (0, mmap.PAGESIZE) for byte in range(16, 80)]
-    places |= dict.fromkeys(data.glob(DATABASE), meta)
+    places |= {database: _in_the_older_meta_page(database) for database in data.glob(DATABASE)}
     places = {file: offsets for file, offsets in places.items() if offsets}
     if not places:
         return None
@@ -122,6 +122,15 @@ def tear_log(data: Path, random: Random) -> str:
         file.seek(at)
         file.write(record[:written])
     return f"{log.relative_to(data)}, {written} of {len(record)} bytes of a record at byte {at}"
+
+
+def _in_the_older_meta_page(database: Path) -> Sequence[int]:
+    """Without its newer meta page, bbolt would use the older one. A commit that the crash has interrupted may
+    have overwritten the pages to which that leads, and no checksum covers them."""
+    with database.open("rb") as file:
+        commits = {page: os.pread(file.fileno(), 8, page + _COMMIT) for page in (0, mmap.PAGESIZE)}
+    older = min(commits, key=lambda page: int.from_bytes(commits[page], "little"))
+    return range(older + 16, older + 80)
 
 
 def _in_a_log(log: Path, random: Random) -> Sequence[int]:
