@@ -80,7 +80,7 @@ def test_a_resumed_hunt_gives_no_run_the_folder_of_an_earlier_one(tmp_path):
     with closing(HuntDirectory.create(tmp_path, ASKED)) as directory:
         directory.place(Plan("simulated", seed=1))  # of a run that is given up
         (kept := directory.place(plan)).mkdir(parents=True)
-        directory.note(Outcome(plan, Verdict.INVALID, (STALE,)))
+        directory.note(Outcome(plan, Verdict.INVALID, (STALE,), directory=kept))
     with closing(HuntDirectory(tmp_path)) as directory:
         assert directory.place(plan) > kept
 
