@@ -116,7 +116,7 @@ async def _start(session: Session, member: Member, is_changed: bool) -> None:
         await until_it_serves(member, deadlines_of(session.target).restart if may_serve else _REFUSAL_SECONDS)
     if member.pid is None and not member.crashed_at():
         said = redact("\n".join(_last_words(session.target, member, logged)))
-        what = f"{member.name} ended as it started: {member.program} exited before it served."
+        what = f"{member.name} ended as it started: {redact(member.program)} exited before it served."
         raise ScenarioError(f"{what} Its log says:\n{said}")
 
 
