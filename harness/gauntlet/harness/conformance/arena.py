@@ -30,6 +30,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.claim import Claim, claim_cluster
 from gauntlet.harness.conformance.case import Case, Needs
+from gauntlet.harness.conformance.expect import NotPossible
 from gauntlet.harness.conformance.external import Obstacles, obstacle_among, probe_https
 from gauntlet.harness.conformance.talk import Place
 from gauntlet.harness.instrumented.coverage import SAVED_SECONDS, Coverage, collect
@@ -56,10 +57,6 @@ _TOKEN_SECONDS = 15.0  # for which cases begin with the same token, unless it is
 _PATIENT = ("--election-timeout=3000",)  # no case expects an election, and a busy machine would bring one
 ROOT, PASSWORD = "root", "root-password"
 NEEDS_REAL_TIME = "needs a target that is not simulated"
-
-
-class NotPossible(Exception):
-    """This target cannot be made to be what the case needs."""
 
 
 class Arena:

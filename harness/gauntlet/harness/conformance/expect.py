@@ -22,6 +22,10 @@ class Mismatch(Exception):
         self.got = got
 
 
+class NotPossible(Exception):
+    """The target cannot be set up as a case or a sequence needs it, so that one is skipped."""
+
+
 def words(value: object) -> str:
     """Any value for people, at most a few hundred characters long."""
     if isinstance(value, RpcError):

@@ -17,9 +17,9 @@ from pathlib import Path
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.confinement.guard import LEAST_LEASES, OverBudget, Refused, lease_ids
 from gauntlet.harness.conformance import probes
-from gauntlet.harness.conformance.arena import NEEDS_REAL_TIME, Arena, NotPossible
+from gauntlet.harness.conformance.arena import NEEDS_REAL_TIME, Arena
 from gauntlet.harness.conformance.case import Case, Needs
-from gauntlet.harness.conformance.expect import Mismatch, words
+from gauntlet.harness.conformance.expect import Mismatch, NotPossible, words
 from gauntlet.harness.conformance.external import needs_disposable, needs_quiet, obstacle
 from gauntlet.harness.conformance.interference import compacted_since, written_since, written_while_idle
 from gauntlet.harness.conformance.sequences.pairs import Pair

@@ -324,7 +324,7 @@ def _run_stages(options: Options, seconds: float, since: str, patch: Patch | Non
 
 def _take_random_steps(search: Search, steps: int, seed: int, patch: Patch | None, as_json: bool) -> int:
     """0 when every response was as the model says, and the same on both targets if there are two."""
-    from gauntlet.harness.conformance.arena import NotPossible
+    from gauntlet.harness.conformance.expect import NotPossible
     from gauntlet.harness.conformance.sequences.search import run_random
     from gauntlet.harness.tools.tasks import run_until_interrupted
 

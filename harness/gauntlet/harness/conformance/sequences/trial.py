@@ -12,7 +12,7 @@ from typing import Final
 
 from gauntlet.checkers.codes import Code
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.conformance.arena import NotPossible
+from gauntlet.harness.conformance.expect import NotPossible
 from gauntlet.harness.conformance.sequences.abilities import draws_failpoints
 from gauntlet.harness.conformance.sequences.pairs import Pair
 from gauntlet.harness.conformance.sequences.player import Player
