@@ -28,7 +28,7 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.faults.network import both_ways
+from gauntlet.harness.faults.kinds.network import both_ways
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.links import peer_links_of
 

@@ -31,7 +31,7 @@ from typing import Any, NamedTuple
 
 import psutil
 from gauntlet.harness.bench.intervals import Spread
-from gauntlet.harness.runner import apart
+from gauntlet.harness.engine.checking import subprocess_check
 from gauntlet.workloads.registry import BUILT_IN, MIXED
 
 TOP = Path(__file__).resolve().parent.parent
@@ -100,7 +100,10 @@ def peaks_of(harness: psutil.Process, out: Path) -> Counter[str]:
     peaks = Counter[str]()
     with suppress(psutil.Error, OSError, IndexError):
         for process in (harness, *harness.children()):
-            if process.name() not in ("etcd", "strace") and apart.__name__ not in process.cmdline():
+            if (
+                process.name() not in ("etcd", "strace")
+                and subprocess_check.__name__ not in process.cmdline()
+            ):
                 status = Path(f"/proc/{process.pid}/status").read_text(encoding="utf-8")
                 name = OWN if process is harness else " ".join(process.cmdline()[:3])
                 peaks |= Counter({name: 1024 * int(status.split("VmHWM:")[1].split()[0])})

@@ -27,9 +27,9 @@ from pathlib import Path
 
 import grpc
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.application.relay.server import Relay, Route
 from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.records.rundir import LineWriter
-from gauntlet.harness.relay.server import Relay, Route
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.tools.ports import PortPool
 

@@ -16,9 +16,11 @@ from typing import Any
 from gauntlet.harness.faults import Fault, known_faults
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import APPLICATION, LEADER
+from gauntlet.harness.faults.planning.request import FEW, usual_values
 from gauntlet.harness.faults.registry import TRAFFIC, group_of
-from gauntlet.harness.faults.request import FEW, usual_values
-from gauntlet.harness.targets import TargetOptions, cluster, create_target, endpoints
+from gauntlet.harness.targets import TargetOptions, create_target
+from gauntlet.harness.targets.external import endpoints
+from gauntlet.harness.targets.local import cluster
 
 PAGE = Path(__file__).resolve().parent.parent / "docs" / "reference" / "faults.md"
 BEGIN, END = "<!-- Written by scripts/document_faults.py -->\n", "<!-- End of it -->\n"

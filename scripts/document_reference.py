@@ -24,7 +24,7 @@ from types import SimpleNamespace
 import click
 from gauntlet.ctl.usage import described
 from gauntlet.harness import cli, pytest_plugin
-from gauntlet.harness.settings.option import HEADINGS, Scope
+from gauntlet.harness.settings.option_declaration import HEADINGS, Scope
 from gauntlet.harness.settings.options import OPTIONS
 from gauntlet.harness.settings.project import KEYS, OUTPUT_KEYS, STORE
 from gauntlet.harness.settings.pytest_options import PYTEST_OPTIONS, ini_name, option_name, pytest_help

@@ -24,7 +24,7 @@ from zlib import crc32
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import drawn, settable
 from gauntlet.harness.hunt.search import Search
-from gauntlet.harness.hunt.sitting import PER_CORE, SECONDS
+from gauntlet.harness.hunt.session import PER_CORE, SECONDS
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.plan import MUTANTS, Plan

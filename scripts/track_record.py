@@ -23,16 +23,16 @@ from pathlib import Path
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.explain.damage import Harm
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.faults.episode import Episode
+from gauntlet.harness.faults.planning.episode import Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HUNT, HuntDirectory, read_asked
 from gauntlet.harness.hunt.findings import counts
-from gauntlet.harness.hunt.repeat import Has, Repeatable, TooRare, measured, tried_on
 from gauntlet.harness.hunt.simulate import warm_up
 from gauntlet.harness.hunt.symptoms import Symptom
+from gauntlet.harness.hunt.try_other_etcd import Has, Repeatable, TooRare, measured, tried_on
 from gauntlet.harness.hunt.workers import Workers
 from gauntlet.harness.records.rundir import RUNS, read_lines
-from gauntlet.harness.settings.spec import Version
+from gauntlet.harness.settings.target_spec import Version
 
 MINUTES = 10
 # Older bugs mask newer ones: 13766 and 14370 look like 17780, and 18089 like 19179. Only 3.5.5 has 14571.

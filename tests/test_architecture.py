@@ -340,7 +340,7 @@ def test_only_entry_points_import_the_adapters_for_earlier_releases():
     users = {name for name, path in MODULES if any(within(found, compat) for found in imports(name, path))}
     assert {name for name in users if not within(name, compat)} == {
         *("gauntlet.checkers.history", "gauntlet.checkers.registry", "gauntlet.checkers.certificates"),
-        "gauntlet.harness.analysis.saved",
+        "gauntlet.harness.analysis.saved_histories",
     }
 
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 import pytest
 import support
 from gauntlet.api.wire.server import Server
-from gauntlet.harness.relay.server import Relay, Route
+from gauntlet.harness.application.relay.server import Relay, Route
 from gauntlet.harness.toxiproxy.proxy import Proxy
 
 HOST = "127.0.0.1"

@@ -88,7 +88,7 @@ def test_again(): retried("for 4 s")
 def test_the_workflow_passes_actionlint():
     workflows = [
         *TOP.glob(".github/workflows/*.yml"),
-        TOP / "harness/gauntlet/harness/init/templates/github.yml",
+        TOP / "harness/gauntlet/harness/cli/init/templates/github.yml",
     ]
     assert len(workflows) > 1
     subprocess.run([need("actionlint"), *workflows], check=True)

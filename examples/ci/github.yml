@@ -1,1 +1,1 @@
-../../harness/gauntlet/harness/init/templates/github.yml
+../../harness/gauntlet/harness/cli/init/templates/github.yml

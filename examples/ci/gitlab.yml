@@ -1,1 +1,1 @@
-../../harness/gauntlet/harness/init/templates/gitlab.yml
+../../harness/gauntlet/harness/cli/init/templates/gitlab.yml

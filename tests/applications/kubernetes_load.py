@@ -19,7 +19,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import requests
-from gauntlet.harness.targets.certificates import make_certificates
+from gauntlet.harness.targets.local.certificates import make_certificates
 from gauntlet.harness.tools.ports import PortPool
 
 

@@ -29,10 +29,10 @@ from gauntlet.checkers.registry import by_name
 from gauntlet.checkers.run import Run, ScenarioClients
 from gauntlet.checkers.service import silence
 from gauntlet.harness.analysis import liveness
-from gauntlet.harness.application.debts import Gravity
-from gauntlet.harness.engine.final_checks.liveness import Liveness
-from gauntlet.harness.engine.final_checks.observed import Observed
-from gauntlet.harness.engine.final_checks.remedies import Remedies
+from gauntlet.harness.application.recovery_rules import Gravity
+from gauntlet.harness.engine.liveness.error_remedies import Remedies
+from gauntlet.harness.engine.liveness.history_summary import Observed
+from gauntlet.harness.engine.liveness.trials import Liveness
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import QuorumTrial, Trial
 from gauntlet.harness.targets.base import DAMAGED, RESTORED
@@ -763,11 +763,11 @@ EXCUSES: dict[str, Limits] = {
             lambda s: (send := s.watch(), s.tick(2.1), send(*CLOSED)),
         )
     ],
-    "application/debts.py _excuse 1": [
+    "application/recovery_rules.py _excuse 1": [
         NotedPair(lambda end: lost_watch(end), {"closed": True}, {"ended": LOST}, "watch-not-resumed"),
         NotedPair(lambda life: lost_watch({"closed": True}, life), 0, 1, "watch-not-resumed"),
     ],
-    "application/debts.py _excuse 2": [
+    "application/recovery_rules.py _excuse 2": [
         lost_key(lambda s: s.watch(A, "/claims/resize/b"), lambda s: s.watch(A, "/claims/resize/gone")),
         lost_key(lambda s: wait_for_a_lock(s, A, s.lease), lambda s: wait_for_a_lock(s, B, s.lease)),
         lost_key(
@@ -775,39 +775,39 @@ EXCUSES: dict[str, Limits] = {
             lambda s: wait_for_a_lock(s, A, s.register(A, "/other/1")),
         ),
     ],
-    "application/debts.py _excuse 3": [
+    "application/recovery_rules.py _excuse 3": [
         NotedPair(lost_key_after_deleting, "/tasks/1", "/other/1", "leased-key-not-restored")
     ],
-    "application/debts.py _excuse 4": [
+    "application/recovery_rules.py _excuse 4": [
         NotedPair(lambda reads: lost_watch(reads=reads), 3, 2, "watch-not-resumed")
     ],
-    "application/debts.py _excuse 5": [
+    "application/recovery_rules.py _excuse 5": [
         NotedPair(lambda responses: lost_watch(responses=responses, reads=1), 1, 2, "watch-not-resumed"),
         NotedPair(lambda reads: lost_watch(responses=1, reads=reads), 1, 0, "watch-not-resumed"),
     ],
-    "application/debts.py _excuse 6": [
+    "application/recovery_rules.py _excuse 6": [
         lost_key(lambda s: s.register(A, "/claims/encode/a"), lambda s: s.register(A, "/other/encode/a")),
         lost_key(lambda s: s.register(A, "/claims/encode/a"), lambda s: s.register(B, "/claims/encode/b")),
     ],
-    "application/debts.py _of_a_lock 1": [unused_lock(lambda s: None, lambda s: s.fail(A))],
-    "application/debts.py _of_a_lock 2": [
+    "application/recovery_rules.py _of_a_lock 1": [unused_lock(lambda s: None, lambda s: s.fail(A))],
+    "application/recovery_rules.py _of_a_lock 2": [
         unused_lock(
             lambda s: (s.fail(A), s.change("/leader/1", deleted=True), s.register(A, "/leader/2")),
             lambda s: (s.fail(A), s.register(B, "/leader/2")),
         )
     ],
-    "application/debts.py _of_a_lock 3": [
+    "application/recovery_rules.py _of_a_lock 3": [
         unused_lock(
             lambda s: (s.fail(A), s.call(A, "/jobs/", rpc="KV/Range")),
             lambda s, copy=copy, key=key: (s.fail(A), s.call(copy, key, rpc="KV/Range")),
         )
         for copy, key in ((B, "/jobs/"), (A, "/other/"))
     ],
-    "engine/final_checks/liveness.py _excuse 1": [
+    "engine/liveness/trials.py _excuse 1": [
         Pair(lambda whole: refusal(NOT_IMPLEMENTED, None, whole=whole), False, True, REFUSED),
         Pair(lambda error: refusal(error, None, whole=False), NOT_IMPLEMENTED, BROKEN, REFUSED),
     ],
-    "engine/final_checks/liveness.py _excuse 2": [
+    "engine/liveness/trials.py _excuse 2": [
         Pair(
             lambda text: refusal(BROKEN, None, failpoint=f'return("{text}")'),
             BROKEN.message,
@@ -815,14 +815,14 @@ EXCUSES: dict[str, Limits] = {
             REFUSED,
         )
     ],
-    "engine/final_checks/liveness.py _excuse 3": everywhere(errors.MEMBER_NOT_ENOUGH_STARTED),
-    "engine/final_checks/remedies.py excuse 1": [
+    "engine/liveness/trials.py _excuse 3": everywhere(errors.MEMBER_NOT_ENOUGH_STARTED),
+    "engine/liveness/error_remedies.py excuse 1": [
         *everywhere(
             errors.NO_SPACE, errors.REQUEST_TOO_MANY_REQUESTS, errors.PERMISSION_DENIED, alarm="NOSPACE"
         ),
         *everywhere(errors.CORRUPT, alarm="CORRUPT"),
     ],
-    "engine/final_checks/remedies.py excuse 2": [
+    "engine/liveness/error_remedies.py excuse 2": [
         Pair(
             lambda size: FULL_STORE(quota=SMALL_QUOTA, size=size),
             SMALL_QUOTA // 2,
@@ -831,18 +831,18 @@ EXCUSES: dict[str, Limits] = {
         ),
         Pair(lambda quota: FULL_STORE(quota=quota, size=quota), DEFAULT_QUOTA - 1, DEFAULT_QUOTA, REFUSED),
     ],
-    "engine/final_checks/remedies.py excuse 3": [
+    "engine/liveness/error_remedies.py excuse 3": [
         *everywhere(errors.UNHEALTHY, errors.NO_LEADER),
         *everywhere(errors.USER_EMPTY, errors.EMPTY_KEY, has_enabled_auth=True),
     ],
-    "analysis/votes.py _excuse 1": [
+    "analysis/raft_votes.py _excuse 1": [
         Pair(votes, ([CAST, DAMAGED, starts(2)], [RECEIVED]), beyond, "vote-forgotten")
         for beyond in (
             ([DAMAGED, starts(2), CAST, starts(2)], [RECEIVED]),
             ([CAST, starts(2)], [RECEIVED, DAMAGED]),
         )
     ],
-    "analysis/votes.py _excuse 2": [
+    "analysis/raft_votes.py _excuse 2": [
         Pair(
             votes,
             ([CAST, RESTORED, starts(1)], [RECEIVED, RESTORED]),

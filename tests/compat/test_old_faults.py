@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 from gauntlet.harness.faults import FAULTS, FaultPlan, Schedule, known_faults, make_plan, parse_faults
-from gauntlet.harness.faults.plan_file import read_plan
+from gauntlet.harness.faults.planning.plan_file import read_plan
 from gauntlet.harness.targets import PEER_NETWORK, TargetOptions, create_target
 from gauntlet.harness.testing import Settings, run_once
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 from gauntlet.harness.hunt.directory import TABLE, HuntDirectory
-from gauntlet.harness.hunt.sitting import _plans
+from gauntlet.harness.hunt.session import _plans
 from support.pretended_etcd import played
 
 

@@ -16,7 +16,7 @@ from gauntlet.harness.bench.results import Results
 from gauntlet.harness.cli import call
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.judge import judge, read_run
-from gauntlet.harness.records.tests import RecordedTest
+from gauntlet.harness.records.pytest_attempts import RecordedTest
 from gauntlet.harness.rundir import RunDirectory
 from porcupine import HistoryError
 

@@ -23,7 +23,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from gauntlet.checkers import Check
 from gauntlet.checkers.check import of_class
-from gauntlet.harness.engine.epochs import count_epochs, needing_the_whole_run
+from gauntlet.harness.engine.planning.epochs import count_epochs, needing_the_whole_run
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.faults import (
     Effect,
@@ -35,8 +35,8 @@ from gauntlet.harness.faults import (
     Schedule,
     make_plan,
 )
-from gauntlet.harness.faults.plan_file import read_plan
-from gauntlet.harness.faults.process import Kill, Restart
+from gauntlet.harness.faults.kinds.process import Kill, Restart
+from gauntlet.harness.faults.planning.plan_file import read_plan
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.workloads import Workload, step
 from gauntlet.workloads.auth import Auth

@@ -20,8 +20,11 @@ from gauntlet.api.messages import mvccpb
 
 # These are imported here, not in the fixture: pytester forgets what a test imports first.
 from gauntlet.harness import targets, testing  # noqa: F401
-from gauntlet.harness.settings import own_targets, pytest_layers  # noqa: F401
-from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings import (
+    pytest_layers,  # noqa: F401
+    user_targets,
+)
+from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets import (
     NETWORK,
     Member,
@@ -232,13 +235,13 @@ def fakes(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[FakeTarget]]:
 
         async def start(self) -> None:
             if self.behaviour == "refuses":  # waiting longer cannot change its response
-                monkeypatch.setattr("gauntlet.harness.engine.final_checks.liveness.PATIENCE", (0.25,))
-                monkeypatch.setattr("gauntlet.harness.engine.load.under_faults.OVERTIME", 0.0)
+                monkeypatch.setattr("gauntlet.harness.engine.liveness.trials.PATIENCE", (0.25,))
+                monkeypatch.setattr("gauntlet.harness.engine.steps.load_under_faults.OVERTIME", 0.0)
             started.append(self)
             await super().start()
 
     monkeypatch.setitem(sys.modules, "fake_target", SimpleNamespace(Fake=Fake))
-    monkeypatch.setattr(own_targets, "registered_targets", lambda: {"fake": "fake_target:Fake"})
+    monkeypatch.setattr(user_targets, "registered_targets", lambda: {"fake": "fake_target:Fake"})
     TargetSpec.parse.cache_clear()
     yield started
     TargetSpec.parse.cache_clear()

@@ -10,11 +10,11 @@ import pytest
 from gauntlet.harness.cli.commands.simulate import simulate
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.hunt.draw import drawn, with_seed
-from gauntlet.harness.instrumented import overlay
-from gauntlet.harness.instrumented.build import Build, Go
-from gauntlet.harness.instrumented.coverage import Profile
-from gauntlet.harness.instrumented.patch import NO_PROOF, Patch
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.targets.instrumented_etcd import overlay
+from gauntlet.harness.targets.instrumented_etcd.build import Build, Go
+from gauntlet.harness.targets.instrumented_etcd.coverage import Profile
+from gauntlet.harness.targets.instrumented_etcd.patch import NO_PROOF, Patch
 from gauntlet.harness.tools.cache import ToolError
 
 

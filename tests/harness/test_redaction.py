@@ -8,13 +8,13 @@ import shlex
 import string
 
 import pytest
-from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.plan import Plan, PlanError
-from gauntlet.harness.records.lines import LineWriter
+from gauntlet.harness.records.json_lines import LineWriter
 from gauntlet.harness.text.redaction import (
     redact,
     redact_arguments,

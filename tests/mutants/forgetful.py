@@ -10,7 +10,7 @@ from typing import NamedTuple
 from gauntlet.api.messages import authpb, services
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.run import PROCESS
-from gauntlet.harness.engine.prepare import SHORT_SIMULATED_LOG
+from gauntlet.harness.engine.planning.prepare import SHORT_SIMULATED_LOG
 from gauntlet.reference import backend
 from gauntlet.reference.server import database, storage
 from gauntlet.reference.server.methods import Api

@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 import msgspec
 from gauntlet.harness.records.schema import Results
-from gauntlet.harness.tools.machine import cores
+from gauntlet.harness.tools.machine_load import cores
 
 HERE = Path(__file__).resolve().parent
 SEEDS = range(1, 201)

@@ -19,7 +19,7 @@ import pytest
 from gauntlet.api.messages import services
 from gauntlet.checkers.history import decoded
 from gauntlet.checkers.registry import FAILED, judge_one
-from gauntlet.harness.analysis.budget import limit
+from gauntlet.harness.analysis.check_budget import limit
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.workloads.client import PATHS

@@ -9,10 +9,10 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers import Check
 from gauntlet.checkers.etcd.calls import Put
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Effect, known_faults
-from gauntlet.harness.faults.process import Pause
+from gauntlet.harness.faults.kinds.process import Pause
 from gauntlet.harness.records.schema import results_of
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.auth.store import AuthStore

@@ -9,7 +9,7 @@ import pytest
 from gauntlet.harness.conformance import cases  # noqa: F401 - importing them registers them
 from gauntlet.harness.conformance.case import REGISTRY
 from gauntlet.harness.conformance.runner import run_suite
-from gauntlet.harness.settings.profile import read_profile
+from gauntlet.harness.settings.store_profile import read_profile
 
 SCRIPT = Path(__file__).with_name("faulty_stores.py")
 # The end of the name of a case that fails, and a part of what it says.

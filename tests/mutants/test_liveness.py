@@ -11,10 +11,10 @@ from gauntlet.checkers.etcd.watches import Delivery
 from gauntlet.checkers.service.silence import Promptness, lost_responses, stalled_watches
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.steps import Begin, End, Entry, Script, SwitchAuth
-from gauntlet.harness.engine.connecting.connections import _Witness
-from gauntlet.harness.engine.final_checks.steps import FinalChecks
-from gauntlet.harness.faults.leaderless import LOOK_SECONDS
-from gauntlet.harness.known_bugs.shows import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
+from gauntlet.harness.engine.clients.direct_connections import _Witness
+from gauntlet.harness.engine.steps.final_checks import FinalChecks
+from gauntlet.harness.faults.kinds.leaderless import LOOK_SECONDS
+from gauntlet.harness.known_bugs.symptoms import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.lease_expirer import LeaseExpirer
 from gauntlet.reference.services.kv import KvService

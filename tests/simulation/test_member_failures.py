@@ -15,7 +15,7 @@ import pytest
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.faults.network import both_ways
+from gauntlet.harness.faults.kinds.network import both_ways
 from gauntlet.harness.targets.base import MemberDied, NotServing, TargetOptions
 from gauntlet.harness.targets.links import PEER
 from gauntlet.reference.driver import Driver

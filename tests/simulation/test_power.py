@@ -8,7 +8,7 @@ from pathlib import PurePath
 from random import Random
 
 import pytest
-from gauntlet.harness.targets.unsynced import SECTOR
+from gauntlet.harness.targets.machine.unsynced_file import SECTOR
 from gauntlet.simulation.files import FileSystem, ProcessFiles
 from gauntlet.simulation.loop import Killed
 

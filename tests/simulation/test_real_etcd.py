@@ -15,12 +15,12 @@ from gauntlet.harness.cli.root import call
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.hunt.draw import with_seed
 from gauntlet.harness.hunt.workers import Workers
-from gauntlet.harness.instrumented.build import SERVER, Build
-from gauntlet.harness.instrumented.overlay import SOURCES
 from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied
-from gauntlet.harness.tools.machine import cores
+from gauntlet.harness.targets.instrumented_etcd.build import SERVER, Build
+from gauntlet.harness.targets.instrumented_etcd.overlay import SOURCES
+from gauntlet.harness.tools.machine_load import cores
 from gauntlet.simulation import simulated_cluster
 from gauntlet.simulation.etcd import protocol
 from gauntlet.simulation.etcd.disk import copy_out

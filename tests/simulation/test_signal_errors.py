@@ -10,7 +10,7 @@ import pytest
 from gauntlet.checkers.registry import apply
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.store.check import check_etcd
-from gauntlet.harness.analysis import budget
+from gauntlet.harness.analysis import check_budget
 from gauntlet.harness.engine.recorder import Recorder
 from gauntlet.harness.hunt.simulate import campaign
 from gauntlet.harness.plan import SIMULATED
@@ -175,7 +175,7 @@ def test_a_check_does_not_delay_an_alarm(alarm, seconds):
     try:
         with suppress(TimeoutError):
             signal.setitimer(signal.ITIMER_REAL, seconds)
-            budget._within(100, threading.Event().wait if seconds < 1 else list)
+            check_budget._within(100, threading.Event().wait if seconds < 1 else list)
         left, _ = signal.getitimer(signal.ITIMER_REAL)
     finally:
         signal.setitimer(signal.ITIMER_REAL, *before)

@@ -17,7 +17,7 @@ import pytest
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.targets import unsynced
+from gauntlet.harness.targets.machine import unsynced_file
 from gauntlet.simulation.files import ProcessFiles
 from gauntlet.simulation.options import Options
 from gauntlet.simulation.testing import simulated_cluster
@@ -79,7 +79,7 @@ def torn(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> flo
         sync(files, fd)
 
     monkeypatch.setattr(ProcessFiles, "fsync", aimed)
-    monkeypatch.setattr(unsynced, "FATES", ("torn",))
+    monkeypatch.setattr(unsynced_file, "FATES", ("torn",))
     return 1.0
 
 

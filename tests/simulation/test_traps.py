@@ -9,8 +9,8 @@ import pytest
 from distributed import LocalCluster
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.hunt.attempt import attempt
+from gauntlet.harness.hunt.dask_workers import Machines
 from gauntlet.harness.hunt.findings import Finding
-from gauntlet.harness.hunt.machines import Machines
 from gauntlet.harness.hunt.report import write_report
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.records.rundir import RunDirectory

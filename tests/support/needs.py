@@ -13,7 +13,7 @@ from functools import cache, partial
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.targets.disk import missing_for_tracing
+from gauntlet.harness.targets.machine.disk import missing_for_tracing
 from gauntlet.harness.tools.build import H2SPEC_VERSION, WITH_FAILPOINTS
 from gauntlet.harness.tools.cache import cached, versions
 from gauntlet.harness.tools.find import etcd_version, find_toxiproxy

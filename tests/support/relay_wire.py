@@ -5,8 +5,8 @@ import itertools
 import hpack
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire import frames
-from gauntlet.harness.relay.calls import Caller
-from gauntlet.harness.relay.server import Decoder
+from gauntlet.harness.application.relay.calls import Caller
+from gauntlet.harness.application.relay.server import Decoder
 
 
 class Wire:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.instrumented.build import SERVER
+from gauntlet.harness.targets.instrumented_etcd.build import SERVER
 from gauntlet.harness.tools.build import run_go
 from support.needs import need
 

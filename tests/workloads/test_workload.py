@@ -154,7 +154,7 @@ def test_a_beginners_mistake_is_told_before_anything_starts(body: dict[str, Any]
 @pytest.mark.integration
 def test_packages_offer_workloads_and_faults_under_a_name(tmp_path: Path) -> None:
     (tmp_path / "theirs.py").write_text(
-        "from gauntlet.harness.faults.process import Kill\nfrom gauntlet.workloads.kv import KV\n"
+        "from gauntlet.harness.faults.kinds.process import Kill\nfrom gauntlet.workloads.kv import KV\n"
         "class Shop(KV):\n  'Buys.'\nclass Axe(Kill):\n  'Hits.'\n"
     )
     about = tmp_path / "theirs-1.dist-info"

@@ -27,4 +27,4 @@ runs:
         key: >-
           ${{ inputs.tier }}-${{ runner.arch }}-${{ steps.go.outputs.go-version }}-${{
           hashFiles('.ci/run', '**/go.sum', 'harness/gauntlet/harness/tools/build.py',
-          'harness/gauntlet/harness/instrumented/**') }}
+          'harness/gauntlet/harness/targets/instrumented_etcd/**') }}

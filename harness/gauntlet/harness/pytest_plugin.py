@@ -27,9 +27,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-from gauntlet.harness.runner.unseen import Ledger, watch
-from gauntlet.harness.runner.unseen import SilentPassWarning as SilentPassWarning
-from gauntlet.harness.runner.unseen import UnseenVerdictWarning as UnseenVerdictWarning
+from gauntlet.harness.analysis.unread_verdicts import Ledger, watch
+from gauntlet.harness.analysis.unread_verdicts import SilentPassWarning as SilentPassWarning
+from gauntlet.harness.analysis.unread_verdicts import UnseenVerdictWarning as UnseenVerdictWarning
 from gauntlet.harness.settings.pytest_options import add_options, expected_verdicts, may_name_a_store, setting
 
 if TYPE_CHECKING:
@@ -117,7 +117,7 @@ def pytest_report_header(config: pytest.Config) -> list[str]:
 def _announcement(config: pytest.Config, of_conformance: bool) -> list[str]:
     from gauntlet.harness.errors import HarnessError
     from gauntlet.harness.plan import Plan
-    from gauntlet.harness.settings.option import Scope
+    from gauntlet.harness.settings.option_declaration import Scope
     from gauntlet.harness.settings.pytest_layers import for_conformance, for_test
 
     try:
@@ -277,7 +277,7 @@ def _module_cluster(module: pytest.Collector) -> ModuleCluster:
 
 def _tidy(request: pytest.FixtureRequest, settings: dict[str, Any], members: Path) -> None:
     """The members' data stays where pytest would keep a tmp_path, or where the test asks for it."""
-    from gauntlet.harness.targets.data import remove_data
+    from gauntlet.harness.targets.machine.data_files import remove_data
 
     if settings.get("keep_data"):
         return
@@ -553,8 +553,8 @@ def pytest_terminal_summary(
 
 def profile_workload(config: pytest.Config) -> str:
     """The only workload that the store's profile has; empty if it has all. The suites ask for it."""
-    from gauntlet.harness.settings.profile import read_profile
     from gauntlet.harness.settings.pytest_layers import for_test
+    from gauntlet.harness.settings.store_profile import read_profile
 
     return read_profile(for_test(config).values.get("profile", "")).workload
 
@@ -563,6 +563,6 @@ def is_external(config: pytest.Config) -> bool:
     """Returns whether the tests' target is a cluster that Gauntlet does not start. The suites ask for it."""
     from gauntlet.harness.plan import DEFAULT
     from gauntlet.harness.settings.pytest_layers import for_test
-    from gauntlet.harness.settings.spec import TargetSpec
+    from gauntlet.harness.settings.target_spec import TargetSpec
 
     return not TargetSpec.parse(for_test(config).values.get("target", DEFAULT.target)).features.managed

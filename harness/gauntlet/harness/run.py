@@ -22,19 +22,20 @@ from gauntlet.checkers.explain.diagnosis import Diagnosis
 from gauntlet.harness.analysis.diagnosis import diagnosis_in
 from gauntlet.harness.analysis.pipeline import Tell, judge, quietly
 from gauntlet.harness.analysis.properties import properties_of
-from gauntlet.harness.engine.observer import Observer, Stop
-from gauntlet.harness.engine.prepare import prepare
-from gauntlet.harness.engine.recording import discard as discard
-from gauntlet.harness.engine.recording import recording as recording
+from gauntlet.harness.analysis.unread_verdicts import Watched, note_seen
+from gauntlet.harness.engine.checking.after_exception import recording_until_an_error
+from gauntlet.harness.engine.epoch_loop import Soak
+from gauntlet.harness.engine.planning.prepare import prepare
+from gauntlet.harness.engine.progress import Observer, Stop
+from gauntlet.harness.engine.recording.run_directory import discard as discard
+from gauntlet.harness.engine.recording.run_directory import recording as recording
 from gauntlet.harness.errors import RunFailed, printable
-from gauntlet.harness.instrumented.coverage import collect
 from gauntlet.harness.plan import Plan, tested_of
 from gauntlet.harness.records.properties import PropertyResult
 from gauntlet.harness.records.rundir import INTERRUPTED, RUNS, TEST_COMMAND, RunDirectory
 from gauntlet.harness.records.schema import Results, faults_of, members_of
 from gauntlet.harness.report import write_report
-from gauntlet.harness.report.data import Log
-from gauntlet.harness.report.lines import row_lines
+from gauntlet.harness.report.chart_data import Log
 from gauntlet.harness.report.summary import (
     Checked,
     Summary,
@@ -43,12 +44,11 @@ from gauntlet.harness.report.summary import (
     reasons_of,
     summarize,
 )
-from gauntlet.harness.runner.after_errors import recording_until_an_error
-from gauntlet.harness.runner.soak import Soak
-from gauntlet.harness.runner.unseen import Watched, note_seen
+from gauntlet.harness.report.text_lines import row_lines
 from gauntlet.harness.settings.instrumentation import delayed_sites
 from gauntlet.harness.targets import Target
-from gauntlet.harness.targets.data import remove_data
+from gauntlet.harness.targets.instrumented_etcd.coverage import collect
+from gauntlet.harness.targets.machine.data_files import remove_data
 from gauntlet.harness.text.folding import near
 from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors, interrupted_by_signal_errors
 from gauntlet.harness.tools.tasks import in_thread

@@ -28,15 +28,18 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Self, TypeVar, Unpack
 
+from gauntlet.harness.analysis.unread_verdicts import note_seen, watch
 from gauntlet.harness.application.process import ENDPOINTS
-from gauntlet.harness.engine.connecting.clients import turn_auth_off, turn_auth_on_unrecorded
-from gauntlet.harness.engine.connecting.live_run import LiveRun
+from gauntlet.harness.engine.checking.after_exception import recording_until_an_error
+from gauntlet.harness.engine.clients.pool import turn_auth_off, turn_auth_on_unrecorded
+from gauntlet.harness.engine.epoch_loop import NewLogs, Soak
+from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.scripted import Script
-from gauntlet.harness.engine.observer import Observer, Stop
-from gauntlet.harness.engine.prepare import PreparedRun, prepare, standing_target, why_no_relay
+from gauntlet.harness.engine.planning.prepare import PreparedRun, prepare, standing_target, why_no_relay
+from gauntlet.harness.engine.progress import Observer, Stop
 from gauntlet.harness.errors import HarnessError, RunFailed
-from gauntlet.harness.faults.blocks import Blocks
 from gauntlet.harness.faults.fault import ROOT
+from gauntlet.harness.faults.injection.with_blocks import Blocks
 from gauntlet.harness.plan import (
     DEFAULT,
     DEFAULT_FAULTS,
@@ -46,26 +49,23 @@ from gauntlet.harness.plan import (
     PlanError,
     for_applications,
 )
-from gauntlet.harness.provision.cluster import can_replace
 from gauntlet.harness.records.rundir import TEST_COMMAND, RunDirectory
 from gauntlet.harness.run import RunResult, conclude, default_directory, discard, record, tidy
-from gauntlet.harness.runner.after_errors import recording_until_an_error
-from gauntlet.harness.runner.drivers import Driver, driver_for
-from gauntlet.harness.runner.keywords import RunOptions, ScenarioOptions
-from gauntlet.harness.runner.owner import Owner
-from gauntlet.harness.runner.soak import NewLogs, Soak
-from gauntlet.harness.runner.unseen import note_seen, watch
+from gauntlet.harness.scenario.event_loop_drivers import Driver, driver_for
 from gauntlet.harness.scenario.scenario import Scenario
-from gauntlet.harness.scenario.verbs import Sync
+from gauntlet.harness.scenario.sync_and_async import Sync
+from gauntlet.harness.scenario.typed_keywords import RunOptions, ScenarioOptions
 from gauntlet.harness.settings.applicability import OF_A_WORKLOAD
-from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import OPTIONS, names_in
+from gauntlet.harness.settings.owning_test import Owner
 from gauntlet.harness.settings.resolve import from_code, resolve
 from gauntlet.harness.targets import MemberDied, Target
-from gauntlet.harness.targets.data import remove_data
-from gauntlet.harness.targets.roster import death_in, follow_membership, without_members_down
+from gauntlet.harness.targets.current_members import death_in, follow_membership, without_members_down
+from gauntlet.harness.targets.machine.data_files import remove_data
+from gauntlet.harness.targets.provision import can_replace
 from gauntlet.harness.text.redaction import redact_logs
-from gauntlet.harness.tools.runner import Runner
+from gauntlet.harness.tools.event_loop import Runner
 from gauntlet.harness.tools.tasks import ended, run_until_interrupted, shielded
 from porcupine.search import Verdict
 

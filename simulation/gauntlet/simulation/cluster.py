@@ -12,7 +12,7 @@ import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from gauntlet.harness.settings.member_settings import parse_flags, read_settings
-from gauntlet.harness.targets.launch import HTTP_URLS, check_addresses
+from gauntlet.harness.targets.local.member_flags import HTTP_URLS, check_addresses
 from gauntlet.reference.server.config import Config, build
 from gauntlet.reference.server.flags import UsageError, parse
 from gauntlet.simulation.files import DATA

@@ -3,8 +3,8 @@
 Rules:
 
 1. Reading shows what was written. A loss of power keeps what was synced, and of the rest of a file what
-   harness/targets/unsynced.py says. Changes of directories are lost or kept in any combination, each of them
-   whole.
+   harness/targets/machine/unsynced_file.py says. Changes of directories are lost or kept in any combination,
+   each of them whole.
 2. `fsync` and `fdatasync` of a file keep its content and size, `fsync` of a directory its names. Neither
    keeps the other: a file that was synced is gone with a directory that was not.
 3. A process that dies loses its open files and locks, and nothing else.
@@ -30,7 +30,7 @@ from pathlib import Path, PurePath
 from random import Random
 from zlib import crc32
 
-from gauntlet.harness.targets.unsynced import File
+from gauntlet.harness.targets.machine.unsynced_file import File
 from gauntlet.simulation.loop import Killed
 
 DATA = PurePath("/var/lib/etcd")  # the data directory of every simulated member

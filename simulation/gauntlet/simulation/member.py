@@ -20,9 +20,11 @@ from gauntlet.harness.targets.base import (
     TargetError,
 )
 from gauntlet.harness.targets.health import Health, health_by_http
-from gauntlet.harness.targets.joining import TURNED_AWAY
+from gauntlet.harness.targets.local.rejected_join import TURNED_AWAY
+from gauntlet.harness.targets.machine.power import PowerFailure, SharedPowerDisk
+from gauntlet.harness.targets.machine.unsynced_file import in_words
 from gauntlet.harness.targets.member import note_health, version_by_http
-from gauntlet.harness.targets.parts import (
+from gauntlet.harness.targets.member_parts import (
     Clock,
     ConfigurableProcess,
     CorruptibleDisk,
@@ -30,8 +32,6 @@ from gauntlet.harness.targets.parts import (
     NewCluster,
     RestorableDisk,
 )
-from gauntlet.harness.targets.power import PowerFailure, SharedPowerDisk
-from gauntlet.harness.targets.unsynced import in_words
 from gauntlet.harness.transport import http
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.release import VERSION

@@ -14,7 +14,7 @@ from contextlib import ExitStack, closing, contextmanager
 from datetime import UTC, datetime
 
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.records.formats import RUN_FORMAT
+from gauntlet.harness.records.format_versions import RUN_FORMAT
 from gauntlet.harness.records.rundir import SIMULATION
 from gauntlet.harness.targets.base import (
     COMMANDS,
@@ -29,9 +29,9 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
-from gauntlet.harness.targets.launch import without_planned_variables
 from gauntlet.harness.targets.links import hide_spares
-from gauntlet.harness.targets.programs import REFERENCE
+from gauntlet.harness.targets.local.member_flags import without_planned_variables
+from gauntlet.harness.targets.local.programs import REFERENCE
 from gauntlet.harness.text.crash_log import crash_excerpt
 from gauntlet.harness.text.redaction import redact_arguments
 from gauntlet.harness.transport.channel import Dial, wire_channel

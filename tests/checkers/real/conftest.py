@@ -16,7 +16,7 @@ import support
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.checkers.history import Run, read
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.engine.connecting.store_watch import StoreWatch
+from gauntlet.harness.engine.clients.store_watch import StoreWatch
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.workloads.client import ALL, Client
 from google.protobuf.message import Message

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from gauntlet.checkers.robustness import HASHED_FROM, fnv1a
-from gauntlet.harness.analysis import saved
+from gauntlet.harness.analysis import saved_histories
 from porcupine.search import Verdict
 from support.simulated_etcd import ALL, Message, Process, Simulation, message
 
@@ -138,8 +138,8 @@ def write(folder: Path, lines: list[Message]) -> None:
         (path / name).write_text("".join(json.dumps(each, indent=2) + "\n" for each in content))
 
 
-def judged(folder: Path, model: str | None = None) -> saved.Judged:
-    return saved.judge(saved.read(folder, model=model), None, None, None)
+def judged(folder: Path, model: str | None = None) -> saved_histories.Judged:
+    return saved_histories.judge(saved_histories.read(folder, model=model), None, None, None)
 
 
 def a_value(rng: random.Random, lines: list[Message]) -> None:
@@ -156,8 +156,8 @@ def an_event(rng: random.Random, lines: list[Message]) -> None:
 
 def test_what_one_client_asked_is_not_judged_without_the_others(tmp_path: Path) -> None:
     write(tmp_path, lines_of(1))
-    with pytest.raises(saved.SavedError, match=f"gauntlet check {tmp_path}"):
-        saved.read(tmp_path / "client-1" / "operations.json", model="etcd")
+    with pytest.raises(saved_histories.SavedError, match=f"gauntlet check {tmp_path}"):
+        saved_histories.read(tmp_path / "client-1" / "operations.json", model="etcd")
 
 
 @pytest.mark.parametrize("alter", [a_value, an_event])

@@ -1,9 +1,9 @@
 """A run says what became of each fault that was asked for, and tries a hindered one again."""
 
 import pytest
-from gauntlet.harness.analysis.account import account
+from gauntlet.harness.analysis.requested_faults import account
 from gauntlet.harness.faults import Refused
-from gauntlet.harness.faults.process import Pause
+from gauntlet.harness.faults.kinds.process import Pause
 from gauntlet.harness.hunt.attempt import _begun
 from gauntlet.harness.records.schema import Evidence, FaultRecord, RequestedFault
 from gauntlet.harness.testing import Settings, run_once

@@ -11,12 +11,12 @@ from gauntlet.checkers.run import Run
 from gauntlet.harness.analysis.hidden_settings import advice_on_settings
 from gauntlet.harness.analysis.pipeline import find_check, judge, read_run
 from gauntlet.harness.cli.terminal.result import body
-from gauntlet.harness.records import earlier
+from gauntlet.harness.records import earlier_releases
 from gauntlet.harness.records.rundir import RunDirectoryError
 from gauntlet.harness.records.schema import facts_of
 from gauntlet.harness.settings.member_facts import cluster_facts, member_facts, visibility_of
 from gauntlet.harness.settings.member_settings import read_settings
-from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.testing import Settings, run_once
 from gauntlet.workloads import Workload, step
 from gauntlet.workloads.client import put
@@ -135,7 +135,7 @@ def test_our_node_is_never_suspected_of_being_etcd(target, identified, unidentif
     ],
 )
 def test_runs_of_releases_get_facts(stored, operations):
-    assert earlier.facts(stored).bounds("max_txn_ops") == operations
+    assert earlier_releases.facts(stored).bounds("max_txn_ops") == operations
 
 
 def test_a_run_saves_the_settings_of_each_member(tmp_path):

@@ -24,8 +24,8 @@ from gauntlet.harness.hunt.symptoms import Symptom, symptoms
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 from gauntlet.harness.records.schema import Members
 from gauntlet.harness.targets.base import DAMAGED, MENDED
-from gauntlet.harness.targets.examination.hashes import Hashes, _equal, compare_hashes
-from gauntlet.harness.targets.joining import was_turned_away
+from gauntlet.harness.targets.external.examination.hashes import Hashes, _equal, compare_hashes
+from gauntlet.harness.targets.local.rejected_join import was_turned_away
 from gauntlet.simulation.testing import simulated_cluster
 from porcupine.search import Verdict
 

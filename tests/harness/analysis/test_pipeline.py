@@ -11,7 +11,7 @@ from gauntlet.checkers import Check, Finding, Run
 from gauntlet.checkers.check import of_class
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.registry import CHECKERS, apply
-from gauntlet.harness.analysis.budget import limit
+from gauntlet.harness.analysis.check_budget import limit
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.pipeline import read_run
 from gauntlet.harness.known_bugs.matching import affecting, recognise

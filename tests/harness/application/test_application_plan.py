@@ -8,18 +8,18 @@ from itertools import islice
 
 import pytest
 from gauntlet.checkers.verdict import CheckResult
-from gauntlet.harness.analysis import long_run
-from gauntlet.harness.analysis.parts import exit_hints, parts
+from gauntlet.harness.analysis import long_run_verdict
+from gauntlet.harness.analysis.application_verdict import exit_hints, parts
 from gauntlet.harness.cli.root import call
-from gauntlet.harness.engine.fault_choice import extensions
-from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.planning.fault_choice import extensions
+from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.faults import parse_faults
-from gauntlet.harness.faults.outages import OUTAGES
-from gauntlet.harness.faults.triggered import HoldWatch
+from gauntlet.harness.faults.kinds.traffic_triggered import HoldWatch
+from gauntlet.harness.faults.kinds.triggered_outages import OUTAGES
+from gauntlet.harness.hunt.application_notes import notes_of
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import drawn, with_outages
-from gauntlet.harness.hunt.notes import notes_of
 from gauntlet.harness.hunt.shrink import shrink
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.plan import UNLIMITED, NotPossible, Plan
@@ -258,5 +258,5 @@ def test_a_run_in_epochs_names_its_longest_outage():
     cut = FaultRecord(
         name="app-cut", end_ns=3 * 10**9, effects=["clients"], evidence=Evidence(took_effect=True)
     )
-    summary = long_run._parts([epoch, epoch], [cut]).application.summary
+    summary = long_run_verdict._parts([epoch, epoch], [cut]).application.summary
     assert summary == "no mistake found in 2 epochs, longest outage: 3.0 s for clients by app-cut"

@@ -10,12 +10,12 @@ import time
 
 import pytest
 from gauntlet.harness.application import output, process
+from gauntlet.harness.application.connection_routes import Dialers
 from gauntlet.harness.application.output import Output, last_lines, read_output
 from gauntlet.harness.application.process import ApplicationError, Copy
 from gauntlet.harness.application.readiness import Readiness
-from gauntlet.harness.application.routes import Dialers
 from gauntlet.harness.records.schema import Ending
-from gauntlet.harness.targets.proc import process_state
+from gauntlet.harness.tools.process_info import process_state
 
 pytestmark = pytest.mark.integration
 

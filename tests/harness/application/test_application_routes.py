@@ -7,7 +7,7 @@ import sys
 from contextlib import ExitStack, closing
 
 import pytest
-from gauntlet.harness.application.routes import Dialers
+from gauntlet.harness.application.connection_routes import Dialers
 
 CLIENT = """
 import os, socket, sys

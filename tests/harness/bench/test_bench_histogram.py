@@ -1,8 +1,8 @@
 from random import Random
 
 import pytest
+from gauntlet.harness.bench.generator_job import histogram
 from gauntlet.harness.bench.histogram import DIGITS, LONGEST_US
-from gauntlet.harness.bench.job import histogram
 
 
 @pytest.mark.parametrize("size", [0, 1, 7, 5000])

@@ -13,11 +13,11 @@ import support
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import Http2Channel
-from gauntlet.harness.bench import steps
-from gauntlet.harness.bench.job import Job, Measured, histogram
+from gauntlet.harness.bench import workload_steps as steps
+from gauntlet.harness.bench.generator_job import Job, Measured, histogram
 from gauntlet.harness.bench.loads import LOADS, PUT, RANGE, TXN, Load, Sizes
-from gauntlet.harness.bench.loops import Answer, Calls, Window
-from gauntlet.harness.bench.requests import current_revision, write_keys
+from gauntlet.harness.bench.request_loops import Answer, Calls, Window
+from gauntlet.harness.bench.setup_requests import current_revision, write_keys
 from gauntlet.workloads.workload import Workload, step
 from support.one_member import alone, run_member
 

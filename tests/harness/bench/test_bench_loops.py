@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 from gauntlet.api.errors import Code, RpcError
-from gauntlet.harness.bench.loops import MOST, NEVER, NOT_SENT, Answer, Loop, Operation, Tally, Window
+from gauntlet.harness.bench.request_loops import MOST, NEVER, NOT_SENT, Answer, Loop, Operation, Tally, Window
 from support.moved_time import Time
 
 WINDOW = Window(start=0.0, begin=1.0, end=5.0)

@@ -6,7 +6,7 @@ import sys
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from gauntlet.harness.bench import meter
+from gauntlet.harness.bench import resource_meter
 
 MEMORY = 50 << 20
 STORE = f"""
@@ -31,25 +31,27 @@ def started(script):
 def test_a_store_behind_a_start_script(script):
     with started(script) as member:
         member.stdout.readline()
-        cost = meter.process_cost(member.pid)
+        cost = resource_meter.process_cost(member.pid)
         assert 0.2 <= cost.cpu < 0.4
         assert cost.memory > MEMORY
-        meter.forget_peak(member.pid)
-        assert meter.process_cost(member.pid).memory < MEMORY
-    assert meter.process_cost(member.pid) is None
+        resource_meter.forget_peak(member.pid)
+        assert resource_meter.process_cost(member.pid).memory < MEMORY
+    assert resource_meter.process_cost(member.pid) is None
 
 
 @pytest.mark.integration
 def test_a_child_that_has_ended_still_counts():
     with started('echo | "$@" >/dev/null; echo; read line') as member:
         member.stdout.readline()
-        assert meter.process_cost(member.pid).cpu > 0.15
+        assert resource_meter.process_cost(member.pid).cpu > 0.15
 
 
 @pytest.mark.parametrize("before", [True, False])
 def test_a_member_without_a_process_here_is_asked_for_its_metrics(before, monkeypatch):
     page = {b"process_cpu_seconds_total": 1.5, b"process_resident_memory_bytes": 1000.0}
-    monkeypatch.setattr(meter, "_metrics", AsyncMock(return_value=page))
-    monkeypatch.setattr(meter, "process_tree", Mock(side_effect=AssertionError))
+    monkeypatch.setattr(resource_meter, "_metrics", AsyncMock(return_value=page))
+    monkeypatch.setattr(resource_meter, "process_tree", Mock(side_effect=AssertionError))
     container = Mock(pid=1, host_pid=None)
-    assert asyncio.run(meter.cost([container], before=before)) == meter.Cost(1.5, 1000, None, None)
+    assert asyncio.run(resource_meter.cost([container], before=before)) == resource_meter.Cost(
+        1.5, 1000, None, None
+    )

@@ -12,11 +12,11 @@ from types import SimpleNamespace
 import pytest
 from gauntlet.harness import cli
 from gauntlet.harness.bench import baseline
-from gauntlet.harness.bench.job import Turn
-from gauntlet.harness.bench.loops import Loop, Window
+from gauntlet.harness.bench.alternating_turns import Turns, distortion
+from gauntlet.harness.bench.generator_job import Turn
+from gauntlet.harness.bench.measurement import Visit
+from gauntlet.harness.bench.request_loops import Loop, Window
 from gauntlet.harness.bench.results import Results
-from gauntlet.harness.bench.turns import Turns, distortion
-from gauntlet.harness.bench.visit import Visit
 from support.moved_time import Time
 
 SECONDS = 4.0

@@ -10,7 +10,7 @@ from gauntlet.harness.bench.loads import LOADS, Sizes
 from gauntlet.harness.bench.results import Results, Sample
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults.command import COMMANDS
-from gauntlet.harness.faults.plan_file import read_plan
+from gauntlet.harness.faults.planning.plan_file import read_plan
 from gauntlet.harness.faults.registry import FaultSpecError
 
 PLAN = '[[phase]]\n[[phase.fault]]\nname = "stop"\nseconds = 3\ndo = "true"\nundo = "true"\n'

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import yaml
 from gauntlet.harness import cli
-from gauntlet.harness.init.command import JOBS
+from gauntlet.harness.cli.init.command import JOBS
 
 Capture = pytest.CaptureFixture[str]
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples" / "ci"

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 from gauntlet.checkers.registry import CHECKERS
 from gauntlet.harness import cli
-from gauntlet.harness.analysis.saved import known_models
+from gauntlet.harness.analysis.saved_histories import known_models
 from gauntlet.harness.cli.terminal import result as cli_result
-from gauntlet.harness.cli.terminal.layout import columns, command, folded
+from gauntlet.harness.cli.text_layout import columns, command, folded
 from gauntlet.harness.faults import known_faults
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.report.details import FAILURES

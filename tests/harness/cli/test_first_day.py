@@ -8,8 +8,8 @@ import time
 import pytest
 import yaml
 from gauntlet.harness import cli
-from gauntlet.harness.cli.first_day import FIRST_DAY
-from gauntlet.harness.instrumented.overlay import SUPPORTED
+from gauntlet.harness.cli.short_help import FIRST_DAY
+from gauntlet.harness.targets.instrumented_etcd.overlay import SUPPORTED
 from gauntlet.harness.testing import HarnessError, Settings, run_once
 
 

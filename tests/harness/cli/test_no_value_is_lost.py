@@ -14,7 +14,7 @@ import click
 import pytest
 from gauntlet.harness.application.process import COPY, ENDPOINTS
 from gauntlet.harness.cli import call, main, settings
-from gauntlet.harness.cli.values import OutputPath
+from gauntlet.harness.cli.option_types import OutputPath
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.known_bugs.table import SPOILING
 from gauntlet.harness.settings.options import OPTIONS
@@ -385,7 +385,7 @@ def test_only_examine_takes_etcdctls_cluster(monkeypatch, capsys, line, store, t
         attached.append(target)
         raise HarnessError("stopped by the test")
 
-    monkeypatch.setattr("gauntlet.harness.provision.cluster.attach", attach)
+    monkeypatch.setattr("gauntlet.harness.targets.provision.attach", attach)
     monkeypatch.setenv(ENDPOINTS, "a.invalid:1,a.invalid:2")
     if store:
         Path("pyproject.toml").write_text(f'[tool.gauntlet]\nstore = "{store}"')

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.cli.terminal import progress
 from gauntlet.harness.cli.terminal.progress import LiveDisplay, PlainDisplay, Rate, make_display
-from gauntlet.harness.engine.observer import LOAD, View
+from gauntlet.harness.engine.progress import LOAD, View
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.plan import Plan
 from rich.console import Console

@@ -10,7 +10,7 @@ from gauntlet.harness.cli import call
 from gauntlet.harness.cli.commands import run as run_command
 from gauntlet.harness.cli.settings import notes
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.faults.plan_file import read_plan
+from gauntlet.harness.faults.planning.plan_file import read_plan
 from gauntlet.harness.plan import Plan, describe_target
 from gauntlet.harness.settings.config import read_config
 from gauntlet.harness.settings.project import KEYS, target_from

@@ -11,8 +11,8 @@ from html import unescape
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.cli.terminal.layout import folded
 from gauntlet.harness.cli.terminal.result import body, headline
+from gauntlet.harness.cli.text_layout import folded
 from gauntlet.harness.faults.registry import APPLICATION, BUILT_IN, TRAFFIC, group_of
 from gauntlet.harness.plugin import attempt, module_cluster, strictness, summary  # noqa: F401  # see below
 from gauntlet.harness.records.rundir import RunDirectory

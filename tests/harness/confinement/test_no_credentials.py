@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.targets.certificates import Certificates
+from gauntlet.harness.targets.local.certificates import Certificates
 from support import DEADLINE, wait_until
 from support.bystander import Bystander
 

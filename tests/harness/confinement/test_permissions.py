@@ -13,11 +13,15 @@ from gauntlet.harness import testing
 from gauntlet.harness.bench import compare
 from gauntlet.harness.cli import call
 from gauntlet.harness.cli.commands import run as run_command
-from gauntlet.harness.conformance import arena, cases, runner  # noqa: F401  # pytester would unload the cases
+from gauntlet.harness.conformance import (  # noqa: F401  # pytester would unload the cases
+    cases,
+    clusters,  # pytester would unload the cases
+    runner,
+)
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.hunt import simulate, sitting
+from gauntlet.harness.hunt import session, simulate
 from gauntlet.harness.plan import PlanError
-from gauntlet.harness.targets.endpoints import EndpointsTarget
+from gauntlet.harness.targets.external.endpoints import EndpointsTarget
 from gauntlet.harness.tools import watchdog
 from support.bystander import Bystander, real_etcd
 
@@ -53,7 +57,7 @@ def arrived(monkeypatch, tmp_path):
     monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
     for module, name in (
         (run_command, "execute"),
-        (sitting, "prepare"),
+        (session, "prepare"),
         (simulate, "campaign"),
         (testing, "record"),
         (testing, "prepare"),
@@ -62,7 +66,7 @@ def arrived(monkeypatch, tmp_path):
         monkeypatch.setattr(module, name, stop_plan)
     for module in (runner, watchdog):
         monkeypatch.setattr(module, "scratch", lambda *_: nullcontext(tmp_path))  # which starts a process
-    monkeypatch.setattr(arena.Arena, "_start", stop_conformance)
+    monkeypatch.setattr(clusters.Arena, "_start", stop_conformance)
     monkeypatch.setattr(compare, "Comparison", lambda plan, *_: stop(plan.targets[-1], plan))
     monkeypatch.setattr(EndpointsTarget, "attach", lambda self: stop(self.name, self.options))
     return found

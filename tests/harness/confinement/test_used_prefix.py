@@ -5,7 +5,7 @@ import threading
 
 import pytest
 from gauntlet.harness.cli import call
-from gauntlet.harness.confinement.neighbours import SAMPLE
+from gauntlet.harness.confinement.existing_keys import SAMPLE
 from support.bystander import PASSWORD, Bystander
 
 pytestmark = pytest.mark.integration

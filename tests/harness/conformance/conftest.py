@@ -10,9 +10,9 @@ from typing import Any
 import grpc
 import grpc.aio
 import pytest
-from gauntlet.harness.conformance.arena import Arena
 from gauntlet.harness.conformance.case import Needs
-from gauntlet.harness.conformance.talk import Place
+from gauntlet.harness.conformance.case_client import Place
+from gauntlet.harness.conformance.clusters import Arena
 
 Alter = Callable[[str, bytes], bytes]  # the path of the call and one answer's bytes; what goes on instead
 

@@ -20,15 +20,15 @@ from gauntlet.harness.conformance.case import (
     Registry,
     case,
 )
+from gauntlet.harness.conformance.case_client import Exchange, Place, Talk
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_error
+from gauntlet.harness.conformance.html_report import as_html
 from gauntlet.harness.conformance.normalise import Normaliser
-from gauntlet.harness.conformance.page import as_html
 from gauntlet.harness.conformance.report import as_json, as_text
 from gauntlet.harness.conformance.runner import Outcome, Result, Status, compare, difference, run_case
-from gauntlet.harness.conformance.talk import Exchange, Place, Talk
 from gauntlet.harness.known_bugs.matching import failing
 from gauntlet.harness.known_bugs.table import KNOWN_BUGS
-from gauntlet.harness.settings.spec import Version
+from gauntlet.harness.settings.target_spec import Version
 from gauntlet.harness.transport.http import HttpAnswer
 
 assert cases.__name__

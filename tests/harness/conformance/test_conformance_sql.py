@@ -3,9 +3,9 @@
 import sys
 
 import pytest
-from gauntlet.harness.conformance.arena import Arena
 from gauntlet.harness.conformance.case import REGISTRY
 from gauntlet.harness.conformance.cases.kubernetes import semantic
+from gauntlet.harness.conformance.clusters import Arena
 from gauntlet.harness.conformance.runner import Status, run_case
 from gauntlet.harness.targets.base import Member
 

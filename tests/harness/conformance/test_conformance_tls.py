@@ -11,14 +11,14 @@ import pytest
 from gauntlet.harness.confinement.guard import Guard, Refused
 from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import REGISTRY
-from gauntlet.harness.conformance.external import obstacle_among, probe_https
+from gauntlet.harness.conformance.case_client import Place, Talk
+from gauntlet.harness.conformance.external_needs import obstacle_among, probe_https
 from gauntlet.harness.conformance.runner import Status, run_suite
-from gauntlet.harness.conformance.talk import Place, Talk
-from gauntlet.harness.provision.cluster import provide
+from gauntlet.harness.settings.external_limits import new_run_prefix
 from gauntlet.harness.settings.options import Options
-from gauntlet.harness.settings.spec import Version
-from gauntlet.harness.settings.terms import new_run_prefix
-from gauntlet.harness.targets.certificates import make_certificates
+from gauntlet.harness.settings.target_spec import Version
+from gauntlet.harness.targets.local.certificates import make_certificates
+from gauntlet.harness.targets.provision import provide
 from gauntlet.harness.transport.http import request
 
 assert cases.__name__  # imported for what importing it does

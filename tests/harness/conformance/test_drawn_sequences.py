@@ -8,13 +8,13 @@ from operator import ge, le
 from random import Random
 
 import pytest
-from gauntlet.harness.conformance.sequences import builder, draw, numbered, options
-from gauntlet.harness.conformance.sequences.abilities import Abilities, changes_state
-from gauntlet.harness.conformance.sequences.changes import CHANGES
+from gauntlet.harness.conformance import numbered_sequences
+from gauntlet.harness.conformance.sequences import builder, draw, option_pairs
 from gauntlet.harness.conformance.sequences.compare import _ranges_in
-from gauntlet.harness.conformance.sequences.names import Names
+from gauntlet.harness.conformance.sequences.drawn_names import Names
 from gauntlet.harness.conformance.sequences.pairs import Pairs, share_played
 from gauntlet.harness.conformance.sequences.search import Search
+from gauntlet.harness.conformance.sequences.state_changes import CHANGES
 from gauntlet.harness.conformance.sequences.steps import (
     COMPACTED,
     Audit,
@@ -29,9 +29,10 @@ from gauntlet.harness.conformance.sequences.steps import (
     Wait,
     call,
 )
+from gauntlet.harness.conformance.sequences.target_abilities import Abilities, changes_state
 from gauntlet.harness.faults.registry import known_faults
-from gauntlet.harness.provision.cluster import provide
 from gauntlet.harness.settings.options import Options
+from gauntlet.harness.targets.provision import provide
 from gauntlet.workloads.requests import INTEGERS
 
 SEED = 1
@@ -166,9 +167,9 @@ def test_the_share_counts_each_possible_pair_once():
 
 def test_a_numbered_case_is_the_sequence_that_its_series_had():
     abilities = Abilities.of(["reference"])
-    for name in (numbered.ANY, numbered.REAL):
-        second = list(islice(numbered.series(name, SEED, abilities), 2))[-1]
-        [case] = numbered.named_in([second.name, "kv.*", "sequences.drawn_0"])
+    for name in (numbered_sequences.ANY, numbered_sequences.REAL):
+        second = list(islice(numbered_sequences.series(name, SEED, abilities), 2))[-1]
+        [case] = numbered_sequences.named_in([second.name, "kv.*", "sequences.drawn_0"])
         assert case.name == second.name
         assert case.draw(SEED, abilities) == second.draw(SEED, abilities)
 
@@ -285,7 +286,7 @@ def store_after(steps):
 def test_a_limit_meets_each_filter_where_their_order_matters(seed):
     """Some read gives other keys if the limit is applied before the filter."""
     found = set()
-    for part in options.reads(Names(Random(seed))):
+    for part in option_pairs.reads(Names(Random(seed))):
         if len(part) > 1:
             store = store_after(part)
             continue

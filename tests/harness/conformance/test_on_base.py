@@ -11,21 +11,22 @@ from types import SimpleNamespace
 import pytest
 from gauntlet.checkers.codes import Code
 from gauntlet.harness import cli
-from gauntlet.harness.conformance import on_base, stage_clock, stage_hunt, stage_jobs, stages
-from gauntlet.harness.conformance.sequences import search, trial
-from gauntlet.harness.conformance.sequences.abilities import Abilities
+from gauntlet.harness.conformance.sequences import search, single_run
 from gauntlet.harness.conformance.sequences.steps import Entry, Script, Wait
-from gauntlet.harness.conformance.stage_clock import Clock
-from gauntlet.harness.conformance.stage_jobs import Done, rest_of
-from gauntlet.harness.hunt import repeat
+from gauntlet.harness.conformance.sequences.target_abilities import Abilities
+from gauntlet.harness.conformance.stages import clock as stage_clock
+from gauntlet.harness.conformance.stages import hunt, jobs, replay_on_base, runner
+from gauntlet.harness.conformance.stages.clock import Clock
+from gauntlet.harness.conformance.stages.jobs import Done, rest_of
+from gauntlet.harness.hunt import try_other_etcd
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.hunt.symptoms import DAMAGE, Symptom
 from gauntlet.harness.hunt.workers import Workers
-from gauntlet.harness.instrumented.base import export_base
-from gauntlet.harness.instrumented.coverage import Coverage, Profile
-from gauntlet.harness.instrumented.patch import Patch
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.targets.instrumented_etcd.base import export_base
+from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage, Profile
+from gauntlet.harness.targets.instrumented_etcd.patch import Patch
 from gauntlet.harness.tools.cache import ToolError
 from porcupine.search import Verdict
 
@@ -72,11 +73,11 @@ class Stores:
 
     async def call(self, _seconds, _attempt, job, _setup, target, *arguments):
         await asyncio.sleep(0)
-        name = arguments[0].title if job is stage_jobs.play_sequence else job.__name__
+        name = arguments[0].title if job is jobs.play_sequence else job.__name__
         if len(arguments) > 1:
             self.shrunk.append(arguments[1])
         shown = self.shown(name, target)
-        again = Plan(target, seed=0) if job is stage_jobs.make_run else (job, target, *arguments[:1])
+        again = Plan(target, seed=0) if job is jobs.make_run else (job, target, *arguments[:1])
         done = Done(symptoms=dict.fromkeys(shown, f"repeat {name}"), again=again)
         if shown and f"{name}_rest" in self.patch:
             done.rest = (job, target, replace(arguments[0], title=f"{name}_rest"))
@@ -115,27 +116,27 @@ class Stores:
 def stores(checkout, monkeypatch):
     stores = Stores()
     monkeypatch.setattr(Patch, "since", lambda _checkout, _ref: Patch({}, "0123abc"))
-    monkeypatch.setattr(on_base, "export_base", lambda _checkout, _commit: Path("/base"))
+    monkeypatch.setattr(replay_on_base, "export_base", lambda _checkout, _commit: Path("/base"))
     monkeypatch.setattr(Workers, "__init__", lambda workers, size=2: setattr(workers, "size", size))
     monkeypatch.setattr(Workers, "__aenter__", lambda workers: asyncio.sleep(0))
     monkeypatch.setattr(Workers, "__aexit__", lambda workers, *_why: asyncio.sleep(0))
     monkeypatch.setattr(Workers, "call", stores.call)
     monkeypatch.setattr(Workers, "run", stores.run)
-    monkeypatch.setattr(stage_hunt, "hunt_for", stores.hunt_for)
-    monkeypatch.setattr(on_base, "found_programs", stores.build)
+    monkeypatch.setattr(hunt, "hunt_for", stores.hunt_for)
+    monkeypatch.setattr(replay_on_base, "found_programs", stores.build)
     for name in ("found_programs", "find_covdata", "warm_up", "why_no_failpoints"):
-        monkeypatch.setattr(stages, name, lambda *_arguments, **_options: "")
-    monkeypatch.setattr(stages, "cores", lambda: 1)
-    monkeypatch.setattr(stages.numbered, "series", series)
+        monkeypatch.setattr(runner, name, lambda *_arguments, **_options: "")
+    monkeypatch.setattr(runner, "cores", lambda: 1)
+    monkeypatch.setattr(runner.numbered, "series", series)
     monkeypatch.setattr(search, "settable", lambda *_arguments, **_options: [])
-    for module in (stage_clock, on_base):
+    for module in (stage_clock, replay_on_base):
         monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: stores.now))
     return stores
 
 
 def series(name, _seed, _abilities):
     """Returns three cases without their sequences, which would take long to draw."""
-    return stages.numbered.named_in(f"{name}_{number}" for number in range(1, 4))
+    return runner.numbered.named_in(f"{name}_{number}" for number in range(1, 4))
 
 
 def conformance(capsys, *words):
@@ -166,7 +167,7 @@ def test_a_bug_of_the_base_hides_no_other_in_the_same_work(stores, capsys, work)
     assert f"fails too:\n  {OLD}\n" in printed
     assert f"\nfrom the patch: {NEW} (the patch shows it in 6 of 6 replays" in printed
     assert printed.splitlines()[-1].endswith("causes the failure; set aside as not from the patch: 1 symptom")
-    assert stores.plays["base", work] >= repeat.misses_needed(6, 6)
+    assert stores.plays["base", work] >= try_other_etcd.misses_needed(6, 6)
     assert stores.shrunk in ([], [NEW])
 
 
@@ -200,7 +201,7 @@ def test_findings_of_the_base_take_no_time_from_the_first_three_stages(stores, c
 
 
 def test_known_symptoms_are_replayed_only_for_a_share_of_the_time(stores, capsys, monkeypatch):
-    monkeypatch.setattr(on_base, "_RECHECK_SHARE", 0.0)
+    monkeypatch.setattr(replay_on_base, "_RECHECK_SHARE", 0.0)
     stores.patch = stores.base = {f"drawn_{number}": [OLD] for number in (1, 2, 3)}
     [entry] = conformance(capsys, "--json")[1]["not_from_the_patch"]
     assert (entry["times"], entry["confirmed"]) == (3, 2)
@@ -305,8 +306,8 @@ def test_failpoints_that_do_not_build_are_named_and_fail_nothing(stores, capsys,
         raise ToolError("gofail is not served")
 
     program = SimpleNamespace(take_failpoints=take_failpoints)
-    monkeypatch.setattr(trial, "found_programs", lambda *_arguments, **_options: [program])
-    monkeypatch.setattr(stages, "why_no_failpoints", trial.why_no_failpoints.__wrapped__)
+    monkeypatch.setattr(single_run, "found_programs", lambda *_arguments, **_options: [program])
+    monkeypatch.setattr(runner, "why_no_failpoints", single_run.why_no_failpoints.__wrapped__)
     code, result = conformance(capsys, "--json")
     assert (code, result["left_out"][0]) == (0, "no failpoints: gofail is not served")
     assert result["pairs"]["reasons"]["crash-at"] == "the failpoints do not build"

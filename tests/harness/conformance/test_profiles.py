@@ -7,11 +7,11 @@ from gauntlet.checkers.store.check import check_etcd
 from gauntlet.checkers.traits import MEANINGS, Trait, apply_traits
 from gauntlet.harness import cli
 from gauntlet.harness.conformance.case import REGISTRY
+from gauntlet.harness.conformance.case_client import Exchange
 from gauntlet.harness.conformance.runner import Result, Status, as_profiled
-from gauntlet.harness.conformance.talk import Exchange
 from gauntlet.harness.run import conclude
 from gauntlet.harness.settings.config import ConfigError
-from gauntlet.harness.settings.profile import Profile, read_profile
+from gauntlet.harness.settings.store_profile import Profile, read_profile
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.services.kv import KvService
 from gauntlet.reference.services.range_stream import RangeStream

@@ -7,8 +7,7 @@ from random import Random
 
 import pytest
 from gauntlet.api import errors
-from gauntlet.harness.conformance.sequences import builder, draw, setups
-from gauntlet.harness.conformance.sequences.abilities import Abilities
+from gauntlet.harness.conformance.sequences import builder, draw, member_setups
 from gauntlet.harness.conformance.sequences.health_pages import contradicts
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.steps import (
@@ -26,10 +25,11 @@ from gauntlet.harness.conformance.sequences.steps import (
     Transport,
     call,
 )
-from gauntlet.harness.engine.final_checks.trials import Trials
-from gauntlet.harness.faults import disaster
+from gauntlet.harness.conformance.sequences.target_abilities import Abilities
+from gauntlet.harness.engine.liveness.trial_clients import Trials
+from gauntlet.harness.faults.kinds import disaster_recovery
 from gauntlet.harness.hunt.draw import CONFIG_FILE, HTTP_PORT, SETUPS, drawn, settable
-from gauntlet.harness.settings.releases import is_since
+from gauntlet.harness.settings.etcd_releases import is_since
 from gauntlet.harness.transport import gateway
 from gauntlet.reference.services.cluster import ClusterService
 
@@ -64,7 +64,7 @@ def test_setups_and_later_flags_are_drawn_within_their_rules():
     abilities = replace(Abilities.of(["reference"]), settings=lambda: settings)
     base = script_of([Audit()], 3, flags=("--snapshot-count=10",), faults_are_drawn=True)
     scripts = [
-        setups.with_settings(replace(base, transport=transport), abilities, Random(seed))
+        member_setups.with_settings(replace(base, transport=transport), abilities, Random(seed))
         for transport in Transport
         for seed in range(60)
     ]
@@ -171,7 +171,7 @@ def test_a_watch_in_json_has_a_websocket_and_a_token(monkeypatch):
 
 
 def disaster_after_a_crash(fault):
-    params = {"members": ["m1"], "from": "database", disaster.CRASH: True}
+    params = {"members": ["m1"], "from": "database", disaster_recovery.CRASH: True}
     steps = [call("KV/Put", key=b"a"), Begin(fault, params), End(fault), Audit()]
     return script_of(steps, 3, flags=("--backend-batch-interval=10m", *builder.LAX))
 
@@ -188,7 +188,7 @@ def test_a_cluster_that_never_serves_after_a_disaster_is_a_failure(monkeypatch):
     async def never(_member, _seconds):
         return False
 
-    monkeypatch.setattr(disaster, "until_it_serves", never)
+    monkeypatch.setattr(disaster_recovery, "until_it_serves", never)
     failure = judged(disaster_after_a_crash("restore"), "reference").failure
     assert failure.startswith("the cluster never served after restore")
 

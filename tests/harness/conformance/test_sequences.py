@@ -14,14 +14,14 @@ from gauntlet.harness import cli
 from gauntlet.harness.conformance import cases
 from gauntlet.harness.conformance.case import REGISTRY, SEQUENCES
 from gauntlet.harness.conformance.runner import Status, run_suite
-from gauntlet.harness.conformance.sequences import draw, options, search
-from gauntlet.harness.conformance.sequences.abilities import Abilities
-from gauntlet.harness.conformance.sequences.changes import CHANGES
-from gauntlet.harness.conformance.sequences.names import Names
+from gauntlet.harness.conformance.sequences import draw, option_pairs, search
+from gauntlet.harness.conformance.sequences.drawn_names import Names
 from gauntlet.harness.conformance.sequences.pairs import Pairs
 from gauntlet.harness.conformance.sequences.player import Player
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.shrink import OutOfTime, shrink
+from gauntlet.harness.conformance.sequences.single_run import Trial
+from gauntlet.harness.conformance.sequences.state_changes import CHANGES
 from gauntlet.harness.conformance.sequences.steps import (
     COMPACTED,
     LEARNER,
@@ -38,8 +38,8 @@ from gauntlet.harness.conformance.sequences.steps import (
     call,
     resolve,
 )
-from gauntlet.harness.conformance.sequences.trial import Trial
-from gauntlet.harness.settings.profile import Profile
+from gauntlet.harness.conformance.sequences.target_abilities import Abilities
+from gauntlet.harness.settings.store_profile import Profile
 from gauntlet.reference import backend
 from gauntlet.reference.apply import Applied, StateMachine
 from gauntlet.reference.mutants import mutated
@@ -111,7 +111,7 @@ def test_every_change_meets_every_recovery(recovery):
     "request_type", [pb.RangeRequest, pb.PutRequest, pb.DeleteRangeRequest, pb.WatchCreateRequest]
 )
 def test_every_two_options_are_set_together(request_type):
-    drawn = [request_type(**fields) for fields in options.pairs(request_type, Names(Random(SEED)))]
+    drawn = [request_type(**fields) for fields in option_pairs.pairs(request_type, Names(Random(SEED)))]
     found = {frozenset(field.name for field, _ in request.ListFields()) for request in drawn}
     names = [field.name for field in request_type.DESCRIPTOR.fields if field.name != "key"]
     assert found >= set(map(frozenset, combinations(names, 2)))

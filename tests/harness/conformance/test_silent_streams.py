@@ -4,10 +4,10 @@ import asyncio
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.conformance.case_client import Channel, Place, Talk, Watcher
 from gauntlet.harness.conformance.cases.watch_history import fragments_of_a_large_answer
 from gauntlet.harness.conformance.expect import Mismatch
-from gauntlet.harness.conformance.talk import Channel, Place, Talk, Watcher
-from gauntlet.harness.settings.spec import Version
+from gauntlet.harness.settings.target_spec import Version
 
 
 class Scripted:

@@ -6,15 +6,15 @@ from types import SimpleNamespace
 
 import pytest
 from gauntlet.harness import cli
-from gauntlet.harness.conformance import stage_clock, stage_hunt, stage_jobs, stages
 from gauntlet.harness.conformance.case import REGISTRY
 from gauntlet.harness.conformance.sequences import search, upgrades
-from gauntlet.harness.conformance.stage_jobs import Done
+from gauntlet.harness.conformance.stages import clock, hunt, jobs, runner
+from gauntlet.harness.conformance.stages.jobs import Done
 from gauntlet.harness.faults.registry import known_faults
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.findings import Findings
-from gauntlet.harness.instrumented.coverage import Profile
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.targets.instrumented_etcd.coverage import Profile
 from gauntlet.harness.tools.cache import ToolError
 
 NAMES = ["cases", "named sequences", "run", "drawn sequences", "hunt"]
@@ -29,14 +29,14 @@ def work(monkeypatch, tmp_path):
     seen = SimpleNamespace(jobs=[], results={}, now=0.0, hunts=[], findings=Findings(runs=7), outcomes=[])
 
     async def call(_workers, _seconds, _attempt, job, _setup, target, *arguments):
-        name = arguments[0].title if job is stage_jobs.play_sequence else job.__name__
+        name = arguments[0].title if job is jobs.play_sequence else job.__name__
         seen.jobs.append((name, target, arguments))
         if name.startswith("drawn"):
             seen.now += 20
             if seen.now > 100:
                 raise TimeoutError
         await asyncio.sleep(0)
-        default = Done(judged=len(arguments[0]) if job is stage_jobs.run_cases else 1)
+        default = Done(judged=len(arguments[0]) if job is jobs.run_cases else 1)
         result = next((done for start, done in seen.results.items() if name.startswith(start)), default)
         if isinstance(result, BaseException):
             raise result
@@ -47,14 +47,14 @@ def work(monkeypatch, tmp_path):
         directory = SimpleNamespace(coverage=Profile({}), path=tmp_path / "hunt", outcomes=seen.outcomes)
         return directory, SimpleNamespace(findings=seen.findings), False
 
-    monkeypatch.setattr(stages.Workers, "__init__", lambda workers, size: None)
-    monkeypatch.setattr(stages.Workers, "__aenter__", lambda workers: asyncio.sleep(0))
-    monkeypatch.setattr(stages.Workers, "__aexit__", lambda workers, *_why: asyncio.sleep(0))
-    monkeypatch.setattr(stages.Workers, "call", call)
-    monkeypatch.setattr(stage_hunt, "hunt_for", hunt_for)
+    monkeypatch.setattr(runner.Workers, "__init__", lambda workers, size: None)
+    monkeypatch.setattr(runner.Workers, "__aenter__", lambda workers: asyncio.sleep(0))
+    monkeypatch.setattr(runner.Workers, "__aexit__", lambda workers, *_why: asyncio.sleep(0))
+    monkeypatch.setattr(runner.Workers, "call", call)
+    monkeypatch.setattr(hunt, "hunt_for", hunt_for)
     monkeypatch.setattr(search, "settable", lambda *_arguments, **_options: [])
-    monkeypatch.setattr(stages, "warm_up", lambda: None)
-    monkeypatch.setattr(stage_clock, "time", SimpleNamespace(monotonic=lambda: seen.now))
+    monkeypatch.setattr(runner, "warm_up", lambda: None)
+    monkeypatch.setattr(clock, "time", SimpleNamespace(monotonic=lambda: seen.now))
     return seen
 
 
@@ -76,7 +76,7 @@ def conformance(capsys, *words):
     ],
 )
 def test_one_spelling_of_the_target_gives_both_builds(target, expected):
-    assert stages.real_and_simulated(target) == expected
+    assert runner.real_and_simulated(target) == expected
 
 
 def test_the_stages_run_in_order_and_each_target_gets_its_work(work, capsys):
@@ -101,7 +101,7 @@ def test_the_first_failure_is_shrunk_and_ends_the_command(work, capsys):
     assert "a key is missing" in printed
     assert printed.splitlines()[-1].startswith("FAILED: in the stage `named sequences`")
     assert work.jobs[-1][0] == "options_in_pairs"
-    assert work.jobs[-1][2][-1] == stages.SHRINK_SECONDS
+    assert work.jobs[-1][2][-1] == runner.SHRINK_SECONDS
 
 
 @pytest.mark.parametrize(
@@ -122,7 +122,7 @@ def test_missing_evidence_is_no_pass(work, capsys, job, result, words):
 
 
 def test_a_stage_needs_a_verdict_on_more_than_half_of_its_work():
-    verdicts = [stages.Stage("run", "run", judged, undecided=["no leader"]).verdict for judged in (0, 1, 2)]
+    verdicts = [runner.Stage("run", "run", judged, undecided=["no leader"]).verdict for judged in (0, 1, 2)]
     assert verdicts == ["unknown", "unknown", "valid"]
 
 
@@ -151,7 +151,7 @@ def test_an_interrupt_during_the_shrinking_keeps_the_failure(work, capsys, monke
         raise asyncio.CancelledError
 
     work.results["options_in_pairs"] = Done(judged=1, failure="a key is missing")
-    monkeypatch.setattr(stages.Stages, "_shrink", interrupted)
+    monkeypatch.setattr(runner.Stages, "_shrink", interrupted)
     code, printed = conformance(capsys, "--json")
     last = json.loads(printed)["stages"][-1]
     assert (code, last["failure"], last["is_interrupted"]) == (1, "a key is missing", True)
@@ -186,8 +186,8 @@ def release(monkeypatch):
             raise seen.error
         return "3.6.17"
 
-    monkeypatch.setattr(stages, "found_programs", lambda *_arguments, **_options: [])
-    monkeypatch.setattr(stages, "previous_release", previous_release)
+    monkeypatch.setattr(runner, "found_programs", lambda *_arguments, **_options: [])
+    monkeypatch.setattr(runner, "previous_release", previous_release)
     monkeypatch.setattr(upgrades, "previous_release", previous_release)
     monkeypatch.setattr(upgrades, "settable", lambda *_arguments: [])
     return seen
@@ -210,8 +210,8 @@ def test_without_the_previous_release_the_command_says_so_and_goes_on(work, rele
 
 
 def test_an_upgrade_is_a_possible_fault_of_one_etcd():
-    setup = stage_jobs.Setup(seed=1)
-    share = stages.Stages("etcd:3.7.4", setup, 60.0, None, print).pairs_played
+    setup = jobs.Setup(seed=1)
+    share = runner.Stages("etcd:3.7.4", setup, 60.0, None, print).pairs_played
     assert {"upgrade", "downgrade"} <= {*share.unplayed_faults} - share.reasons.keys()
 
 

@@ -7,14 +7,14 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
-from gauntlet.harness.conformance.sequences import builder, upgrades, versions
-from gauntlet.harness.conformance.sequences.abilities import Abilities
-from gauntlet.harness.conformance.sequences.changes import CHANGES
+from gauntlet.harness.conformance.sequences import builder, cluster_version, upgrades
 from gauntlet.harness.conformance.sequences.pairs import Pairs
 from gauntlet.harness.conformance.sequences.search import Search
+from gauntlet.harness.conformance.sequences.state_changes import CHANGES
 from gauntlet.harness.conformance.sequences.steps import Begin, End
+from gauntlet.harness.conformance.sequences.target_abilities import Abilities
+from gauntlet.harness.faults.planning.upgrade_faults import suits_an_upgrade
 from gauntlet.harness.faults.registry import known_faults
-from gauntlet.harness.faults.versions import suits_an_upgrade
 from gauntlet.harness.targets.base import TargetSpecError
 
 TARGET = "simulated:etcd:3.7.4"
@@ -97,13 +97,13 @@ def test_only_a_single_etcd_is_upgraded(targets):
     ],
 )
 def test_members_store_their_data_for_the_oldest_release(running, stored, vacant, is_wrong, monkeypatch):
-    monkeypatch.setattr(versions, "AGREED_SECONDS", 0)
+    monkeypatch.setattr(cluster_version, "AGREED_SECONDS", 0)
     members = {f"m{number}": SimpleNamespace(version=version) for number, version in enumerate(running)}
 
     async def ask(_rpc, member):
         return SimpleNamespace(members=[*members, *range(vacant)], storageVersion=stored[int(member[1])])
 
-    complaint = asyncio.run(versions.wrong_storage_version(SimpleNamespace(members=members), ask))
+    complaint = asyncio.run(cluster_version.wrong_storage_version(SimpleNamespace(members=members), ask))
     assert ("m1 still has the storage version" in complaint) == is_wrong
 
 

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 
 import pytest
 from gauntlet.harness import cli
-from gauntlet.harness.conformance.stages import Stages
-from gauntlet.harness.instrumented.build import SERVER, Build
+from gauntlet.harness.conformance.stages.runner import Stages
+from gauntlet.harness.targets.instrumented_etcd.build import SERVER, Build
 
 NODE = """#!{python}
 import runpy

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pytest
 from gauntlet.harness.records.examination import Severity
-from gauntlet.harness.targets.examination import connection
+from gauntlet.harness.targets.external.examination import connection_errors
 from gauntlet.harness.transport.tls import Tls
 from support import free_port
 from support.authority import Authority
@@ -38,7 +38,9 @@ def diagnose(tls, server_tls=None, reply=SETTINGS):
 
     async def main():
         async with await asyncio.start_server(serve, HOST, 0, ssl=server_tls) as server:
-            problem = await connection.why_unreachable(f"{HOST}:{server.sockets[0].getsockname()[1]}", tls)
+            problem = await connection_errors.why_unreachable(
+                f"{HOST}:{server.sockets[0].getsockname()[1]}", tls
+            )
             await asyncio.gather(*asyncio.all_tasks() - {asyncio.current_task()})
             return problem
 
@@ -82,13 +84,13 @@ def test_tls_on_one_side_only(authority):
 )
 def test_what_may_be_a_member_that_is_starting(reply, said, monkeypatch):
     if reply is None:
-        monkeypatch.setattr(connection, "SECONDS", 0.3)
+        monkeypatch.setattr(connection_errors, "SECONDS", 0.3)
     problem = diagnose(None, reply=reply)
     assert (problem.severity, said in problem.cause) == (Severity.TEMPORARY, True)
 
 
 def test_a_closed_port():
-    problem = asyncio.run(connection.why_unreachable(f"{HOST}:{free_port()}", None))
+    problem = asyncio.run(connection_errors.why_unreachable(f"{HOST}:{free_port()}", None))
     assert problem.cause == "refuses connections"
 
 

@@ -7,19 +7,19 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.analysis.unexamined import reservations
+from gauntlet.harness.analysis.caveats import reservations
 from gauntlet.harness.bench.results import Results
 from gauntlet.harness.confinement import cleanup
-from gauntlet.harness.confinement.marker import unmarked_runs
-from gauntlet.harness.provision.cluster import attach
+from gauntlet.harness.confinement.run_marker import unmarked_runs
 from gauntlet.harness.records.examination import Endpoint, Examination, ListedMember, Responder
 from gauntlet.harness.records.schema import Hashes, Members
-from gauntlet.harness.settings.terms import Terms
+from gauntlet.harness.settings.external_limits import Terms
 from gauntlet.harness.targets import Member, TargetOptions, create_target
-from gauntlet.harness.targets.examination import table
-from gauntlet.harness.targets.examination.start import examine_until_serving
-from gauntlet.harness.targets.examination.survey import examine
-from gauntlet.harness.targets.session import Session
+from gauntlet.harness.targets.external.examination import table
+from gauntlet.harness.targets.external.examination.survey import examine
+from gauntlet.harness.targets.external.examination.wait_until_usable import examine_until_serving
+from gauntlet.harness.targets.external.session import Session
+from gauntlet.harness.targets.provision import attach
 from gauntlet.harness.tools.spawn import spawn
 from support import free_port
 from support.bystander import real_etcd

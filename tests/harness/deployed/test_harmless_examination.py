@@ -11,18 +11,18 @@ from click.testing import CliRunner
 from gauntlet.api.errors import PERMISSION_DENIED, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness import cli
-from gauntlet.harness.analysis import examination
+from gauntlet.harness.analysis import examine_verdict
 from gauntlet.harness.cli.commands import examine as command
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.conformance import arena
-from gauntlet.harness.conformance import draft as drafting
+from gauntlet.harness.conformance import clusters
+from gauntlet.harness.conformance import profile_draft as drafting
 from gauntlet.harness.conformance.case import Case
 from gauntlet.harness.known_bugs.table import GRAVE, KNOWN_BUGS, LISTED_ON
 from gauntlet.harness.records.examination import Comparison, Endpoint, Examination, Responder, State
-from gauntlet.harness.settings.profile import read_profile
+from gauntlet.harness.settings.store_profile import read_profile
 from gauntlet.harness.targets import TargetOptions, create_target
-from gauntlet.harness.targets.examination.state import DENIED
-from gauntlet.harness.targets.session import Session
+from gauntlet.harness.targets.external.examination.state import DENIED
+from gauntlet.harness.targets.external.session import Session
 from gauntlet.harness.transport import http
 from support import free_port
 from support.needs import need
@@ -71,7 +71,7 @@ def examined(tmp_path, monkeypatch):
                 monkeypatch.setattr(http, "request", no_page)
                 away = {name: target.members.pop(name) for name in unreached}
                 try:
-                    return (await examination.examine_alone(target))[0].comparison
+                    return (await examine_verdict.examine_alone(target))[0].comparison
                 finally:
                     target.members |= away
 
@@ -195,7 +195,7 @@ def test_a_draft_takes_etcd_3_4_to_lack_auth_status(draft, sent):
 def test_a_draft_asks_for_auth_status_only_where_that_is_harmless(
     version, is_asked, draft, sent, monkeypatch
 ):
-    monkeypatch.setattr(arena, "identified_versions", AsyncMock(return_value=[version]))
+    monkeypatch.setattr(clusters, "identified_versions", AsyncMock(return_value=[version]))
     assert draft("--target=reference") == ()
     assert "LeaseLeases" in sent
     assert ("AuthStatus" in sent) is is_asked
@@ -225,7 +225,7 @@ def printed_for(version, monkeypatch):
         endpoint = Endpoint("m1", "127.0.0.1:1", [Responder(1, 1, version=version)], serves=True)
         return Examination([endpoint], comparison=Comparison([1])), [version]
 
-    monkeypatch.setattr(examination, "examine_alone", examine_alone)
+    monkeypatch.setattr(examine_verdict, "examine_alone", examine_alone)
     monkeypatch.setattr(command, "attach_to", lambda *_: None)
     return CliRunner().invoke(command.examine, ["--no-config"], catch_exceptions=False).output
 
@@ -243,7 +243,7 @@ def test_the_list_of_bugs_has_a_date_and_names_final_releases(monkeypatch, versi
 
 def test_each_bug_has_a_title_and_a_place_to_read_more_and_is_not_said_to_be_seen(monkeypatch):
     *lines, caveat, verdict = printed_for("3.6.4", monkeypatch).splitlines()
-    bugs = examination.grave_bugs(["3.6.4"])
+    bugs = examine_verdict.grave_bugs(["3.6.4"])
     assert {bool(bug.url) for bug in bugs} == {True, False}
     listed = lines[-2 * len(bugs) :]
     for bug, title, link in zip(bugs, listed[::2], listed[1::2], strict=True):
@@ -267,6 +267,8 @@ def test_each_bug_has_a_title_and_a_place_to_read_more_and_is_not_said_to_be_see
     ],
 )
 def test_a_bug_that_is_only_listed_cannot_explain_a_finding(reference, last_with_it, fixed_in):
-    listed = [bug for bug in examination.grave_bugs([last_with_it, fixed_in]) if bug.reference == reference]
+    listed = [
+        bug for bug in examine_verdict.grave_bugs([last_with_it, fixed_in]) if bug.reference == reference
+    ]
     assert [(bug.version, bug.fixed_in) for bug in listed] == [(last_with_it, fixed_in)]
     assert reference in {bug.reference for bug in GRAVE} - {bug.reference for bug in KNOWN_BUGS}

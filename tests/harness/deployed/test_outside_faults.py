@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from gauntlet.api.errors import PERMISSION_DENIED, Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.faults import outside
+from gauntlet.harness.faults.observers import outside_faults
 from gauntlet.harness.targets import TargetOptions, create_target
 
 SECOND = 1_000_000_000
@@ -40,7 +40,7 @@ def observed(monkeypatch, tmp_path):
         async def main():
             clock = SimpleNamespace(ns=lambda: state.now)
             writer = SimpleNamespace(write=records.append, flush=lambda: None)
-            faults = outside.OutsideFaults(target, clock, writer, lambda: own)
+            faults = outside_faults.OutsideFaults(target, clock, writer, lambda: own)
             await faults.begin()
             for words in rounds:
                 state.now += SECOND
@@ -49,7 +49,9 @@ def observed(monkeypatch, tmp_path):
                 )
             faults.close()
 
-        monkeypatch.setattr("gauntlet.harness.targets.examination.sighting.start_time", start_time)
+        monkeypatch.setattr(
+            "gauntlet.harness.targets.external.examination.member_status.start_time", start_time
+        )
         asyncio.run(main())
         return records
 
@@ -121,4 +123,4 @@ def test_only_a_restart_explains_another_start_time(observed, effect, is_recorde
 def test_the_deposal_of_a_leader_that_is_no_endpoint_counts_for_a_while(observed):
     (record,) = observed("91 91 91", "01 01 01", *[AFTER] * 20)
     assert (record["words"], record["targets"]) == ("9 was deposed", [])
-    assert (record["start_ns"], record["end_ns"]) == (0, 3 * SECOND + outside.UNSEEN_NS)
+    assert (record["start_ns"], record["end_ns"]) == (0, 3 * SECOND + outside_faults.UNSEEN_NS)

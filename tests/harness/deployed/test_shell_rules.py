@@ -9,22 +9,22 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.environment.effects import Effect
-from gauntlet.harness.analysis.unexamined import reservations
-from gauntlet.harness.engine.prepare import prepare
-from gauntlet.harness.faults import FaultContext, FaultSpecError, Refused, quorum
+from gauntlet.harness.analysis.caveats import reservations
+from gauntlet.harness.engine.planning.prepare import prepare
+from gauntlet.harness.faults import FaultContext, FaultSpecError, Refused, quorum_guard
 from gauntlet.harness.faults.fault import RunContext, as_meant
-from gauntlet.harness.faults.placeholders import fill_shell
-from gauntlet.harness.faults.process import Pause
-from gauntlet.harness.faults.quorum import Roll
+from gauntlet.harness.faults.kinds.process import Pause
+from gauntlet.harness.faults.quorum_guard import Roll
 from gauntlet.harness.faults.registry import GROUPS
 from gauntlet.harness.faults.shell.faults import ShellFault
-from gauntlet.harness.faults.shell.machine import Wanted, peer_urls, read_survey
+from gauntlet.harness.faults.shell.find_member import Wanted, peer_urls, read_survey
+from gauntlet.harness.faults.shell.placeholders import fill_shell
 from gauntlet.harness.hunt.draw import commanded, drawn
 from gauntlet.harness.plan import NotPossible, Plan
 from gauntlet.harness.records.examination import Examination, ListedMember
 from gauntlet.harness.records.schema import FaultRecord, Members
 from gauntlet.harness.targets import TargetError
-from gauntlet.harness.targets.examination import sighting
+from gauntlet.harness.targets.external.examination import member_status
 from gauntlet.workloads.suites import test_suites
 
 THREE, FIVE = (f"endpoints:{','.join(f'127.0.0.1:{port}' for port in range(1, size + 1))}" for size in (3, 5))
@@ -200,7 +200,7 @@ def subsets(items):
 def test_a_fault_is_refused_exactly_if_only_a_missing_member_costs_the_quorum(size, monkeypatch):
     ids = {f"m{id}": id for id in range(1, size + 1)}
     members = [ListedMember(id, name) for name, id in ids.items()] + [ListedMember(9, "new", learner=True)]
-    monkeypatch.setattr(quorum, "PATIENCE_SECONDS", 0)
+    monkeypatch.setattr(quorum_guard, "PATIENCE_SECONDS", 0)
 
     def has_quorum(without):
         return any(2 * len(group) > size and not group & without for group in subsets(ids))
@@ -209,12 +209,12 @@ def test_a_fault_is_refused_exactly_if_only_a_missing_member_costs_the_quorum(si
         async def call_roll(_context):
             return Roll(members, ids, set(), {ids[name] for name in ids.keys() - down}, set())
 
-        monkeypatch.setattr(quorum, "call_roll", call_roll)
+        monkeypatch.setattr(quorum_guard, "call_roll", call_roll)
         fault = Pause(
             "f1", {}, FaultContext(Mock(_gauntlet_election_timeout=None, _gauntlet_departed=frozenset()))
         )
         try:
-            await quorum.protect_quorum(fault, list(taken), trust_unseen=False)
+            await quorum_guard.protect_quorum(fault, list(taken), trust_unseen=False)
         except Refused:
             return True
         return False
@@ -239,13 +239,13 @@ def test_a_voter_without_an_endpoint_never_counts_as_up(size, listed, metric, by
         if connected
     )
     observer = Mock(view=Mock(calls=seen, look=AsyncMock(return_value=seen)))
-    monkeypatch.setattr(quorum, "PATIENCE_SECONDS", 0)
-    monkeypatch.setattr(quorum, "listed_members", AsyncMock(return_value=voters))
-    monkeypatch.setattr(quorum, "examination_of", lambda _target: Examination())
-    monkeypatch.setattr(sighting, "get_page", AsyncMock(return_value=Mock(body=page)))
+    monkeypatch.setattr(quorum_guard, "PATIENCE_SECONDS", 0)
+    monkeypatch.setattr(quorum_guard, "listed_members", AsyncMock(return_value=voters))
+    monkeypatch.setattr(quorum_guard, "examination_of", lambda _target: Examination())
+    monkeypatch.setattr(member_status, "get_page", AsyncMock(return_value=Mock(body=page)))
     target = Mock(members=seen, _gauntlet_election_timeout=None, _gauntlet_departed=frozenset())
     fault = Pause("f1", {}, RunContext(target, observer=observer, await_quorum=None))
-    protecting = quorum.protect_quorum(fault, ["m1"], trust_unseen=by_command)
+    protecting = quorum_guard.protect_quorum(fault, ["m1"], trust_unseen=by_command)
 
     depends_on_others = listed - 1 <= size // 2
     if depends_on_others and (metric == "disconnected" or not by_command):

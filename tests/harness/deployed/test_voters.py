@@ -13,11 +13,10 @@ from random import Random
 import pytest
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.analysis.examination import examine_alone, verdict_of
-from gauntlet.harness.engine.connecting.connections import _Witness
-from gauntlet.harness.engine.observer import Observer
+from gauntlet.harness.analysis.examine_verdict import examine_alone, verdict_of
+from gauntlet.harness.engine.clients.direct_connections import _Witness
+from gauntlet.harness.engine.progress import Observer
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.provision.cluster import attach
 from gauntlet.harness.records.examination import (
     Comparison,
     Endpoint,
@@ -28,13 +27,14 @@ from gauntlet.harness.records.examination import (
     VoterState,
 )
 from gauntlet.harness.run import conclude, record, summary_of
-from gauntlet.harness.settings.terms import Terms
+from gauntlet.harness.settings.external_limits import Terms
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.base import wait_for_members
-from gauntlet.harness.targets.examination import table
-from gauntlet.harness.targets.examination.sighting import Lookout
-from gauntlet.harness.targets.examination.voters import missing_voters
-from gauntlet.harness.targets.session import Session
+from gauntlet.harness.targets.external.examination import table
+from gauntlet.harness.targets.external.examination.member_status import Lookout
+from gauntlet.harness.targets.external.examination.voters import missing_voters
+from gauntlet.harness.targets.external.session import Session
+from gauntlet.harness.targets.provision import attach
 from gauntlet.harness.transport import channel, http
 
 BY_POD, SERVICE, READY_PODS, NO_METRICS, FORWARD = WAYS = (
@@ -412,7 +412,7 @@ def test_a_departed_endpoint_is_examined_if_a_voter_serves_there_at_the_end(
     async def depart(target, _observer, _load):
         target._gauntlet_departed = frozenset([VICTIM])
 
-    monkeypatch.setattr("gauntlet.harness.engine.connecting.connect.follow_departures", depart)
+    monkeypatch.setattr("gauntlet.harness.engine.steps.connect.follow_departures", depart)
     result = run_beside(pods_of, tmp_path, 3, BY_POD, Pods.stay if returns else Pods.remove_a_member)
     hashes = next(check for check in result.record.checks if check.name == "hashes")
     assert (result.verdict, VICTIM in hashes.details["members"]) == ("valid", returns)

@@ -2,7 +2,7 @@
 
 import math
 
-from gauntlet.harness.engine.connecting.election_timeout import longest_timeout
+from gauntlet.harness.engine.clients.election_timeout import longest_timeout
 
 LONGEST_MS = 50_000  # etcd refuses a longer election timeout, and one of fewer than five heartbeats
 

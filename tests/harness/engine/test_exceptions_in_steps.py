@@ -8,7 +8,7 @@ from itertools import islice
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.cli import call
-from gauntlet.harness.hunt import sitting
+from gauntlet.harness.hunt import session
 from gauntlet.harness.testing import ClusterUnderTest, RunFailed, Settings, run_once
 from gauntlet.reference.apply import operations
 from gauntlet.workloads import Workload, beside, step
@@ -201,8 +201,8 @@ def test_a_built_in_workload_goes_on_and_its_exception_is_no_pass(tmp_path, monk
     ("workload", "code", "word"), [("OnALossyStore", 1, "invalid"), ("InOneSeed", 3, "unknown")]
 )
 def test_a_hunt_passes_over_no_exception(workload, code, word, tmp_path, monkeypatch, capsys):
-    plans = sitting._plans
-    monkeypatch.setattr(sitting, "_plans", lambda *given: islice(plans(*given), 3))
+    plans = session._plans
+    monkeypatch.setattr(session, "_plans", lambda *given: islice(plans(*given), 3))
     values = "--target simulated --faults none --rate 15 --clients 3 --duration 2 --first 1 --jobs 1"
     hunt = [
         "hunt",

@@ -9,12 +9,12 @@ from pathlib import Path
 import psutil
 import pytest
 from gauntlet.harness.cli.terminal.result import body, headline
-from gauntlet.harness.engine.nemesis.failover import FailoverWatch
-from gauntlet.harness.engine.prepare import prepare
-from gauntlet.harness.faults.failover import HOLDING
-from gauntlet.harness.faults.network import Isolate
-from gauntlet.harness.faults.plan import FailoverFault
-from gauntlet.harness.faults.process import Kill
+from gauntlet.harness.engine.liveness.failover import FailoverWatch
+from gauntlet.harness.engine.planning.prepare import prepare
+from gauntlet.harness.faults.kinds.network import Isolate
+from gauntlet.harness.faults.kinds.process import Kill
+from gauntlet.harness.faults.planning.failover import HOLDING
+from gauntlet.harness.faults.planning.plan import FailoverFault
 from gauntlet.harness.records.schema import faults_of, members_of
 from gauntlet.harness.testing import ClusterUnderTest, HarnessError, Plan, RunFailed, Settings, run_once
 from gauntlet.reference.node import Node
@@ -206,7 +206,7 @@ class TestANodeThatNeverCampaignsAgain:
         assert run(tmp_path, phases=str(tmp_path / "schedule.toml"), duration=2).verdict == "invalid"
 
     def test_a_slow_control_makes_it_unknown(self, tmp_path, monkeypatch):
-        monkeypatch.setattr("gauntlet.harness.engine.final_checks.control.Control.was_prompt", False)
+        monkeypatch.setattr("gauntlet.harness.engine.liveness.machine_speed.Control.was_prompt", False)
         result = run_file(tmp_path, ("pause", ["leader"], 60), rate=2)
         assert result.verdict == "unknown"
         assert headline(result).startswith("UNKNOWN: no failover: with m")

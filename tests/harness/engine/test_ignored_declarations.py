@@ -3,9 +3,9 @@
 from unittest.mock import MagicMock
 
 import pytest
-from gauntlet.harness.engine.needs import ignored_needs
+from gauntlet.harness.engine.planning.cluster_needs import ignored_needs
 from gauntlet.harness.faults import Effect
-from gauntlet.harness.faults.process import Pause
+from gauntlet.harness.faults.kinds.process import Pause
 from gauntlet.harness.hunt.simulate import campaign
 from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
 from gauntlet.workloads.register import Register

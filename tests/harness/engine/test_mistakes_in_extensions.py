@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.engine.blame import in_a_line
+from gauntlet.harness.engine.exception_summary import in_a_line
 from gauntlet.harness.faults.registry import FaultSpecError, parse_faults
 from gauntlet.workloads.workload import Workload, step
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.cli import call
-from gauntlet.harness.engine.prepare import SHORT_SIMULATED_LOG, prepare
+from gauntlet.harness.engine.planning.prepare import SHORT_SIMULATED_LOG, prepare
 from gauntlet.harness.faults import known_faults, make_plan, parse_faults
 from gauntlet.harness.faults.registry import GROUPS
 from gauntlet.harness.plan import Plan

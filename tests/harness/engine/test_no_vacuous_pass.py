@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.cli import call
-from gauntlet.harness.engine.prepare import prepare
-from gauntlet.harness.faults.network import Isolate
+from gauntlet.harness.engine.planning.prepare import prepare
+from gauntlet.harness.faults.kinds.network import Isolate
 from gauntlet.harness.plan import FaultUnavailable, Plan, PlanError
-from gauntlet.harness.records.runs import summary
+from gauntlet.harness.records.run_listing import summary
 from gauntlet.harness.testing import Settings, run_once
 
 SHORT = Plan("simulated", workload="register", faults="isolate", duration=1.0, rate=10.0, clients=3)
@@ -19,7 +19,7 @@ SHORT = Plan("simulated", workload="register", faults="isolate", duration=1.0, r
 def prepared(monkeypatch):
     def prepared(plan, strace):
         monkeypatch.setattr(
-            "gauntlet.harness.targets.cluster.missing_for_tracing", lambda: None if strace else "strace"
+            "gauntlet.harness.targets.local.cluster.missing_for_tracing", lambda: None if strace else "strace"
         )
         return prepare(plan, Path())
 

@@ -7,11 +7,11 @@ import pytest
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.cli.terminal.result import body
-from gauntlet.harness.engine.nemesis import failover
-from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.liveness import failover
+from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.faults.declaration import Assumption, declaration_of
-from gauntlet.harness.faults.leader import LeaderObserver
+from gauntlet.harness.faults.observers.leader import LeaderObserver
 from gauntlet.harness.hunt.draw import drawn
 from gauntlet.harness.plan import NotPossible
 from gauntlet.harness.records.properties import State

@@ -9,7 +9,7 @@ import pytest
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.engine.load.own_delay import OwnDelay
+from gauntlet.harness.engine.recording.harness_delay import OwnDelay
 from gauntlet.harness.transport.channel import GrpcChannel, wire_channel
 from gauntlet.workloads.client import Client
 

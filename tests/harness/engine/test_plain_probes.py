@@ -6,9 +6,9 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from gauntlet.api.errors import Code, RpcError
-from gauntlet.harness.engine.load.probing import probe_kind
-from gauntlet.harness.engine.prepare import prepare
-from gauntlet.harness.faults import schedule
+from gauntlet.harness.engine.planning.prepare import prepare
+from gauntlet.harness.engine.planning.probe_choice import probe_kind
+from gauntlet.harness.faults.injection import schedule
 from gauntlet.harness.records.schema import members_of, sharp_phases_of
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.services.kv import KvService

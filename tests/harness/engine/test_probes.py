@@ -10,17 +10,16 @@ import pytest
 from gauntlet.checkers import Check
 from gauntlet.checkers.etcd.calls import Put, Range
 from gauntlet.harness.cli.terminal.result import body
-from gauntlet.harness.engine import fault_choice
-from gauntlet.harness.engine.load import probing
-from gauntlet.harness.engine.observer import LOAD, Observer, Stop
-from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.planning import fault_choice, probe_choice
+from gauntlet.harness.engine.planning.prepare import prepare
+from gauntlet.harness.engine.progress import LOAD, Observer, Stop
 from gauntlet.harness.faults import known_faults
-from gauntlet.harness.faults.plan import sharp_faults
+from gauntlet.harness.faults.planning.plan import sharp_faults
 from gauntlet.harness.judge import read_run
 from gauntlet.harness.records.schema import faults_of, members_of, sharp_phases_of
 from gauntlet.harness.run import conclude, record
 from gauntlet.harness.testing import ClusterUnderTest, Plan, Settings, run_once
-from gauntlet.harness.tools.runner import Runner
+from gauntlet.harness.tools.event_loop import Runner
 from gauntlet.workloads import Workload, step
 
 LIGHT = {"target": "simulated", "workload": "lease", "clients": 2, "rate": 10, "seed": 1}
@@ -182,7 +181,7 @@ def test_links_are_slow_in_each_direction_and_a_disk_only_where_it_may_be():
 )
 def test_which_runs_have_probes(options, has_probes):
     run = prepare(Plan(**LIGHT | options), Path())
-    assert probing.has_probes(run.plan, run.target, run.has_faults) is has_probes
+    assert probe_choice.has_probes(run.plan, run.target, run.has_faults) is has_probes
 
 
 @pytest.mark.integration

@@ -1,7 +1,7 @@
 """How much the trial of space has to write. tests/mutants/test_audit.py shows what it finds."""
 
 import pytest
-from gauntlet.harness.engine.final_checks.space import DEFAULT_BATCH, batch_limit
+from gauntlet.harness.engine.liveness.reclaimed_space import DEFAULT_BATCH, batch_limit
 
 LIMIT = "--compaction-batch-limit"
 

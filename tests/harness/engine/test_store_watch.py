@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
-from gauntlet.harness.engine.connecting.store_watch import StoreWatch
+from gauntlet.harness.engine.clients.store_watch import StoreWatch
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.workloads.client import ALL
 from support import pass_time, run_with_clock

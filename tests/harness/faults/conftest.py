@@ -19,7 +19,7 @@ from gauntlet.harness.faults import FaultContext, FaultPlan, LeaderObserver, Sch
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.targets import Target
 from gauntlet.harness.tools.tasks import ended
-from gauntlet.harness.tools.undo import Undo, notes_folder
+from gauntlet.harness.tools.undo_commands import Undo, notes_folder
 from gauntlet.workloads.client import Client
 
 T = TypeVar("T")

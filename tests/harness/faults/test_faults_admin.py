@@ -12,17 +12,17 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from gauntlet.harness.engine.prepare import prepare, standing_target
+from gauntlet.harness.engine.planning.prepare import prepare, standing_target
 from gauntlet.harness.faults import make_plan, parse_faults
-from gauntlet.harness.faults.administrator import SECONDS, NotYet
-from gauntlet.harness.faults.machine import TornFile
-from gauntlet.harness.faults.membership import Newcomer
-from gauntlet.harness.faults.process import until_it_serves
+from gauntlet.harness.faults.admin_client import SECONDS, NotYet
+from gauntlet.harness.faults.kinds.machine import TornFile
+from gauntlet.harness.faults.kinds.membership import Newcomer
+from gauntlet.harness.faults.kinds.process import until_it_serves
 from gauntlet.harness.plan import SIMULATED, Plan
-from gauntlet.harness.provision.cluster import can_replace
 from gauntlet.harness.run import RunResult
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.base import MemberDied
+from gauntlet.harness.targets.provision import can_replace
 from gauntlet.harness.testing import Settings, run_once
 from gauntlet.simulation.target import SimulatedMember
 from porcupine.search import Verdict
@@ -246,7 +246,7 @@ def test_a_torn_file_is_no_excuse_for_a_member_that_has_served(
         return True
 
     pretended = Mock(file=Path("db"))  # so that it starts
-    monkeypatch.setattr("gauntlet.harness.targets.local_member.cut_short", lambda *_: pretended)
+    monkeypatch.setattr("gauntlet.harness.targets.local.member.cut_short", lambda *_: pretended)
     monkeypatch.setattr(TornFile, "seconds", (0.5, DEADLINE))
     monkeypatch.setattr(TornFile, "took_effect", crash)
     phases = written(tmp_path, [{"name": "torn-file", "file": "database", "seconds": 0.5}])

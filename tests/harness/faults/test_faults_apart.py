@@ -27,10 +27,10 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.faults import FaultPlan, Phase, PlannedFault, known_faults, parse_faults
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import FEW_FILES, Member
-from gauntlet.harness.targets.data import DATABASE, data_of
 from gauntlet.harness.targets.links import PEER, Link
-from gauntlet.harness.targets.packets import missing_for_packet_loss
-from gauntlet.harness.targets.unsynced import File
+from gauntlet.harness.targets.machine.data_files import DATABASE, data_of
+from gauntlet.harness.targets.machine.unsynced_file import File
+from gauntlet.harness.targets.network.packet_loss import missing_for_packet_loss
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.harness.transport import http
 from gauntlet.reference.server.database import MemberDatabase

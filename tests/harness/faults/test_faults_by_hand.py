@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.faults import FaultSpecError
-from gauntlet.harness.faults.plan_file import read_plan
+from gauntlet.harness.faults.planning.plan_file import read_plan
 from gauntlet.harness.targets import NETWORK, PEER_NETWORK, PROCESS
 
 MEMBERS = ["m1", "m2", "m3"]

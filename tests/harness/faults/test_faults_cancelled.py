@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 from gauntlet.harness.faults import FaultContext, FaultPlan, Phase, PlannedFault, Schedule
-from gauntlet.harness.faults.network import ClientCut, ClientMute, ClientReset
+from gauntlet.harness.faults.kinds.network import ClientCut, ClientMute, ClientReset
 from gauntlet.harness.targets import NETWORK, Target, TargetOptions
 from gauntlet.harness.targets.links import CLIENT, Links
 from gauntlet.harness.toxiproxy.adapter import ProxyState, ToxicState, ToxiproxyRefused

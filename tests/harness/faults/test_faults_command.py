@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from gauntlet.harness.faults import Command, FaultContext, FaultSpecError
 from gauntlet.harness.faults.fault import Refused
-from gauntlet.harness.faults.plan_file import read_plan
+from gauntlet.harness.faults.planning.plan_file import read_plan
 from gauntlet.harness.targets import TargetError, TargetOptions, create_target
 from gauntlet.harness.targets.base import Member
 

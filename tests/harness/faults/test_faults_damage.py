@@ -4,7 +4,8 @@ import asyncio
 from unittest.mock import Mock
 
 import pytest
-from gauntlet.harness.faults import FaultContext, machine
+from gauntlet.harness.faults import FaultContext
+from gauntlet.harness.faults.kinds import machine
 from gauntlet.harness.targets.base import Member
 
 

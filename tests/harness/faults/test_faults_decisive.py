@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.cli import call as gauntlet
-from gauntlet.harness.engine.fault_choice import choose, owed_faults
-from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.planning.fault_choice import choose, owed_faults
+from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.faults import FaultContext, Schedule, make_plan, parse_faults
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.plan import Plan

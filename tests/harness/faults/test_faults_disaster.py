@@ -7,8 +7,8 @@ import sys
 import pytest
 import support
 from gauntlet.harness.faults import FaultSpecError, make_plan, parse_faults
-from gauntlet.harness.faults.disaster import Disaster
-from gauntlet.harness.faults.plan_file import read_plan
+from gauntlet.harness.faults.kinds.disaster_recovery import Disaster
+from gauntlet.harness.faults.planning.plan_file import read_plan
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.targets.base import LOCAL_FILES, PROCESS

@@ -4,12 +4,13 @@ import asyncio
 from random import Random
 
 import pytest
-from gauntlet.harness.faults import FaultSpecError, haste, known_faults, make_plan
-from gauntlet.harness.faults.aiming import aimed
-from gauntlet.harness.faults.disaster import Disaster
-from gauntlet.harness.faults.haste import PROCEDURES
-from gauntlet.harness.faults.process import Downgrade, Kill, Restart, Upgrade
-from gauntlet.harness.faults.request import params_of
+from gauntlet.harness.faults import FaultSpecError, known_faults, make_plan
+from gauntlet.harness.faults.kinds.disaster_recovery import Disaster
+from gauntlet.harness.faults.kinds.process import Downgrade, Kill, Restart, Upgrade
+from gauntlet.harness.faults.planning import hasty_procedures
+from gauntlet.harness.faults.planning.episode_faults import aimed
+from gauntlet.harness.faults.planning.hasty_procedures import PROCEDURES
+from gauntlet.harness.faults.planning.request import params_of
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.run import run
@@ -36,7 +37,7 @@ def carried_out(folder, kind, hasty=True, **changes):
 def test_the_seed_decides_and_changes_nothing_else_in_its_plan(kind, monkeypatch):
     faults = make_plan([kind], MEMBERS, "1", 200.0).faults
     assert {fault.params.get("hasty", False) for fault in faults} == {False, True}
-    monkeypatch.setattr(haste, "SHARE", 0.0)
+    monkeypatch.setattr(hasty_procedures, "SHARE", 0.0)
     for fault, patient in zip(faults, make_plan([kind], MEMBERS, "1", 200.0).faults, strict=True):
         assert (fault.end, fault.params | {"hasty": True}) == (patient.end, patient.params | {"hasty": True})
 

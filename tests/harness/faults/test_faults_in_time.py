@@ -4,12 +4,12 @@ import asyncio
 from types import SimpleNamespace
 
 import pytest
-from gauntlet.harness.engine.fault_choice import is_punctual
+from gauntlet.harness.engine.planning.fault_choice import is_punctual
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.faults import FaultContext, FaultPlan, Phase, PlannedFault, Schedule
 from gauntlet.harness.faults.fault import Fault
-from gauntlet.harness.faults.plan import overhead_of
-from gauntlet.harness.faults.process import Restart, Upgrade
+from gauntlet.harness.faults.kinds.process import Restart, Upgrade
+from gauntlet.harness.faults.planning.plan import overhead_of
 from gauntlet.harness.plan import Plan
 from gauntlet.simulation.net import Conditions, Network
 from gauntlet.simulation.running_loop import VirtualTime

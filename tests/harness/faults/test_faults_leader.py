@@ -8,7 +8,7 @@ from typing import Any
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.faults import LeaderObserver
-from gauntlet.harness.faults.leader import Leadership, judge
+from gauntlet.harness.faults.observers.leader import Leadership, judge
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 

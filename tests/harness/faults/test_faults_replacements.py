@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 from gauntlet.checkers.environment.effects import Effect, causes_of
 from gauntlet.checkers.run import Run
-from gauntlet.harness.analysis.cluster import Cluster
+from gauntlet.harness.analysis.check_inputs import Cluster
 from gauntlet.harness.analysis.member_checks import check_faults
 from gauntlet.harness.faults import FaultContext, FaultPlan, Schedule
-from gauntlet.harness.faults.loss import PacketLoss
-from gauntlet.harness.faults.replacements import Replacements
+from gauntlet.harness.faults.injection.toxiproxy_restarts import Replacements
+from gauntlet.harness.faults.kinds.packet_loss import PacketLoss
 from gauntlet.harness.records.schema import FaultRecord, Members
 from gauntlet.harness.targets import TargetError
 from gauntlet.harness.targets.links import CLIENT, PEER, Link, Replacement

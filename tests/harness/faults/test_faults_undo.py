@@ -17,7 +17,7 @@ from gauntlet.harness.faults import Command, FaultContext, FaultPlan, Phase, Pla
 from gauntlet.harness.targets import TargetError, TargetOptions, create_target
 from gauntlet.harness.targets.base import Member
 from gauntlet.harness.testing import ClusterUnderTest, Settings
-from gauntlet.harness.tools.undo import needing_repair, unreported
+from gauntlet.harness.tools.undo_commands import needing_repair, unreported
 from gauntlet.simulation.net import Conditions, Network
 from gauntlet.simulation.running_loop import VirtualTime
 from gauntlet.simulation.world import World
@@ -281,7 +281,7 @@ def test_the_last_line_and_cleanup_name_the_repair(target, tmp_path, monkeypatch
     monkeypatch.chdir(tmp_path)
     for name in ("RECOVERY_SECONDS", "FOR_EACH_MEMBER", "RECOVERY_TIMEOUTS"):
         monkeypatch.setattr(f"gauntlet.harness.targets.deadlines.{name}", 0.1)
-    monkeypatch.setattr("gauntlet.harness.engine.load.under_faults.UNDO_SECONDS", 0.1)
+    monkeypatch.setattr("gauntlet.harness.engine.steps.load_under_faults.UNDO_SECONDS", 0.1)
     write_plan(tmp_path, f": --password={SECRET}; test -e back && rm frozen")
     assert call(["run", "--target", target, *LOAD, "--seed", "1", "--plan", "plan.toml", "--out", "run"]) == 2
     (note,) = notes.iterdir()

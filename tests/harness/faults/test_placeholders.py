@@ -2,7 +2,7 @@
 
 import pytest
 from gauntlet.harness.faults.fault import Refused
-from gauntlet.harness.faults.placeholders import fill_command, fill_shell, passes_name_on, values_of
+from gauntlet.harness.faults.shell.placeholders import fill_command, fill_shell, passes_name_on, values_of
 
 VALUES = values_of("m2", "[fd00::2]:2379", "etcd-1")
 

@@ -10,16 +10,16 @@ import pytest
 from gauntlet.harness.cli.commands.bisect import _conclusion
 from gauntlet.harness.cli.root import call
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.faults.episode import Episode
-from gauntlet.harness.hunt import repeat
+from gauntlet.harness.faults.planning.episode import Episode
+from gauntlet.harness.hunt import try_other_etcd
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.bisect import bisect, releases_in
-from gauntlet.harness.hunt.repeat import Has, Repeatable, TooRare, Tried, measured, tried_on
 from gauntlet.harness.hunt.symptoms import Symptom
+from gauntlet.harness.hunt.try_other_etcd import Has, Repeatable, TooRare, Tried, measured, tried_on
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.records.runs import RunSummary
+from gauntlet.harness.records.run_listing import RunSummary
 from gauntlet.harness.records.schema import Played
-from gauntlet.harness.targets.programs import flags_in, respelled
+from gauntlet.harness.targets.local.programs import flags_in, respelled
 
 RELEASES = [f"3.5.{patch}" for patch in range(12)]
 SITE, WRONG = "lock:mvcc.store.Write+3", Symptom("etcd", "wrong")
@@ -135,7 +135,7 @@ class Etcd:
     ],
 )
 def test_a_miss_counts_only_where_the_trap_was_reached(etcd, has, monkeypatch):
-    monkeypatch.setattr(repeat, "_carried", lambda plan, *_: plan)
+    monkeypatch.setattr(try_other_etcd, "_carried", lambda plan, *_: plan)
     finding = asyncio.run(measured(Outcome(PLAN), WRONG, Etcd([SITE], SITE, 0.5), shrunk=True))
     assert finding.traps == (0,)
     assert asyncio.run(tried_on("3.5.3", finding, etcd, print)).has is has
@@ -191,6 +191,6 @@ def test_bad_input(options, code, words, tmp_path, capsys, monkeypatch):
 )
 def test_only_the_release_that_is_upgraded_to_is_exchanged(found_on, carried, monkeypatch):
     program = SimpleNamespace(binary=SimpleNamespace(help=""))
-    monkeypatch.setattr(repeat, "found_programs", lambda *_arguments: [program])
-    plan = repeat._carried(Plan(found_on), "3.7.2", print)
+    monkeypatch.setattr(try_other_etcd, "found_programs", lambda *_arguments: [program])
+    plan = try_other_etcd._carried(Plan(found_on), "3.7.2", print)
     assert (plan.target, plan.bugs_of) == (carried, "3.7.1")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.faults import Command, known_faults, parse_faults
 from gauntlet.harness.hunt.draw import SEVERE, drawn, for_episodes, settings_of
 from gauntlet.harness.plan import Plan

@@ -15,8 +15,8 @@ import pytest
 from distributed import KilledWorker, LocalCluster
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome
-from gauntlet.harness.hunt.machines import Machines, run_on_worker
-from gauntlet.harness.hunt.own_modules import pack
+from gauntlet.harness.hunt.dask_workers import Machines, run_on_worker
+from gauntlet.harness.hunt.user_modules import pack
 from gauntlet.harness.hunt.workers import WorkersLost
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
@@ -65,8 +65,8 @@ def test_what_another_machine_finds_comes_back_with_its_files(tmp_path: Path) ->
 @pytest.mark.filterwarnings("default")
 @pytest.mark.parametrize("lost", ["workers", "scheduler"])
 def test_an_error_costs_a_run_and_a_lost_cluster_ends_the_hunt(lost, monkeypatch):
-    monkeypatch.setattr("gauntlet.harness.hunt.machines.ABSENT_SECONDS", 1.0)
-    monkeypatch.setattr("gauntlet.harness.hunt.machines.CONNECT_SECONDS", 5)
+    monkeypatch.setattr("gauntlet.harness.hunt.dask_workers.ABSENT_SECONDS", 1.0)
+    monkeypatch.setattr("gauntlet.harness.hunt.dask_workers.CONNECT_SECONDS", 5)
 
     async def main():
         options = {"n_workers": 0, "host": "127.0.0.1", "dashboard_address": "127.0.0.1:0"}
@@ -106,7 +106,7 @@ def test_the_machines_close_although_a_cancellation_is_swallowed(monkeypatch) ->
             await asked.wait()
 
     client = AsyncMock(run=AsyncMock(return_value={}))
-    monkeypatch.setattr("gauntlet.harness.hunt.machines.Client", AsyncMock(return_value=client))
+    monkeypatch.setattr("gauntlet.harness.hunt.dask_workers.Client", AsyncMock(return_value=client))
     monkeypatch.setattr(asyncio, "wait_for", swallowing)
     asyncio.run(open_and_close())
     client.close.assert_awaited_once()
@@ -116,7 +116,7 @@ def test_the_machines_that_lack_gauntlet_are_named(monkeypatch) -> None:
     absent = ModuleNotFoundError("No module named 'gauntlet'")
     workers = {"tcp://a:1": run_on_worker, "tcp://b:1": AttributeError(), "tcp://c:1": ImportError("no grpc")}
     client = AsyncMock(run=AsyncMock(return_value=workers), run_on_scheduler=AsyncMock(side_effect=absent))
-    monkeypatch.setattr("gauntlet.harness.hunt.machines.Client", AsyncMock(return_value=client))
+    monkeypatch.setattr("gauntlet.harness.hunt.dask_workers.Client", AsyncMock(return_value=client))
     with pytest.raises(HarnessError) as raised:
         asyncio.run(Machines("tcp://s:1").__aenter__())
     assert str(raised.value) == (
@@ -128,7 +128,7 @@ def test_the_machines_that_lack_gauntlet_are_named(monkeypatch) -> None:
 
 @pytest.fixture
 def failure_on_a_worker(monkeypatch):
-    monkeypatch.setattr("gauntlet.harness.hunt.machines.get_worker", lambda: Mock(address="tcp://a:1"))
+    monkeypatch.setattr("gauntlet.harness.hunt.dask_workers.get_worker", lambda: Mock(address="tcp://a:1"))
     return lambda plan, modules=b"", **files: run_on_worker(plan.to_json(), modules, files)[0]["failed"]
 
 
@@ -141,7 +141,7 @@ def test_a_worker_names_the_file_that_it_lacks(failure_on_a_worker, tmp_path) ->
 
 def test_a_worker_is_named_when_its_run_does_not_end(failure_on_a_worker, monkeypatch) -> None:
     monkeypatch.setattr(
-        "gauntlet.harness.hunt.machines.run", Mock(side_effect=subprocess.TimeoutExpired("", 1))
+        "gauntlet.harness.hunt.dask_workers.run", Mock(side_effect=subprocess.TimeoutExpired("", 1))
     )
     assert failure_on_a_worker(Plan()) == "a run on the dask worker tcp://a:1 did not end in time"
 

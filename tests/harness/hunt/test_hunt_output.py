@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.cli import call
-from gauntlet.harness.hunt import sitting
+from gauntlet.harness.hunt import session
 from gauntlet.harness.hunt.directory import HuntDirectory
 
 pytestmark = pytest.mark.integration
@@ -24,7 +24,7 @@ def finished_hunt(tmp_path, monkeypatch):
         archive.extractall(tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(HuntDirectory, "seconds", property(lambda directory: directory.spent))
-    monkeypatch.setattr(sitting, "warm_up", lambda: None)
+    monkeypatch.setattr(session, "warm_up", lambda: None)
 
 
 def test_a_terminal_of_80_columns(capsys, monkeypatch):

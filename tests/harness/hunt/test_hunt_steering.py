@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 from gauntlet.harness.cli.commands import hunt as command
-from gauntlet.harness.engine.prepare import prepare
-from gauntlet.harness.faults.episode import Episode
+from gauntlet.harness.engine.planning.prepare import prepare
+from gauntlet.harness.faults.planning.episode import Episode
 from gauntlet.harness.hunt.directory import HuntDirectory
-from gauntlet.harness.hunt.sitting import _plans
-from gauntlet.harness.instrumented.functions import Function
-from gauntlet.harness.instrumented.patch import Distance, Patch
+from gauntlet.harness.hunt.session import _plans
+from gauntlet.harness.targets.instrumented_etcd.functions import Function
+from gauntlet.harness.targets.instrumented_etcd.patch import Distance, Patch
 from support.pretended_etcd import TARGET, played
 
 FILE, FLAG = "server/lease/lessor.go", "--compaction-batch-limit=1"

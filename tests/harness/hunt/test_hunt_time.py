@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from gauntlet.harness.cli.terminal.hunt_result import HuntResult
-from gauntlet.harness.hunt import sitting
+from gauntlet.harness.hunt import session
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.report import REPORT
@@ -50,7 +50,7 @@ def time_to_shrink(monkeypatch):
 
 
 def go_on(directory: HuntDirectory, jobs: int = 1) -> Search:
-    hunting = sitting._go(directory, True, Pretending(jobs), 0, print, directory.path, True)
+    hunting = session._go(directory, True, Pretending(jobs), 0, print, directory.path, True)
     return asyncio.run(asyncio.wait_for(hunting, 60))[0]
 
 
@@ -65,14 +65,14 @@ def interrupted_hunt(path: Path) -> HuntDirectory:
 def test_fail_fast_waits_for_no_other_run_and_shrinks_briefly(tmp_path, time_to_shrink):
     with closing(HuntDirectory.create(tmp_path, ASKED)) as directory:
         assert go_on(directory, jobs=2).findings.runs == 1
-    assert 0 < time_to_shrink[0] <= sitting.GRACE
+    assert 0 < time_to_shrink[0] <= session.GRACE
 
 
 def test_a_resumed_hunt_shrinks_within_the_time_that_it_was_given(tmp_path, time_to_shrink):
     with closing(interrupted_hunt(tmp_path)) as directory:
         directory.extend(4)
         go_on(directory)
-    assert time_to_shrink[0] <= 4 * (1 + sitting.AFTERWARDS)
+    assert time_to_shrink[0] <= 4 * (1 + session.AFTERWARDS)
 
 
 def test_a_resumed_hunt_gives_no_run_the_folder_of_an_earlier_one(tmp_path):

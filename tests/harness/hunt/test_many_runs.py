@@ -7,9 +7,9 @@ from itertools import islice
 
 import pytest
 from gauntlet.checkers import CheckResult
-from gauntlet.harness.analysis.series import Series, add_caveats, brief_caveats
+from gauntlet.harness.analysis.many_runs_verdict import Series, add_caveats, brief_caveats
 from gauntlet.harness.cli import call
-from gauntlet.harness.hunt import sitting, summary
+from gauntlet.harness.hunt import session, summary
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.findings import Findings, campaign_series, hunt_series
@@ -156,8 +156,8 @@ def test_a_guarantee_is_unjudged_only_if_no_run_has_judged_it():
 
 @pytest.mark.integration
 def test_a_run_whose_step_trips_over_a_stale_read_fails_the_hunt_and_its_recheck(monkeypatch, capsys):
-    plans = sitting._plans
-    monkeypatch.setattr(sitting, "_plans", lambda *given: islice(plans(*given), 4))
+    plans = session._plans
+    monkeypatch.setattr(session, "_plans", lambda *given: islice(plans(*given), 4))
     stale = f"--target simulated --workload {__name__}:Orders --mutant stale-reads --faults none {LIGHT}"
     assert call(f"hunt {stale} --first 1012 --jobs 1 --no-shrink".split()) == 1
     *lines, verdict = capsys.readouterr().out.splitlines()

@@ -28,11 +28,11 @@ from gauntlet.harness.hunt.report import REPORT, write_report
 from gauntlet.harness.hunt.search import Search
 from gauntlet.harness.hunt.symptoms import DAMAGE, GRAVE, KNOWN, Symptom, findings_by_symptom, symptoms
 from gauntlet.harness.hunt.workers import Workers
-from gauntlet.harness.known_bugs.fitting import LEAVES_DAMAGE, fitting_bugs
+from gauntlet.harness.known_bugs.likely_cause import LEAVES_DAMAGE, fitting_bugs
 from gauntlet.harness.known_bugs.table import BY_REFERENCE
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.run_listing import RunSummary
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.records.runs import RunSummary
 from gauntlet.harness.records.schema import Members, Played
 from porcupine.search import Verdict
 

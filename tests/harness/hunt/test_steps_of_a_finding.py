@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 import support
-from gauntlet.harness.hunt.steps import MOST_STEPS, stock_script
+from gauntlet.harness.hunt.shell_script import MOST_STEPS, stock_script
 from gauntlet.harness.records.rundir import RunDirectory
 from support.history_lines import answer, call, in_order
 

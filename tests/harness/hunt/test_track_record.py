@@ -10,11 +10,11 @@ import pytest
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import HuntDirectory
-from gauntlet.harness.hunt.repeat import Has, Repeatable, Tried
 from gauntlet.harness.hunt.symptoms import DAMAGE, Symptom
+from gauntlet.harness.hunt.try_other_etcd import Has, Repeatable, Tried
 from gauntlet.harness.known_bugs.table import BY_REFERENCE
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.settings.spec import Version
+from gauntlet.harness.settings.target_spec import Version
 
 SCRIPT = runpy.run_path(str(Path(__file__).parents[3] / "scripts" / "track_record.py"))
 LOST = Symptom(DAMAGE, "a member loses revisions after a crash")

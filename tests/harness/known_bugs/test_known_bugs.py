@@ -13,7 +13,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.etcd import calls as c
 from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.history import Run
-from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.known_bugs.matching import affecting, avoided, meets, recognise
 from gauntlet.harness.plan import Plan, PlanError
 from gauntlet.workloads.client import delete, get, put, txn

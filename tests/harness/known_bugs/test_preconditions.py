@@ -24,13 +24,13 @@ from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.registry import applied, find
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.member_logs import check_logs
-from gauntlet.harness.known_bugs import shows
+from gauntlet.harness.known_bugs import symptoms
 from gauntlet.harness.known_bugs.entry import KnownBug
-from gauntlet.harness.known_bugs.lives import Lives
+from gauntlet.harness.known_bugs.harmless_bugs import ENDLESS_TTL
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.matching import affecting, recognise
-from gauntlet.harness.known_bugs.oddities import ENDLESS_TTL
 from gauntlet.harness.known_bugs.old_releases import while_it_ran
+from gauntlet.harness.known_bugs.process_lifetimes import Lives
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS
 from gauntlet.harness.records.schema import FaultRecord
 from porcupine.search import Verdict
@@ -682,8 +682,8 @@ LOCKS = {
     "etcd#13330": Case(
         "",
         [],
-        [failed_trial(shows.ABANDONED, logged_in=True)],
-        [failed_trial(shows.ABANDONED, logged_in=False)],
+        [failed_trial(symptoms.ABANDONED, logged_in=True)],
+        [failed_trial(symptoms.ABANDONED, logged_in=False)],
     ),
     "hang after a denied watch": Case(
         "",
@@ -871,7 +871,7 @@ def test_every_suppression_has_a_case_just_beyond_its_cause() -> None:
 
 def test_a_symptom_needs_a_precondition() -> None:
     with pytest.raises(ValueError, match="needs both a symptom and a precondition"):
-        KnownBug("a bug", "it crashes", "3.4-", shows.log("panic"))
+        KnownBug("a bug", "it crashes", "3.4-", symptoms.log("panic"))
 
 
 @pytest.mark.parametrize("reference", WITH_A_SYMPTOM)
@@ -980,9 +980,9 @@ def test_the_audits_promotion_may_hang_only_at_a_follower(rpc, leader, bugs, tmp
 @pytest.mark.parametrize(
     ("service", "error"),
     [
-        (shows.NEXT_WAITER, OLD_TOKEN),
-        (shows.NEXT_CANDIDATE, OLD_TOKEN),
-        (shows.OBSERVED, shows.STREAM_ENDED),
+        (symptoms.NEXT_WAITER, OLD_TOKEN),
+        (symptoms.NEXT_CANDIDATE, OLD_TOKEN),
+        (symptoms.OBSERVED, symptoms.STREAM_ENDED),
     ],
 )
 def test_a_stored_trial_that_the_members_own_watch_refused_keeps_its_verdict(service, error, tmp_path):
@@ -1152,7 +1152,7 @@ def test_no_pause_excuses_a_lease_that_another_store_has_lost():
 @pytest.mark.parametrize("was_denied", [True, False])
 def test_a_hanging_waiter_may_reach_its_own_deadline_first(was_denied, tmp_path):
     reference = "hang after a denied watch"
-    parts = [failed_trial(shows.NEXT_CANDIDATE, error="DEADLINE_EXCEEDED: Deadline Exceeded"), ENABLE]
+    parts = [failed_trial(symptoms.NEXT_CANDIDATE, error="DEADLINE_EXCEEDED: Deadline Exceeded"), ENABLE]
     if was_denied:
         parts += CASES[reference].precondition
     assert (reference in judged(BY_REFERENCE[reference], "", parts, tmp_path)[0].known_bugs) is was_denied

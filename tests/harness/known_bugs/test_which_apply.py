@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 from gauntlet.harness.known_bugs.matching import affecting, failing
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, GRAVE
-from gauntlet.harness.records import earlier
-from gauntlet.harness.settings.spec import TargetSpec, Version
+from gauntlet.harness.records import earlier_releases
+from gauntlet.harness.settings.target_spec import TargetSpec, Version
 from gauntlet.harness.targets import TargetOptions, create_target
 from gauntlet.harness.tools.find import etcd_version
 from support.needs import need
@@ -49,7 +49,7 @@ def test_other_stores_have_none_of_etcds_bugs(tmp_path):
     ],
 )
 def test_runs_of_earlier_releases(target, versions):
-    assert {*earlier.etcd_versions(TargetSpec.parse(target), {"m1": "3.7.4"})} == versions
+    assert {*earlier_releases.etcd_versions(TargetSpec.parse(target), {"m1": "3.7.4"})} == versions
 
 
 @pytest.mark.parametrize("version", ["3.4.23", "3.7.5", "3.8.0-alpha.0"])

@@ -11,7 +11,7 @@ import psutil
 import pytest
 import support
 from gauntlet.harness.application import supervisor
-from gauntlet.harness.targets.proc import process_state
+from gauntlet.harness.tools.process_info import process_state
 from support.needs import need
 from support.platforms import MACOS, environment_of, python_on
 from support.tiers import tries
@@ -164,7 +164,7 @@ def test_no_child_outlives_a_killed_harness(child, tmp_path):
     script = f"""
 import asyncio, os, time
 from pathlib import Path
-from gauntlet.harness.tools.launcher import end_with
+from gauntlet.harness.tools.spawn_launcher import end_with
 from gauntlet.harness.tools.spawn import spawn
 
 async def main():

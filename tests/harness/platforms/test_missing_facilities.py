@@ -10,15 +10,16 @@ from unittest.mock import Mock
 
 import pytest
 from gauntlet.harness.application.process import Copy
-from gauntlet.harness.bench import generator
+from gauntlet.harness.bench import generator_process
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.targets import disk, proc
-from gauntlet.harness.targets.switchboard_client import SwitchboardClient
+from gauntlet.harness.targets.machine import disk
+from gauntlet.harness.targets.network.switchboard_client import SwitchboardClient
+from gauntlet.harness.tools import process_info
 from gauntlet.reference.server.system import SystemFiles
 
 
 def test_linux_without_proc_says_so_at_once(tmp_path, monkeypatch):
-    monkeypatch.setattr(proc, "_OWN_STATUS", tmp_path / "missing")
+    monkeypatch.setattr(process_info, "_OWN_STATUS", tmp_path / "missing")
     assert disk.missing_for_tracing() == "a mounted /proc"
     address = ("127.0.0.1", 0)
     with pytest.raises(HarnessError, match="needs a mounted /proc"):
@@ -29,7 +30,7 @@ def test_linux_without_proc_says_so_at_once(tmp_path, monkeypatch):
 
 def test_the_load_generator_does_without_uvloop(monkeypatch):
     monkeypatch.setitem(sys.modules, "uvloop", None)
-    with closing(generator._event_loop(Mock(load="put", rate=0, connections=1))) as loop:
+    with closing(generator_process._event_loop(Mock(load="put", rate=0, connections=1))) as loop:
         assert isinstance(loop, asyncio.SelectorEventLoop)
 
 

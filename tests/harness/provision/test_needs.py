@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 import support
 from gauntlet.harness.cli import call
-from gauntlet.harness.engine.needs import needs_of_fault, needs_of_workload
-from gauntlet.harness.engine.prepare import prepare, standing_target
+from gauntlet.harness.engine.planning.cluster_needs import needs_of_fault, needs_of_workload
+from gauntlet.harness.engine.planning.prepare import prepare, standing_target
 from gauntlet.harness.faults import known_faults
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.provision.cluster import lacks, provide
-from gauntlet.harness.provision.needs import Needs
 from gauntlet.harness.settings.options import Options
+from gauntlet.harness.targets.needs import Needs
+from gauntlet.harness.targets.provision import lacks, provide
 from gauntlet.harness.testing import ClusterUnderTest, Settings, SharedCluster, UnmetNeedWarning, run_once
 from gauntlet.workloads.register import Register
 from gauntlet.workloads.registry import BUILT_IN

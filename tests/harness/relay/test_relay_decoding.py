@@ -7,7 +7,7 @@ import zlib
 import pytest
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire import frames
-from gauntlet.harness.relay.server import LOST
+from gauntlet.harness.application.relay.server import LOST
 from gauntlet.reference.server.gateway.paths import PATHS
 from support.relay_wire import Wire
 

@@ -14,11 +14,11 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.checkers.registry import judge
 from gauntlet.checkers.run import Process
 from gauntlet.harness.analysis.pipeline import read_history
+from gauntlet.harness.application.relay.server import Relay, Route
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.engine.recorder import Recorder, RunClock
 from gauntlet.harness.records.rundir import LineWriter
-from gauntlet.harness.relay.server import Relay, Route
-from gauntlet.harness.targets.certificates import make_certificates
+from gauntlet.harness.targets.local.certificates import make_certificates
 from gauntlet.harness.transport.channel import GrpcChannel
 from gauntlet.harness.transport.gateway import GatewayChannel
 from porcupine.search import Verdict

@@ -16,7 +16,7 @@ from gauntlet.checkers.history import read
 from gauntlet.checkers.service.stats import check_stats
 from gauntlet.harness.records.rundir import RunDirectoryError
 from gauntlet.harness.report import write_report
-from gauntlet.harness.report.data import load_run, points
+from gauntlet.harness.report.chart_data import load_run, points
 from gauntlet.harness.report.tables import _latencies
 from gauntlet.harness.report.timeline import timeline
 

@@ -11,8 +11,8 @@ from typing import Any
 import click
 import pytest
 from gauntlet.harness.cli import call
-from gauntlet.harness.records.runs import find_runs
-from gauntlet.harness.records.tests import RecordedTest
+from gauntlet.harness.records.pytest_attempts import RecordedTest
+from gauntlet.harness.records.run_listing import find_runs
 from gauntlet.harness.report.pytest_page import write_test
 
 Capture = pytest.CaptureFixture[str]

@@ -3,7 +3,7 @@
 import itertools
 
 import pytest
-from gauntlet.harness.engine.long_runs.carry import Carry
+from gauntlet.harness.engine.recording.epoch_carryover import Carry
 
 
 def call(method, called, returned, lease=7):

@@ -3,12 +3,13 @@
 import asyncio
 
 import pytest
-from gauntlet.harness.engine.final_checks import steps
-from gauntlet.harness.engine.load.under_faults import LoadUnderFaults
-from gauntlet.harness.engine.observer import Observer
+from gauntlet.harness.engine import epoch_loop
+from gauntlet.harness.engine.checking import early_check
+from gauntlet.harness.engine.progress import Observer
+from gauntlet.harness.engine.steps import final_checks
+from gauntlet.harness.engine.steps.load_under_faults import LoadUnderFaults
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.run import run
-from gauntlet.harness.runner import early_check, soak
 from porcupine.search import Verdict
 from support import until
 
@@ -39,10 +40,10 @@ def test_it_tells_what_the_verdict_will_be(mutant, verdict, tmp_path, monkeypatc
 
     monkeypatch.setattr(LoadUnderFaults, "_until_over", enough_calls)
     if mutant:  # its members never agree
-        monkeypatch.setattr(steps, "HASH_SECONDS", 0.0)
-    monkeypatch.setattr(soak, "CHECKED_EARLY", 0)
+        monkeypatch.setattr(final_checks, "HASH_SECONDS", 0.0)
+    monkeypatch.setattr(epoch_loop, "CHECKED_EARLY", 0)
     monkeypatch.setattr(early_check, "USUAL_SECONDS", 0)
-    monkeypatch.setattr(steps.FinalChecks, "_try_services", slow_trials)
+    monkeypatch.setattr(final_checks.FinalChecks, "_try_services", slow_trials)
     plan = Plan(target="reference", mutant=mutant, workload="register", faults="none", duration=1, seed=1)
     result = asyncio.run(run(plan, tmp_path / "run", observer))
     assert result.verdict is verdict

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 from gauntlet.harness.cli.root import call
-from gauntlet.harness.faults.episode import Episode
+from gauntlet.harness.faults.planning.episode import Episode
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.report import write_report

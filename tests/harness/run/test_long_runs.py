@@ -18,17 +18,17 @@ from gauntlet.checkers.etcd.calls import Put, Range
 from gauntlet.checkers.responses import raft
 from gauntlet.harness import cli
 from gauntlet.harness.analysis import pipeline
-from gauntlet.harness.engine import recorder
-from gauntlet.harness.engine.long_runs import borders, old_keys
-from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine import epoch_loop, recorder
+from gauntlet.harness.engine.load import epoch_keys
+from gauntlet.harness.engine.planning.prepare import prepare
+from gauntlet.harness.engine.steps import epoch_boundaries
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import SIMULATED, Plan, PlanError
-from gauntlet.harness.records.lines import LineWriter
+from gauntlet.harness.records.json_lines import LineWriter
+from gauntlet.harness.records.run_listing import find_runs
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
-from gauntlet.harness.records.runs import find_runs
 from gauntlet.harness.report.details import epoch_words
 from gauntlet.harness.run import conclude
-from gauntlet.harness.runner import soak
 from gauntlet.harness.testing import ClusterUnderTest, Settings, run_once
 from gauntlet.reference.apply import StateMachine
 from gauntlet.reference.mvcc import keyindex
@@ -61,7 +61,7 @@ def test_how_many_epochs_a_run_has(changes, epochs, tmp_path):
 
 @pytest.mark.integration
 def test_epochs_add_up_to_one_run(tmp_path, monkeypatch):
-    monkeypatch.setattr(old_keys, "KEPT_KEYS", 3)
+    monkeypatch.setattr(epoch_keys, "KEPT_KEYS", 3)
     changes = {"workload": "set,lease,watch", "faults": "kill,isolate", "rate": 10, "unattended": False}
     result = run(tmp_path, duration=12, epoch=4, auth=True, seed=2, **changes)
     result.check()
@@ -174,14 +174,14 @@ def test_the_readers_of_a_short_run_take_a_long_one(tmp_path, capsys):
 
 @pytest.mark.integration
 def test_a_member_that_ends_while_an_epoch_is_checked_is_a_finding(tmp_path, monkeypatch):
-    check = soak.Soak._check
+    check = epoch_loop.Soak._check
 
     async def crash(self, epoch):
         if epoch.number == 1:
             os.kill(self.target.members["m1"].pid, signal.SIGKILL)
         return await check(self, epoch)
 
-    monkeypatch.setattr(soak.Soak, "_check", crash)
+    monkeypatch.setattr(epoch_loop.Soak, "_check", crash)
     result = run(tmp_path, target="reference", nodes=1, rate=30, duration=60, epoch=1)
     assert (result.verdict, result.record.deciding) == ("invalid", len(result.record.epochs))
     assert "member-crashed" in {each["code"] for check in result.record.checks for each in check.findings}
@@ -217,7 +217,7 @@ def test_a_workload_that_changes_users_gets_a_new_cluster_for_each_epoch(tmp_pat
 
 
 def test_an_epoch_ends_when_its_history_is_large(tmp_path, monkeypatch):
-    monkeypatch.setattr(borders, "EPOCH_BYTES", 100_000)
+    monkeypatch.setattr(epoch_boundaries, "EPOCH_BYTES", 100_000)
     result = run(tmp_path, duration=8, epoch=4, rate=200, nodes=1)
     result.check()
     assert len(result.record.epochs) > 2
@@ -237,18 +237,18 @@ def test_a_standing_cluster_takes_long_runs(tmp_path):
 
 
 def test_no_delete_covers_the_keys_of_an_epoch_to_come(monkeypatch):
-    monkeypatch.setattr(old_keys, "KEPT_KEYS", 0)
+    monkeypatch.setattr(epoch_keys, "KEPT_KEYS", 0)
     keys = sorted(b"/p/e%d/%s" % (number, name) for number in range(1, 22) for name in (b"a", b"z"))
-    ranges = list(old_keys.surplus([mvccpb.KeyValue(key=key) for key in keys], "/p"))
+    ranges = list(epoch_keys.surplus([mvccpb.KeyValue(key=key) for key in keys], "/p"))
     others = [b"/p/e%d/a" % number for number in range(22, 300)]
     assert [key for key in (*keys, *others) if any(begin <= key < end for begin, end in ranges)] == keys
 
 
 def test_what_goes_beyond_the_budget_is_deleted_in_ranges_that_spare_other_keys(monkeypatch):
-    monkeypatch.setattr(old_keys, "KEPT_KEYS", 16)
+    monkeypatch.setattr(epoch_keys, "KEPT_KEYS", 16)
     ours = [b"/p/e%d/%s/%03d" % (epoch, name, n) for epoch in (1, 2) for name in (b"a",) for n in range(50)]
     keys = sorted([b"/other", b"/p/e1x", b"/p/marker", *ours])
-    ranges = list(old_keys.surplus([mvccpb.KeyValue(key=key) for key in keys], "/p"))
+    ranges = list(epoch_keys.surplus([mvccpb.KeyValue(key=key) for key in keys], "/p"))
     left = [key for key in keys if not any(begin <= key < end for begin, end in ranges)]
     assert len(ranges) == 2
     assert left == sorted([b"/other", b"/p/e1x", b"/p/marker", *ours[:8], *ours[50:58]])
@@ -321,7 +321,9 @@ class Content(Check):
 @pytest.mark.integration
 def test_epochs_are_checked_in_another_process_where_that_can_be_done(tmp_path, monkeypatch):
     here = []
-    monkeypatch.setattr(soak, "judge", lambda epoch: here.append(epoch.path.name) or pipeline.judge(epoch))
+    monkeypatch.setattr(
+        epoch_loop, "judge", lambda epoch: here.append(epoch.path.name) or pipeline.judge(epoch)
+    )
 
     def checked_here(**changes):
         here.clear()

@@ -3,7 +3,7 @@
 import pytest
 from gauntlet.harness.plugin import attempt, module_cluster, strictness  # noqa: F401  # see below
 from gauntlet.harness.plugin.marks import why_unapplied
-from gauntlet.harness.runner.keywords import RunOptions, ScenarioOptions
+from gauntlet.harness.scenario.typed_keywords import RunOptions, ScenarioOptions
 from gauntlet.harness.settings.options import OPTIONS
 from gauntlet.harness.testing import ClusterUnderTest, Plan, Settings
 from gauntlet.simulation import target  # noqa: F401  # see below
@@ -14,7 +14,7 @@ pytest_plugins = ["pytester"]
 OPTIONS_OF_PYTEST = ["-p", "no:cacheprovider", "-p", "no:hypothesispytest", "-p", "no:xdist", "-W", "error"]
 HEAD = """
 import pytest
-from gauntlet.harness.faults.process import Pause, Refused
+from gauntlet.harness.faults.kinds.process import Pause, Refused
 from gauntlet.harness.testing import RunFailed
 
 pytestmark = pytest.mark.gauntlet(target="simulated", nodes=1, seed=1)

@@ -7,10 +7,10 @@ from contextlib import suppress
 import pytest
 import yaml  # noqa: F401  # pytester would unload it after every test
 from gauntlet.harness import testing
+from gauntlet.harness.analysis.unread_verdicts import Ledger, watch
 from gauntlet.harness.cli import call
 from gauntlet.harness.hunt.findings import Findings
 from gauntlet.harness.records.rundir import RunDirectory
-from gauntlet.harness.runner.unseen import Ledger, watch
 
 pytest_plugins = ["pytester"]
 

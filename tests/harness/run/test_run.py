@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from gauntlet.harness.engine.observer import Observer, Stop, Stopped, View
-from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.planning.prepare import prepare
+from gauntlet.harness.engine.progress import Observer, Stop, Stopped, View
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.plan import Plan, PlanError
 from gauntlet.harness.records.rundir import INTERRUPTED, RunDirectory, RunDirectoryError, read_lines
@@ -145,7 +145,7 @@ def test_a_stale_member_is_found(fakes: list[Any], tmp_path: Path) -> None:
 def test_different_hashes_are_found(
     fakes: list[Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("gauntlet.harness.engine.final_checks.steps.HASH_SECONDS", 0.3)
+    monkeypatch.setattr("gauntlet.harness.engine.steps.final_checks.HASH_SECONDS", 0.3)
     result = asyncio.run(run(dataclasses.replace(QUICK, target="fake:differs"), tmp_path / "run"))
     assert result.exit_code == 1
     assert "members differ" in " ".join(result.reasons)
@@ -187,7 +187,7 @@ def test_the_load_lasts_as_long_as_asked_however_long_it_takes_to_connect(
     async def ready(_clients: object, _seconds: float) -> None:
         pass_time(15.0)
 
-    monkeypatch.setattr("gauntlet.harness.engine.connecting.clients.ClientPool.ready", ready)
+    monkeypatch.setattr("gauntlet.harness.engine.clients.pool.ClientPool.ready", ready)
     result = run_with_clock(run(QUICK, tmp_path / "run"))
     puts = [line for line in read_lines(result.directory.history_file) if line["rpc"] == "KV/Put"]
     assert puts
@@ -269,7 +269,7 @@ def test_a_failed_run_with_a_history_stays_and_is_not_judged(
         (tmp_path / "run" / "history.jsonl").touch()
         raise ToolError("the disk is full")
 
-    monkeypatch.setattr("gauntlet.harness.runner.soak.play", fail)
+    monkeypatch.setattr("gauntlet.harness.engine.epoch_loop.play", fail)
     with pytest.raises(ToolError):
         asyncio.run(record(QUICK, tmp_path / "run"))
     plan = json.loads((tmp_path / "run" / "plan.json").read_text())
@@ -298,7 +298,7 @@ def test_nonsense_is_refused_before_anything_is_made(
 
 
 def test_a_fault_s_unknown_check_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("gauntlet.harness.faults.process.Kill.checks", ("nonsense",))
+    monkeypatch.setattr("gauntlet.harness.faults.kinds.process.Kill.checks", ("nonsense",))
     with pytest.raises(PlanError, match="nonsense"):
         prepare(Plan(faults="kill", seed=9), tmp_path)
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.records.runs import find_runs
+from gauntlet.harness.records.run_listing import find_runs
 from gauntlet.harness.targets import TargetError
 from gauntlet.harness.testing import ClusterUnderTest, Settings
 

@@ -8,10 +8,10 @@ from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.faults import known_faults
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.provision.cluster import provide
 from gauntlet.harness.records.rundir import read_lines
 from gauntlet.harness.records.schema import members_of
 from gauntlet.harness.scenario import RpcError, ScenarioError
+from gauntlet.harness.targets.provision import provide
 from gauntlet.workloads.client import READS
 from support.docker_daemon import docker_daemon
 from support.needs import need

@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 from gauntlet.checkers.environment.effects import Effect, causes_of
 from gauntlet.harness.errors import RunFailed, ScenarioError
-from gauntlet.harness.faults.machine import AT_ONCE
+from gauntlet.harness.faults.kinds.machine import AT_ONCE
 from gauntlet.simulation.process import Process
 from support.needs import need
 

@@ -9,8 +9,8 @@ from gauntlet.api.errors import COMPACTED, PERMISSION_DENIED
 from gauntlet.harness.errors import RunFailed
 from gauntlet.harness.faults import Effect, Fault
 from gauntlet.harness.plan import NotPossible, Plan, PlanError
-from gauntlet.harness.runner.keywords import RunOptions, ScenarioOptions
 from gauntlet.harness.scenario import Event, RpcError, ScenarioError, compare, get, put
+from gauntlet.harness.scenario.typed_keywords import RunOptions, ScenarioOptions
 from gauntlet.harness.settings.options import OPTIONS
 from gauntlet.harness.testing import OF_THE_CLUSTER, ClusterUnderTest, Settings
 

@@ -17,19 +17,18 @@ import pytest
 from gauntlet.harness.bench import compare
 from gauntlet.harness.cli import call, settings
 from gauntlet.harness.conformance import cases, conftest, runner  # noqa: F401  # pytester would unload the cases
-from gauntlet.harness.engine.prepare import prepare
-from gauntlet.harness.hunt import simulate, sitting
+from gauntlet.harness.engine.planning.prepare import prepare
+from gauntlet.harness.hunt import session, simulate
 from gauntlet.harness.hunt.draw import with_seed
 from gauntlet.harness.known_bugs.table import SPOILING
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.provision import cluster
-from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.external_limits import chosen_prefix
+from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import OPTIONS, names_in
 from gauntlet.harness.settings.pytest_options import PLAN_OPTIONS
-from gauntlet.harness.settings.terms import chosen_prefix
-from gauntlet.harness.targets import TargetSpecError
-from gauntlet.harness.targets.cluster import LocalCluster
-from gauntlet.harness.targets.endpoints import EndpointsTarget
+from gauntlet.harness.targets import TargetSpecError, provision
+from gauntlet.harness.targets.external.endpoints import EndpointsTarget
+from gauntlet.harness.targets.local.cluster import LocalCluster
 from gauntlet.harness.tools import watchdog
 from gauntlet.simulation.etcd.target import SimulatedEtcd
 from gauntlet.simulation.target import SimulatedTarget
@@ -162,14 +161,14 @@ def seen(monkeypatch, tmp_path):
     def note_suite(*_, seed, profile, **__):
         of_the_run.update(seed=seed, profile=profile.api)
 
-    spy(cluster, "target_options", lambda options, *_: provided.update(asdict(options)))
+    spy(provision, "target_options", lambda options, *_: provided.update(asdict(options)))
     spy(runner, "run_suite", note_suite)
     spy(conftest, "Bench", lambda *given: note_suite(seed=given[3], profile=given[5]))
     spy(compare, "Comparison", lambda plan, *_: of_the_run.update(keys=plan.keys[0], workload=plan.loads[0]))
     for kind in (LocalCluster, EndpointsTarget, SimulatedTarget, SimulatedEtcd):
         monkeypatch.setattr(kind, "start", start)
     monkeypatch.setattr(EndpointsTarget, "attach", stop)
-    monkeypatch.setattr(sitting, "settable", lambda *_: stop())
+    monkeypatch.setattr(session, "settable", lambda *_: stop())
     monkeypatch.setattr(
         simulate, "campaign", lambda plan, *_, **__: stop(prepare(with_seed(plan, 1), Path()).target)
     )

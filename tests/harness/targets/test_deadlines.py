@@ -2,8 +2,8 @@
 
 import pytest
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.provision.cluster import provide
 from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.targets.provision import provide
 
 
 @pytest.mark.parametrize(

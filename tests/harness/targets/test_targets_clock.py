@@ -11,9 +11,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.targets import clock
-from gauntlet.harness.targets.clock import Clock, missing_for_clocks
-from gauntlet.harness.targets.disk import Disk
+from gauntlet.harness.targets.machine import clock
+from gauntlet.harness.targets.machine.clock import Clock, missing_for_clocks
+from gauntlet.harness.targets.machine.disk import Disk
 from gauntlet.harness.tools.spawn import spawn
 from support.needs import need
 

@@ -9,8 +9,8 @@ import pytest
 import yaml
 from gauntlet.harness.settings.member_settings import variable_of
 from gauntlet.harness.targets import TargetOptions, create_target
-from gauntlet.harness.targets.config_file import WITHOUT_A_KEY, merged_config
 from gauntlet.harness.targets.errors import TargetSpecError
+from gauntlet.harness.targets.local.config_file import WITHOUT_A_KEY, merged_config
 from support.needs import need
 
 CURRENT = pytest.param("etcd", marks=pytest.mark.integration)

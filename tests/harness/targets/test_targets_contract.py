@@ -20,12 +20,12 @@ from gauntlet.harness.targets import (
     TargetError,
     TargetOptions,
     TargetSpecError,
-    containers,
     create_target,
 )
 from gauntlet.harness.targets.capabilities import NETWORK, PART_FOR
-from gauntlet.harness.targets.identity import identified_versions
+from gauntlet.harness.targets.external.is_etcd import identified_versions
 from gauntlet.harness.targets.links import PEER
+from gauntlet.harness.targets.local import containers
 from gauntlet.harness.targets.member import find_part
 from support.docker_daemon import docker_daemon
 from support.needs import RELEASE

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.targets import Target, TargetOptions, create_target
-from gauntlet.harness.targets.data import cut_short, data_of, flip_bit, shorten_data, tear_log
+from gauntlet.harness.targets.machine.data_files import cut_short, data_of, flip_bit, shorten_data, tear_log
 from gauntlet.harness.tools import cache
 from gauntlet.reference.formats import wal
 from gauntlet.reference.raft.types import Entry

@@ -16,11 +16,11 @@ import pytest
 import support
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.targets import MemberDied, Target, TargetError, TargetOptions, create_target
-from gauntlet.harness.targets.cluster import LocalCluster
 from gauntlet.harness.targets.links import PEER
-from gauntlet.harness.targets.proc import process_state
+from gauntlet.harness.targets.local.cluster import LocalCluster
 from gauntlet.harness.tools.cache import ToolError
 from gauntlet.harness.tools.find import etcd_version, find_etcd
+from gauntlet.harness.tools.process_info import process_state
 from gauntlet.harness.toxiproxy.launch import start_toxiproxy
 
 pytestmark = pytest.mark.nightly

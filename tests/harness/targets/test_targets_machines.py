@@ -7,7 +7,9 @@ from unittest.mock import Mock
 
 import pytest
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.targets import TargetOptions, containers, create_target, proc
+from gauntlet.harness.targets import TargetOptions, create_target
+from gauntlet.harness.targets.local import containers
+from gauntlet.harness.tools import process_info
 from gauntlet.harness.toxiproxy import start_toxiproxy
 from support.platforms import MACOS, python_on
 
@@ -32,12 +34,12 @@ def test_endpoints_and_check_need_no_linux(tmp_path):
 
 @pytest.mark.parametrize(("capabilities", "highest"), [("0", 1), ("a80425fb", 1), ("1ffffffffff", 2)])
 def test_yama_for_a_user_a_container_and_root(capabilities, highest, tmp_path, monkeypatch):
-    monkeypatch.setattr(proc, "_PTRACE_SCOPE", tmp_path / "scope")
-    monkeypatch.setattr(proc, "_OWN_STATUS", tmp_path / "status")
+    monkeypatch.setattr(process_info, "_PTRACE_SCOPE", tmp_path / "scope")
+    monkeypatch.setattr(process_info, "_OWN_STATUS", tmp_path / "status")
     (tmp_path / "status").write_text(f"Name:\tpython\nCapEff:\t{capabilities:0>16}\n")
     for scope in range(4):
         (tmp_path / "scope").write_text(f"{scope}\n")
-        assert proc.may_trace_children() == (scope <= highest)
+        assert process_info.may_trace_children() == (scope <= highest)
 
 
 @pytest.mark.integration

@@ -12,7 +12,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 import support
 from gauntlet.harness import targets
-from gauntlet.harness.engine.fault_choice import choose
+from gauntlet.harness.engine.planning.fault_choice import choose
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets import (

@@ -8,7 +8,14 @@ import socket
 
 import pytest
 import support
-from gauntlet.harness.targets.packets import End, Sender, lose, lose_none, missing_for_packet_loss, senders
+from gauntlet.harness.targets.network.packet_loss import (
+    End,
+    Sender,
+    lose,
+    lose_none,
+    missing_for_packet_loss,
+    senders,
+)
 
 pytestmark = pytest.mark.skipif(
     missing_for_packet_loss() is not None, reason="sockets may not be given a filter here"

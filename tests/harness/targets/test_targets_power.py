@@ -21,11 +21,11 @@ import support
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.targets import Target, TargetOptions, create_target
 from gauntlet.harness.targets.base import POWER
-from gauntlet.harness.targets.clock import Clock
-from gauntlet.harness.targets.copies import Copy
-from gauntlet.harness.targets.data import cut_short, flip_bit
-from gauntlet.harness.targets.trace import Files
-from gauntlet.harness.targets.unsynced import FATES, File
+from gauntlet.harness.targets.machine.clock import Clock
+from gauntlet.harness.targets.machine.data_files import cut_short, flip_bit
+from gauntlet.harness.targets.machine.file_copies import Copy
+from gauntlet.harness.targets.machine.strace import Files
+from gauntlet.harness.targets.machine.unsynced_file import FATES, File
 from support.needs import need
 
 Run = Callable[[Coroutine[Any, Any, None]], None]

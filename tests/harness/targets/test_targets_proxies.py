@@ -11,10 +11,10 @@ import pytest
 import support
 from gauntlet.api.errors import RpcError
 from gauntlet.harness import cli
-from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.planning.prepare import prepare
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets import TargetOptions, TargetSpecError, create_target
-from gauntlet.harness.targets.certificates import make_certificates
+from gauntlet.harness.targets.local.certificates import make_certificates
 from support.proxy_stage import Stage
 from support.v2_servers import witness
 

@@ -11,9 +11,10 @@ import support
 import yaml
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.targets import TargetError, TargetOptions, containers, create_target
-from gauntlet.harness.targets.config_file import merged_config, read_config
-from gauntlet.harness.targets.launch import without_planned_variables
+from gauntlet.harness.targets import TargetError, TargetOptions, create_target
+from gauntlet.harness.targets.local import containers
+from gauntlet.harness.targets.local.config_file import merged_config, read_config
+from gauntlet.harness.targets.local.member_flags import without_planned_variables
 from gauntlet.harness.tools.ports import PortPool
 from support.docker_daemon import docker_daemon
 
@@ -135,7 +136,7 @@ def test_a_hidden_flag_wins_over_the_short_log(cluster, script, run):
     ],
 )
 def test_a_hidden_obstacle_is_named(flags, variables, nodes, message, cluster, script, url, run, monkeypatch):
-    monkeypatch.setattr("gauntlet.harness.targets.hidden_settings.FORWARDING_SECONDS", 0.0)
+    monkeypatch.setattr("gauntlet.harness.targets.local.start_errors.FORWARDING_SECONDS", 0.0)
     with pytest.raises(TargetError, match=message):
         run(started(cluster(script(flags.format(url), variables), nodes=nodes)))
 

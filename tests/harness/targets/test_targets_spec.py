@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets import (
     NETWORK,
     PEER_NETWORK,
@@ -15,9 +15,9 @@ from gauntlet.harness.targets import (
     TargetOptions,
     TargetSpecError,
     create_target,
-    programs,
 )
 from gauntlet.harness.targets.base import COMMANDS, PACKETS
+from gauntlet.harness.targets.local import programs
 from gauntlet.harness.tools.find import Program
 
 

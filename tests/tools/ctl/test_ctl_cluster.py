@@ -26,7 +26,7 @@ from gauntlet.api.snapshot_file import save_responses
 from gauntlet.ctl import invocation
 from gauntlet.ctl.commands import check, mirror
 from gauntlet.harness import cli
-from gauntlet.harness.targets.certificates import make_certificates
+from gauntlet.harness.targets.local.certificates import make_certificates
 from support.ctl_runs import Run, member, printed
 from support.dns_server import resolver_of
 from support.silent_peer import silent_peer

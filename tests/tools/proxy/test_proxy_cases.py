@@ -18,7 +18,7 @@ from gauntlet.api.messages import authpb, services, v3electionpb
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.targets.certificates import make_certificates
+from gauntlet.harness.targets.local.certificates import make_certificates
 from gauntlet.harness.transport.tls import Tls
 from support.proxy_stage import Running, Stage, case
 

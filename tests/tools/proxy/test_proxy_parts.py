@@ -34,7 +34,7 @@ from gauntlet.api.wire.http2_client import Http2Channel
 from gauntlet.api.wire.server import Limits, Server
 from gauntlet.api.wire.types import Method
 from gauntlet.harness.client import EtcdClient
-from gauntlet.harness.targets import certificates
+from gauntlet.harness.targets.local import certificates
 from gauntlet.proxy import cache, calls, endpoints, namespace, server, tls
 from gauntlet.proxy.cluster import MEMBER_LIST, RANGE, WATCH
 from gauntlet.proxy.flags import COMMANDS

@@ -11,8 +11,8 @@ import pytest
 import requests
 import support
 from gauntlet.harness import cli
-from gauntlet.harness.cli.terminal.serving import serving
-from gauntlet.harness.targets.certificates import make_certificates
+from gauntlet.harness.cli.terminal.serve_ui import serving
+from gauntlet.harness.targets.local.certificates import make_certificates
 from gauntlet.ui import kv, leases, tree
 from gauntlet.ui.client import Client
 from gauntlet.ui.keys import KeyRange, escape, unescape, union

@@ -15,9 +15,9 @@ from gauntlet.checkers.explain.last_fault import LOOK_BACK
 from gauntlet.checkers.registry import applied, find
 from gauntlet.checkers.run import Run
 from gauntlet.checkers.verdict import CheckResult, Explanation
+from gauntlet.harness.analysis.application_verdict import APPLICATION
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.analysis.member_logs import last_error
-from gauntlet.harness.analysis.parts import APPLICATION
 from gauntlet.harness.analysis.timed_logs import STARTS, Logs, read_logs
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN

@@ -16,9 +16,9 @@ from gauntlet.checkers.service.silence import (
     stalled_watches,
 )
 from gauntlet.checkers.verdict import CheckResult, UnknownCause
-from gauntlet.harness.analysis.cluster import Cluster
+from gauntlet.harness.analysis.check_inputs import Cluster
 from gauntlet.harness.errors import printable
-from gauntlet.harness.faults.leaderless import ELECTION_TIMEOUTS, ENDED, OPEN
+from gauntlet.harness.faults.kinds.leaderless import ELECTION_TIMEOUTS, ENDED, OPEN
 from gauntlet.harness.records.examination import Examination, VoterState
 from gauntlet.harness.records.schema import EARLIER_SPEED, FaultRecord, QuorumTrial, Trial
 from msgspec import to_builtins

@@ -9,15 +9,15 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult, UnknownCause
-from gauntlet.harness.analysis.cluster import Cluster
+from gauntlet.harness.analysis.check_inputs import Cluster
 from gauntlet.harness.analysis.liveness import check_liveness
 from gauntlet.harness.analysis.member_logs import check_logs
-from gauntlet.harness.faults.episode import TRAP
-from gauntlet.harness.faults.triggered import NEVER_AROSE
-from gauntlet.harness.records import earlier
+from gauntlet.harness.faults.kinds.traffic_triggered import NEVER_AROSE
+from gauntlet.harness.faults.planning.episode import TRAP
+from gauntlet.harness.records import earlier_releases
 from gauntlet.harness.records.examination import Comparison, Examination
 from gauntlet.harness.records.schema import Examined, FaultRecord, Hashes
-from gauntlet.harness.settings.terms import in_mib
+from gauntlet.harness.settings.external_limits import in_mib
 from msgspec import to_builtins
 from porcupine.search import Verdict
 
@@ -47,7 +47,7 @@ def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
         "without_effect": in_vain,
         "left_out": cluster.left_out,
     }
-    details |= earlier.fault_fields(details)
+    details |= earlier_releases.fault_fields(details)
     if unplanned := Counter(each.name for each in cluster.faults if each.unplanned and not each.carried):
         details["unplanned"] = dict(unplanned)
     if broke_off := cluster.members.faults_broke_off:

@@ -1,5 +1,5 @@
 """What members' logs say about themselves: panics, fatal lines, data races and tracebacks are findings, and
-two leaders in one term, and a wrong or forgotten vote (votes.py).
+two leaders in one term, and a wrong or forgotten vote (raft_votes.py).
 
 A member that somebody kills says nothing of the kind, and neither does one that is stopped. One that was
 told to end at a failpoint says that. One that joins may ask a member that is behind and knows nothing of it
@@ -20,7 +20,7 @@ from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult
-from gauntlet.harness.analysis.votes import Votes
+from gauntlet.harness.analysis.raft_votes import Votes
 from gauntlet.harness.targets.base import (
     DAMAGED,
     MENDED,
@@ -32,7 +32,7 @@ from gauntlet.harness.targets.base import (
     START_OVER,
 )
 from gauntlet.harness.targets.failpoints import PANIC
-from gauntlet.harness.targets.joining import with_rejections
+from gauntlet.harness.targets.local.rejected_join import with_rejections
 from gauntlet.harness.text.crash_log import GO_CRASHES, LOGGED_CRASHES, STARTED
 
 NAME: Final = "logs"

@@ -24,11 +24,13 @@ from gauntlet.checkers.run import UNLIMITED, Load, ScenarioClients
 from gauntlet.checkers.timeline.misreported import correct_responses
 from gauntlet.checkers.traits import apply_traits
 from gauntlet.checkers.verdict import CheckResult, first_explanation
-from gauntlet.harness.analysis import long_run
-from gauntlet.harness.analysis.account import account, discount_unjudged, needed_checks
-from gauntlet.harness.analysis.budget import limit
-from gauntlet.harness.analysis.cluster import Cluster
+from gauntlet.harness.analysis import long_run_verdict
+from gauntlet.harness.analysis.application_verdict import APPLICATION, exit_hints, parts
+from gauntlet.harness.analysis.caveats import reservations
+from gauntlet.harness.analysis.check_budget import limit
+from gauntlet.harness.analysis.check_inputs import Cluster
 from gauntlet.harness.analysis.diagnosis import add_diagnosis
+from gauntlet.harness.analysis.disruption_counts import went_through
 from gauntlet.harness.analysis.hidden_settings import advice_on_settings, weakened_rules
 from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
 from gauntlet.harness.analysis.member_logs import (
@@ -37,22 +39,21 @@ from gauntlet.harness.analysis.member_logs import (
     skipped_a_lost_snapshot,
     took_damage_for_an_end,
 )
-from gauntlet.harness.analysis.parts import APPLICATION, exit_hints, parts
 from gauntlet.harness.analysis.properties import derive
-from gauntlet.harness.analysis.resolution import resolution_of
+from gauntlet.harness.analysis.race_resolution import resolution_of
+from gauntlet.harness.analysis.requested_faults import account, discount_unjudged, needed_checks
 from gauntlet.harness.analysis.timed_logs import read_logs
 from gauntlet.harness.analysis.undecided import add_untested, why_undecided
-from gauntlet.harness.analysis.unexamined import reservations
 from gauntlet.harness.analysis.verdict import add_error, as_required, decide
-from gauntlet.harness.analysis.went_through import went_through
-from gauntlet.harness.known_bugs.lives import Lives
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.matching import affecting, avoided, recognise
 from gauntlet.harness.known_bugs.old_releases import while_it_ran
+from gauntlet.harness.known_bugs.process_lifetimes import Lives
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan
-from gauntlet.harness.records import earlier
-from gauntlet.harness.records.formats import RUN_FORMAT, Format
+from gauntlet.harness.records import earlier_releases
+from gauntlet.harness.records.format_versions import RUN_FORMAT, Format
+from gauntlet.harness.records.program_versions import gauntlet_version
 from gauntlet.harness.records.rundir import (
     EPOCH_OF,
     FAILED,
@@ -75,7 +76,6 @@ from gauntlet.harness.records.schema import (
     sharp_phases_of,
     stalls_of,
 )
-from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.settings.instrumentation import named_in_vain
 from gauntlet.harness.tools.signal_errors import interrupted_by_signal_errors
 from gauntlet.workloads.kubernetes import Kubernetes
@@ -141,7 +141,7 @@ def recorded_checks(directory: RunDirectory) -> tuple[str, ...]:
     names = [
         name
         for kind in plan.client_workloads()
-        for name in (earlier.KUBERNETES_CHECKS if _has_kubernetes_checks(kind) else kind.checks)
+        for name in (earlier_releases.KUBERNETES_CHECKS if _has_kubernetes_checks(kind) else kind.checks)
     ]
     if results := results_of(directory):
         names = [name for name in names if any(check.name == name for check in results.checks)]
@@ -156,7 +156,7 @@ def _has_kubernetes_checks(kind: type) -> bool:
 def _with_the_plans_checks(names: Sequence[str], plan: Plan, directory: RunDirectory) -> tuple[str, ...]:
     if directory.is_format_1():
         watched = directory.watches_file.exists() and directory.watches_file.stat().st_size
-        return (*earlier.CHECKS, "watch") if watched else earlier.CHECKS
+        return (*earlier_releases.CHECKS, "watch") if watched else earlier_releases.CHECKS
     also_checked = directory.read_plan().get("also_checked", ())
     of_other_clients = OF_APPLICATIONS if plan.relayed or plan.scripted else ()
     return (*names, *of_other_clients, *plan.checks, *also_checked)
@@ -202,8 +202,8 @@ def judge(
         for number, epoch in enumerate(epochs, 1):
             tell(f"checking epoch {number} of {len(epochs)}")
             check = partial(_judge_epoch, epoch, strict, keep_epochs)
-            checked_epochs.append(long_run.checked(directory, number, check))
-        whole = long_run.summed_up(directory, plan, checked_epochs)
+            checked_epochs.append(long_run_verdict.checked(directory, number, check))
+        whole = long_run_verdict.summed_up(directory, plan, checked_epochs)
         add_untested(whole, plan, facts_of(directory), members_of(directory))
         errors = (members_of(part).error for part in (*epochs, directory))
         add_error(whole, next(filter(None, errors), ""))

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from gauntlet.checkers.by_property import OF_THE_RUN, restricted
 from gauntlet.checkers.service.stats import LACKS_ONLY_CALLS
 from gauntlet.checkers.verdict import EXIT_CODES, CheckResult, overall
-from gauntlet.harness.analysis.parts import COMMAND_FAILED
+from gauntlet.harness.analysis.application_verdict import COMMAND_FAILED
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.records.properties import PropertyResult, State
 from gauntlet.harness.records.rundir import RunDirectory

@@ -16,7 +16,7 @@ from gauntlet.harness.application import supervisor
 from gauntlet.harness.application.output import Output
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.schema import Ending, Exit
-from gauntlet.harness.targets.proc import missing_for_inspecting
+from gauntlet.harness.tools.process_info import missing_for_inspecting
 from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.tasks import shielded
 

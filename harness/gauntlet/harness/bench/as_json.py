@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from gauntlet.harness.bench.answer import conclusions
 from gauntlet.harness.bench.conclusion import MARGIN, SAME, costs, ratios
 from gauntlet.harness.bench.intervals import ERROR_RATE
-from gauntlet.harness.bench.rates import given_rates
 from gauntlet.harness.bench.results import FIGURES, Results
-from gauntlet.harness.bench.text import warnings
-from gauntlet.harness.records.formats import OUTPUT_FORMAT
+from gauntlet.harness.bench.summary import conclusions
+from gauntlet.harness.bench.sustained_rates import given_rates
+from gauntlet.harness.bench.tables import warnings
+from gauntlet.harness.records.format_versions import OUTPUT_FORMAT
 
 
 def _comparisons(results: Results) -> list[dict[str, Any]]:

@@ -17,7 +17,7 @@ from itertools import pairwise, product
 from statistics import median
 from typing import Any, Final, NamedTuple
 
-from gauntlet.harness.bench.beside import NAMED_LOADS
+from gauntlet.harness.bench.beside_option import NAMED_LOADS
 from gauntlet.harness.bench.cells import Cell, parts_of
 from gauntlet.harness.bench.intervals import (
     LEAST_ROUNDS,
@@ -29,8 +29,8 @@ from gauntlet.harness.bench.intervals import (
     without_stalls,
 )
 from gauntlet.harness.bench.loads import writes
-from gauntlet.harness.bench.loops import NO_RESPONSE
 from gauntlet.harness.bench.plan import LONG, SHORT, BenchPlan, option
+from gauntlet.harness.bench.request_loops import NO_RESPONSE
 from gauntlet.harness.bench.results import FIGURES, PERCENTILES, Results
 from gauntlet.harness.text.target_names import for_people
 
@@ -120,7 +120,7 @@ def _is_of_an_earlier_release(results: Results) -> bool:
 
 
 def suspended(results: Results) -> bool:
-    """Returns whether targets were suspended between short turns (suspension.py)."""
+    """Returns whether targets were suspended between short turns (legacy_turns.py)."""
     return turns_of(results) == SHORT and bool(results.about.get("suspends", True))
 
 

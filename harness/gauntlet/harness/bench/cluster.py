@@ -10,30 +10,30 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.bench.activities import Scene
-from gauntlet.harness.bench.beside import activities_of, companions_of
+from gauntlet.harness.bench.background_activities import Scene
+from gauntlet.harness.bench.beside_option import activities_of, companions_of
 from gauntlet.harness.bench.cells import Part, parts_of
 from gauntlet.harness.bench.channel import Dialer, User
 from gauntlet.harness.bench.fault_activity import FaultActivity
 from gauntlet.harness.bench.generators import BenchError
-from gauntlet.harness.bench.keys import fill_mib, key_sets, keys_below
-from gauntlet.harness.bench.meter import Cost, cost
 from gauntlet.harness.bench.plan import BenchPlan
-from gauntlet.harness.bench.requests import find_leader, write_keys
-from gauntlet.harness.bench.timed import TIMED
+from gauntlet.harness.bench.preloaded_keys import fill_mib, key_sets, keys_below
+from gauntlet.harness.bench.resource_meter import Cost, cost
+from gauntlet.harness.bench.setup_requests import find_leader, write_keys
+from gauntlet.harness.bench.timed_operations import TIMED
 from gauntlet.harness.confinement.claim import Claim, claim_cluster
-from gauntlet.harness.engine.connecting.clients import turn_auth_on_unrecorded
-from gauntlet.harness.engine.needs import GROWN
+from gauntlet.harness.engine.clients.pool import turn_auth_on_unrecorded
+from gauntlet.harness.engine.planning.cluster_needs import GROWN
 from gauntlet.harness.errors import counted
 from gauntlet.harness.faults.fault import ROOT
-from gauntlet.harness.provision.cluster import lacks, provide
-from gauntlet.harness.provision.needs import ALL_LINKS, Needs
 from gauntlet.harness.records.examination import Examination, Severity, in_a_line
-from gauntlet.harness.settings.spec import TargetSpec
-from gauntlet.harness.settings.terms import PREFIX, new_run_prefix
+from gauntlet.harness.settings.external_limits import PREFIX, new_run_prefix
+from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets import NETWORK, Member, Target, TargetSpecError
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.links import Toxic, with_spares
+from gauntlet.harness.targets.needs import ALL_LINKS, Needs
+from gauntlet.harness.targets.provision import lacks, provide
 from gauntlet.harness.text.target_names import for_people
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 from gauntlet.harness.transport.credentials import Credentials

@@ -1,10 +1,9 @@
 """The rounds: each load on every target in turn, and each time on a new cluster with the same keys.
 
-Where they can, the targets run at the same time and take short turns (turns.py). Otherwise, or where that
-turns out to distort the comparison, each is alone on the machine for one long turn. The order is reversed
-from round to round. After the planned rounds, the cells that are undecided get more, while the time budget
-lasts.
-Members and clients talk directly; Toxiproxy stands between them only for a delay or a fault.
+Where they can, the targets run at the same time and take short turns (alternating_turns.py). Otherwise, or
+where that turns out to distort the comparison, each is alone on the machine for one long turn. The order is
+reversed from round to round. After the planned rounds, the cells that are undecided get more, while the time
+budget lasts. Members and clients talk directly; Toxiproxy stands between them only for a delay or a fault.
 """
 
 from __future__ import annotations
@@ -18,8 +17,9 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
+from gauntlet.harness.bench.alternating_turns import distortion
 from gauntlet.harness.bench.baseline import had_long_turns, suspended
-from gauntlet.harness.bench.beside import activities_of
+from gauntlet.harness.bench.beside_option import activities_of
 from gauntlet.harness.bench.cells import (
     Cell,
     Part,
@@ -31,21 +31,20 @@ from gauntlet.harness.bench.cells import (
 from gauntlet.harness.bench.cluster import Say, provide_for
 from gauntlet.harness.bench.conclusion import undecided
 from gauntlet.harness.bench.generators import WARM_UP, BenchError, Generators
-from gauntlet.harness.bench.keys import fill_mib
-from gauntlet.harness.bench.meter import busy_share, fdatasync_ms
+from gauntlet.harness.bench.legacy_turns import alternating, turn_seconds
+from gauntlet.harness.bench.measurement import Visit
 from gauntlet.harness.bench.plan import LONG, SHORT, BenchPlan, split_target
-from gauntlet.harness.bench.requests import concurrently
+from gauntlet.harness.bench.preloaded_keys import fill_mib
+from gauntlet.harness.bench.resource_meter import busy_share, fdatasync_ms
 from gauntlet.harness.bench.results import Results, Sample
-from gauntlet.harness.bench.suspension import alternating, turn_seconds
-from gauntlet.harness.bench.turns import distortion
-from gauntlet.harness.bench.visit import Visit
-from gauntlet.harness.confinement.room import affordable
-from gauntlet.harness.records.versions import commit, versions
-from gauntlet.harness.settings.terms import MIB, in_mib
-from gauntlet.harness.targets.proxies import LEASING
+from gauntlet.harness.bench.setup_requests import concurrently
+from gauntlet.harness.confinement.write_budget import affordable
+from gauntlet.harness.records.program_versions import commit, versions
+from gauntlet.harness.settings.external_limits import MIB, in_mib
+from gauntlet.harness.targets.local.etcd_proxies import LEASING
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.text.target_names import for_people
-from gauntlet.harness.tools.machine import machine, require_posix
+from gauntlet.harness.tools.machine_load import machine, require_posix
 from gauntlet.harness.tools.tasks import shielded
 
 # What a plan takes beside its measurements, in seconds.

@@ -6,20 +6,20 @@ import asyncio
 from random import Random
 from typing import ClassVar
 
-from gauntlet.harness.bench.activities import Activity
+from gauntlet.harness.bench.background_activities import Activity
 from gauntlet.harness.bench.generators import BenchError
-from gauntlet.harness.bench.no_records import NoRecords
-from gauntlet.harness.engine.needs import needs_of_fault
+from gauntlet.harness.bench.null_recorders import NoRecords
+from gauntlet.harness.engine.planning.cluster_needs import needs_of_fault
 from gauntlet.harness.engine.recorder import RunClock
 from gauntlet.harness.faults.fault import ROOT, USERS, Fault, FaultContext
-from gauntlet.harness.faults.injector import Injector
-from gauntlet.harness.faults.leader import LeaderObserver
+from gauntlet.harness.faults.injection.injector import Injector
+from gauntlet.harness.faults.observers.leader import LeaderObserver
+from gauntlet.harness.faults.planning.request import allowed_kind, request
 from gauntlet.harness.faults.registry import BUILT_IN, FaultSpecError
-from gauntlet.harness.faults.request import allowed_kind, request
 from gauntlet.harness.targets import Target
 from gauntlet.harness.targets.capabilities import FAILPOINTS
 from gauntlet.harness.targets.deadlines import deadlines_of
-from gauntlet.harness.targets.session import CALL_SECONDS
+from gauntlet.harness.targets.external.session import CALL_SECONDS
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import Client
 

@@ -16,17 +16,17 @@ from pathlib import Path
 from typing import Any, Final, Self
 
 import psutil
-from gauntlet.harness.bench.clock import Clock
+from gauntlet.harness.bench.generator_job import GRACE, Job, Measured, Turn, histogram
 from gauntlet.harness.bench.histogram import Histogram
-from gauntlet.harness.bench.job import GRACE, Job, Measured, Turn, histogram
 from gauntlet.harness.bench.loads import SETUP_SECONDS, writes
-from gauntlet.harness.bench.loops import Window
+from gauntlet.harness.bench.measurement_clock import Clock
+from gauntlet.harness.bench.request_loops import Window
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.python import python_command
 from gauntlet.harness.tools.spawn import spawn, tail
 from gauntlet.harness.tools.tasks import ended, readable, shielded
 
-MODULE: Final = "gauntlet.harness.bench.generator"
+MODULE: Final = "gauntlet.harness.bench.generator_process"
 WARM_UP: Final = 0.2  # of the time that counts, before it
 SOON: Final = 0.02  # seconds from our word to the first request
 OPEN_END: Final = 3600.0  # seconds by which a load may outlast its planned time, beside an activity

@@ -1,7 +1,7 @@
 """What the clients of a benchmark ask. A class for each load; its docstring is what people are shown.
 
-`operation` is called for every operation, and is the generator that loops.py describes. Requests are made
-when they are needed, for a space of a million keys has a million of them. What is asked follows from the
+`operation` is called for every operation, and is the generator that request_loops.py describes. Requests are
+made when they are needed, for a space of a million keys has a million of them. What is asked follows from the
 seed.
 """
 
@@ -22,7 +22,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3lockpb
 from gauntlet.api.wire.client_connection import ClientStream
 from gauntlet.api.wire.http2_client import Http2Channel
-from gauntlet.harness.bench.loops import Answer, Calls, Operation
+from gauntlet.harness.bench.request_loops import Answer, Calls, Operation
 from google.protobuf.message import Message
 
 PUT: Final = "/etcdserverpb.KV/Put"

@@ -7,13 +7,14 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby
 from typing import Final
 
-from gauntlet.harness.bench.answer import answers, conclusions
 from gauntlet.harness.bench.cells import SIZES, Cell
 from gauntlet.harness.bench.conclusion import Ratio, ratios, svg_chart
 from gauntlet.harness.bench.heat_maps import heat_maps
-from gauntlet.harness.bench.rates import given_rates
+from gauntlet.harness.bench.latency_chart import latency_chart
 from gauntlet.harness.bench.results import NEVER_MS, Results
-from gauntlet.harness.bench.text import (
+from gauntlet.harness.bench.summary import answers, conclusions
+from gauntlet.harness.bench.sustained_rates import given_rates
+from gauntlet.harness.bench.tables import (
     COLUMNS,
     MORE,
     Row,
@@ -28,9 +29,8 @@ from gauntlet.harness.bench.text import (
     title,
     warnings,
 )
-from gauntlet.harness.bench.timeline import latency_chart
 from gauntlet.harness.report.chart import Curve, Panel, draw
-from gauntlet.harness.report.shell import document
+from gauntlet.harness.report.page_frame import document
 from gauntlet.harness.text.target_names import for_people
 
 GROWN: Final = 3

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.settings.external_limits import PREFIX, WRITE_BUDGET, Terms
 from gauntlet.harness.settings.options import Options
-from gauntlet.harness.settings.spec import Kind, TargetSpec
-from gauntlet.harness.settings.terms import PREFIX, WRITE_BUDGET, Terms
+from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 from gauntlet.harness.text.redaction import redact
 
 AUTO, NONE, ALL = "auto", "none", "all"

@@ -53,7 +53,7 @@ def targets(_incomplete: str) -> Words:
 
 def models(_incomplete: str) -> Words:
     from gauntlet.checkers.registry import CHECKERS
-    from gauntlet.harness.analysis.saved import CHECKS, SEARCHED
+    from gauntlet.harness.analysis.saved_histories import CHECKS, SEARCHED
     from porcupine.models import MODELS
 
     return [
@@ -69,7 +69,7 @@ def checks(_incomplete: str) -> Words:
 
 
 def formats(_incomplete: str) -> Words:
-    from gauntlet.harness.analysis.saved import FORMATS, GIVEN
+    from gauntlet.harness.analysis.saved_histories import FORMATS, GIVEN
 
     return [(name, FORMATS.get(name, "")) for name in GIVEN]
 
@@ -86,7 +86,7 @@ def toxiproxies(_incomplete: str) -> Words:
 def loads(incomplete: str) -> Words:
     """After a comma the next one."""
     from gauntlet.harness.bench.loads import LOADS
-    from gauntlet.harness.bench.timed import TIMED
+    from gauntlet.harness.bench.timed_operations import TIMED
 
     before, comma, _ = incomplete.rpartition(",")
     return [(f"{before}{comma}{name}", load.about()) for name, load in (LOADS | TIMED).items()]
@@ -94,8 +94,8 @@ def loads(incomplete: str) -> Words:
 
 def activities(incomplete: str) -> Words:
     """Returns the loads, activities and faults that can follow the last comma or plus sign."""
-    from gauntlet.harness.bench.activities import ACTIVITIES
-    from gauntlet.harness.bench.beside import NAMED_LOADS
+    from gauntlet.harness.bench.background_activities import ACTIVITIES
+    from gauntlet.harness.bench.beside_option import NAMED_LOADS
     from gauntlet.harness.bench.loads import LOADS
     from gauntlet.harness.faults.registry import known_faults
 

@@ -9,11 +9,11 @@ from typing import Any
 
 import click
 from click.core import ParameterSource
-from gauntlet.harness.cli import ignored
-from gauntlet.harness.cli.first_day import COMMANDS, FIRST_DAY, TARGET, FirstDay
-from gauntlet.harness.cli.other_words import unknown_command
-from gauntlet.harness.cli.terminal.layout import folded, width_of
-from gauntlet.harness.cli.values import OutputPath
+from gauntlet.harness.cli import ignored_options
+from gauntlet.harness.cli.option_types import OutputPath
+from gauntlet.harness.cli.short_help import COMMANDS, FIRST_DAY, TARGET, FirstDay
+from gauntlet.harness.cli.suggestions import unknown_command
+from gauntlet.harness.cli.text_layout import folded, width_of
 from gauntlet.harness.errors import unknown
 from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.tools.interrupt import EXIT_CODE
@@ -56,7 +56,7 @@ class Command(click.Command):
     """
 
     def __init__(
-        self, *args: Any, why_unused: ignored.WhyUnused = lambda _name, _values: "", **more: Any
+        self, *args: Any, why_unused: ignored_options.WhyUnused = lambda _name, _values: "", **more: Any
     ) -> None:
         super().__init__(*args, **more)
         self.why_unused = why_unused
@@ -66,8 +66,8 @@ class Command(click.Command):
         return super().invoke(ctx)
 
     def check_values(self, ctx: click.Context) -> None:
-        ignored.tell_of_replaced(ctx, ctx.meta[_ARGUMENTS])
-        unused = ignored.tell_of_unused(ctx, self.why_unused)
+        ignored_options.tell_of_replaced(ctx, ctx.meta[_ARGUMENTS])
+        unused = ignored_options.tell_of_unused(ctx, self.why_unused)
         for param in self.params:
             if isinstance(param.type, OutputPath) and param not in unused:
                 name = str(param.name)

@@ -10,12 +10,12 @@ from typing import Any
 
 from gauntlet.harness.cli import completion
 from gauntlet.harness.cli.help import option
+from gauntlet.harness.cli.option_types import Duration
 from gauntlet.harness.cli.settings import F as F
-from gauntlet.harness.cli.values import Duration
 from gauntlet.harness.plan import DEFAULT, MUTANTS, Plan
-from gauntlet.harness.settings.option import CLUSTER, HEADINGS, LOAD, OUTPUT
+from gauntlet.harness.settings.external_limits import Terms
+from gauntlet.harness.settings.option_declaration import CLUSTER, HEADINGS, LOAD, OUTPUT
 from gauntlet.harness.settings.options import OPTIONS
-from gauntlet.harness.settings.terms import Terms
 
 # The limits and permissions of the commands that inject no faults.
 TERMS = tuple(field.name for field in fields(Terms))

@@ -15,12 +15,12 @@ from importlib import import_module
 import click
 from click.core import ParameterSource
 from click.exceptions import NoArgsIsHelpError
-from gauntlet.harness.cli.first_day import COMMANDS
 from gauntlet.harness.cli.help import COMPLETE, PROGRAM, Group, fail
-from gauntlet.harness.cli.other_words import unknown_option
-from gauntlet.harness.engine.blame import in_a_line
+from gauntlet.harness.cli.short_help import COMMANDS
+from gauntlet.harness.cli.suggestions import unknown_option
+from gauntlet.harness.engine.exception_summary import in_a_line
 from gauntlet.harness.settings.config import read_config
-from gauntlet.harness.tools.failure import failure_code
+from gauntlet.harness.tools.failure_exit_code import failure_code
 from gauntlet.harness.tools.interrupt import EXIT_CODE
 
 _NAMES = [name for commands in COMMANDS.values() for name in commands]
@@ -55,7 +55,7 @@ def main(context: click.Context, version: bool) -> None:
     `gauntlet run`: it needs nothing else, and ends with a verdict after about a minute.
     """
     if version:
-        from gauntlet.harness.records.versions import gauntlet_version
+        from gauntlet.harness.records.program_versions import gauntlet_version
 
         click.echo(f"{PROGRAM} {gauntlet_version()}")
         context.exit()

@@ -9,14 +9,14 @@ from typing import Any, Final, TypeVar
 
 import click
 from click.core import ParameterSource
-from gauntlet.harness.cli import ignored
+from gauntlet.harness.cli import ignored_options
 from gauntlet.harness.cli.help import option
-from gauntlet.harness.cli.terminal.layout import folded, say, width_of
+from gauntlet.harness.cli.text_layout import folded, say, width_of
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import Plan, for_applications
 from gauntlet.harness.settings.applicability import why_superfluous, why_unused
 from gauntlet.harness.settings.config import Config, path_from, read_config
-from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import OPTIONS, Options, names_in, option_of
 from gauntlet.harness.settings.project import (
     ENDPOINTS_VARIABLE,
@@ -27,7 +27,7 @@ from gauntlet.harness.settings.project import (
     unread_pytest_targets,
 )
 from gauntlet.harness.settings.resolve import EXCLUDED, Resolved, Setting, Source, resolve
-from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.target_spec import TargetSpec
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -154,7 +154,7 @@ def _drop_excluded(resolved: Resolved, load: Mapping[str, Any]) -> None:
 
 
 def _fits(values: Mapping[str, Any]) -> bool:
-    from gauntlet.harness.engine.prepare import check_options
+    from gauntlet.harness.engine.planning.prepare import check_options
 
     if values.get("application") or values.get("standing"):
         values = {**for_applications(values), **values}
@@ -173,14 +173,16 @@ def _resolved() -> Resolved:
 def warn_of_cluster_settings(has_saved_target: bool = False) -> None:
     """Says before the start, and not only beside the verdict, which settings the cluster does not get."""
     if has_users_endpoints() and not (has_saved_target or "target" in _resolved().settings):
-        ignored.tell(ENDPOINTS_VARIABLE, "without --target, Gauntlet tests its own node, not that cluster")
+        ignored_options.tell(
+            ENDPOINTS_VARIABLE, "without --target, Gauntlet tests its own node, not that cluster"
+        )
     for note in _resolved().notes(Scope.LIMIT, Scope.PERMISSION, Scope.STARTUP):
         say(note)
 
 
 def notes() -> list[str]:
     """Returns a sentence for each thing that the current command has passed over."""
-    return [*ignored.told(), *_resolved().notes()]
+    return [*ignored_options.told(), *_resolved().notes()]
 
 
 def print_notes() -> None:

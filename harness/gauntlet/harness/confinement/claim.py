@@ -18,17 +18,24 @@ from gauntlet.api.errors import NO_SPACE, PERMISSION_DENIED, USER_EMPTY, RpcErro
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement import cleanup
-from gauntlet.harness.confinement.channel import guarded
+from gauntlet.harness.confinement.existing_keys import look_at_prefix
 from gauntlet.harness.confinement.guard import Guard
-from gauntlet.harness.confinement.marker import LOOK_SECONDS, Marker
-from gauntlet.harness.confinement.neighbours import look_at_prefix
-from gauntlet.harness.confinement.room import Room
+from gauntlet.harness.confinement.guarded_channel import guarded
+from gauntlet.harness.confinement.run_marker import LOOK_SECONDS, Marker
+from gauntlet.harness.confinement.write_budget import Room
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import Account
-from gauntlet.harness.settings.terms import MIB, Terms, chosen_prefix, disposable_warning, in_mib, probe_key
+from gauntlet.harness.settings.external_limits import (
+    MIB,
+    Terms,
+    chosen_prefix,
+    disposable_warning,
+    in_mib,
+    probe_key,
+)
 from gauntlet.harness.targets.base import Target, TargetError
-from gauntlet.harness.targets.examination.survey import NO_SPACE_REMEDY
-from gauntlet.harness.targets.session import Session
+from gauntlet.harness.targets.external.examination.survey import NO_SPACE_REMEDY
+from gauntlet.harness.targets.external.session import Session
 from gauntlet.harness.tools.tasks import ended, shielded
 
 MEASURED_EVERY: Final = 1.0  # seconds

@@ -13,10 +13,10 @@ from gauntlet.api.keys import prefix_end
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.settings.spec import TargetSpec
-from gauntlet.harness.settings.terms import chosen_prefix
-from gauntlet.harness.targets.foreign import not_offered
-from gauntlet.harness.targets.session import Session
+from gauntlet.harness.settings.external_limits import chosen_prefix
+from gauntlet.harness.settings.target_spec import TargetSpec
+from gauntlet.harness.targets.external.session import Session
+from gauntlet.harness.targets.foreign_member import not_offered
 from gauntlet.workloads.client import compare, delete, get
 from gauntlet.workloads.workload import together
 

@@ -27,7 +27,7 @@ from gauntlet.api.messages import services
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.known_bugs.matching import meets
 from gauntlet.harness.known_bugs.table import KNOWN_BUGS
-from gauntlet.harness.settings.terms import DISPOSABLE
+from gauntlet.harness.settings.external_limits import DISPOSABLE
 from gauntlet.workloads.client import PATHS, Avoided
 from google.protobuf.message import DecodeError
 

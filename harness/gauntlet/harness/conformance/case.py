@@ -19,12 +19,12 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from gauntlet.harness.settings.spec import Version
+from gauntlet.harness.settings.target_spec import Version
 
 if TYPE_CHECKING:
-    from gauntlet.harness.conformance.sequences.abilities import Abilities
+    from gauntlet.harness.conformance.case_client import Talk
     from gauntlet.harness.conformance.sequences.steps import Script
-    from gauntlet.harness.conformance.talk import Talk
+    from gauntlet.harness.conformance.sequences.target_abilities import Abilities
 
 Body = Callable[["Talk"], Awaitable[None]]
 Draw = Callable[[int, "Abilities"], "Script"]

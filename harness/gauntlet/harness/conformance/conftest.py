@@ -10,15 +10,15 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from gauntlet.harness.conformance.arena import Arena
 from gauntlet.harness.conformance.case import Case
+from gauntlet.harness.conformance.clusters import Arena
 from gauntlet.harness.conformance.runner import Result, as_profiled, run_case, run_sequence
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.plan import Plan, describe_target
-from gauntlet.harness.settings.profile import Profile, read_profile
+from gauntlet.harness.settings.external_limits import Terms
 from gauntlet.harness.settings.pytest_layers import for_conformance
-from gauntlet.harness.settings.terms import Terms
-from gauntlet.harness.tools.runner import Runner
+from gauntlet.harness.settings.store_profile import Profile, read_profile
+from gauntlet.harness.tools.event_loop import Runner
 from gauntlet.harness.tools.tasks import run_until_interrupted
 
 

@@ -1,4 +1,4 @@
-"""The outcome of a run as text and JSON; page.py has the HTML."""
+"""The outcome of a run as text and JSON; html_report.py has the HTML."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 from gauntlet.harness.conformance.case import AREAS
 from gauntlet.harness.conformance.runner import Outcome, Result, Status
 from gauntlet.harness.errors import counted
-from gauntlet.harness.records.formats import FIELD, OUTPUT_FORMAT
+from gauntlet.harness.records.format_versions import FIELD, OUTPUT_FORMAT
 
 _COLUMNS = tuple(Status)
 NAMED = 2  # further cases with one cause, where they have not failed

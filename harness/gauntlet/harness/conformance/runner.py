@@ -16,24 +16,24 @@ from pathlib import Path
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.confinement.guard import LEAST_LEASES, OverBudget, Refused, lease_ids
-from gauntlet.harness.conformance import probes
-from gauntlet.harness.conformance.arena import NEEDS_REAL_TIME, Arena
+from gauntlet.harness.conformance import trait_probes
 from gauntlet.harness.conformance.case import Case, Needs
+from gauntlet.harness.conformance.case_client import Exchange, Place, Talk
+from gauntlet.harness.conformance.clusters import NEEDS_REAL_TIME, Arena
 from gauntlet.harness.conformance.expect import Mismatch, NotPossible, words
-from gauntlet.harness.conformance.external import needs_disposable, needs_quiet, obstacle
+from gauntlet.harness.conformance.external_needs import needs_disposable, needs_quiet, obstacle
 from gauntlet.harness.conformance.interference import compacted_since, written_since, written_while_idle
 from gauntlet.harness.conformance.sequences.pairs import Pair
 from gauntlet.harness.conformance.sequences.search import Search
-from gauntlet.harness.conformance.sequences.trial import NEEDS_ALL_SERVICES
-from gauntlet.harness.conformance.talk import Exchange, Place, Talk
+from gauntlet.harness.conformance.sequences.single_run import NEEDS_ALL_SERVICES
 from gauntlet.harness.errors import is_of_this_machine
 from gauntlet.harness.hunt.symptoms import Symptom
-from gauntlet.harness.instrumented.coverage import Coverage
 from gauntlet.harness.known_bugs.matching import failing
-from gauntlet.harness.settings.profile import APIS, Profile
-from gauntlet.harness.settings.spec import TargetSpec
-from gauntlet.harness.settings.terms import DISPOSABLE, Terms, new_run_prefix
+from gauntlet.harness.settings.external_limits import DISPOSABLE, Terms, new_run_prefix
+from gauntlet.harness.settings.store_profile import APIS, Profile
+from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
+from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage
 from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.tools.watchdog import scratch
@@ -187,7 +187,7 @@ async def _run_once(case: Case, arena: Arena, nonce: str, compared: bool, last: 
             raise NotPossible("needs the JSON gateway: the command has --enable-grpc-gateway=false")
         if case.name.startswith(OVER_HTTP) and (why := await arena.https_obstacle(case, place)):
             raise NotPossible(why)
-        if case.title == probes.AUTH_STATUS and (harm := arena.harm_of_auth_status()):
+        if case.title == trait_probes.AUTH_STATUS and (harm := arena.harm_of_auth_status()):
             raise NotPossible(harm)
         if not arena.ours:
             async with place.client() as client:
@@ -336,10 +336,10 @@ def as_profiled(result: Result, profile: Profile) -> Result:
             result = replace(
                 result, status=Status.FAIL, detail=f"a necessary {call} is refused: {result.detail}"
             )
-    listed = case.area == probes.AREA and case.title in (*profile.traits, *profile.lacks)
+    listed = case.area == trait_probes.AREA and case.title in (*profile.traits, *profile.lacks)
     if not (reason := case.text if listed else profile.accepted.get(case.name)):
         return result
-    may_pass_by_chance = case.title in probes.BY_CHANCE or case.matches("*concurrent*")
+    may_pass_by_chance = case.title in trait_probes.BY_CHANCE or case.matches("*concurrent*")
     if result.status is Status.PASS and not may_pass_by_chance:
         return replace(result, status=Status.FAIL, detail="it passes: take its entry out of the profile")
     differs = result.status.bad or (listed and result.status is Status.NOT_OFFERED)

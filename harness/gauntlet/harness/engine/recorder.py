@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Final
 
 import msgspec
-from gauntlet.harness.records.lines import LineWriter, encode
+from gauntlet.harness.records.json_lines import LineWriter, encode
 from gauntlet.harness.records.rundir import CARRIED
 from gauntlet.harness.text.redaction import remember_token
 

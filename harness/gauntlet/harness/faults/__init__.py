@@ -20,10 +20,10 @@ from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.catalogue import FAULTS as FAULTS
 from gauntlet.harness.faults.command import Command
 from gauntlet.harness.faults.fault import Fault, FaultContext, Refused
-from gauntlet.harness.faults.leader import LeaderObserver
-from gauntlet.harness.faults.plan import FaultPlan, Phase, PlannedFault, make_plan
+from gauntlet.harness.faults.injection.schedule import Schedule
+from gauntlet.harness.faults.observers.leader import LeaderObserver
+from gauntlet.harness.faults.planning.plan import FaultPlan, Phase, PlannedFault, make_plan
 from gauntlet.harness.faults.registry import FaultSpecError, known_faults, parse_faults
-from gauntlet.harness.faults.schedule import Schedule
 
 __all__ = [
     "Command",

@@ -6,7 +6,7 @@
         do = "ssh {host} systemctl stop etcd"
         undo = "ssh {host} systemctl start etcd"
 
-A written plan can say the same without Python (plan_file.py).
+A written plan can say the same without Python (faults/planning/plan_file.py).
 """
 
 from __future__ import annotations
@@ -22,13 +22,19 @@ from typing import Any, ClassVar, Final
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Causes, Fault, FaultContext, Params, Refused, came_into_force
-from gauntlet.harness.faults.placeholders import NAME, fill_command, name_positions, passes_name_on, values_of
 from gauntlet.harness.faults.shell.connection import plain_word
+from gauntlet.harness.faults.shell.placeholders import (
+    NAME,
+    fill_command,
+    name_positions,
+    passes_name_on,
+    values_of,
+)
 from gauntlet.harness.targets.base import COMMANDS, TargetError
 from gauntlet.harness.text.redaction import redact, redact_bytes, remember_arguments
-from gauntlet.harness.tools.folders import temporary_folder
+from gauntlet.harness.tools.home_and_temp import temporary_folder
 from gauntlet.harness.tools.spawn import spawn, tail
-from gauntlet.harness.tools.undo import Note, Undo, needing_repair, new_path, notes_folder
+from gauntlet.harness.tools.undo_commands import Note, Undo, needing_repair, new_path, notes_folder
 
 SECONDS: Final = 60.0  # for one command
 NOT_RUN: Final = (126, 127)  # how sh ends when it cannot run what it was told to
@@ -58,7 +64,9 @@ class Command(Fault):
     member that served before does not, has restarted, or was deposed."""
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
-        from gauntlet.harness.faults.symptoms import Symptoms  # loads protobuf, which help must not wait for
+        from gauntlet.harness.faults.command_effects import (
+            Symptoms,  # loads protobuf, which help must not wait for
+        )
 
         super().__init__(id, params, context)
         self._undos: dict[str, Undo] = {}  # by member, until they have succeeded
@@ -85,7 +93,7 @@ class Command(Fault):
         return {**super().draw(random, members), "do": cls.do, "undo": cls.undo, "proves": cls.proves}
 
     async def start(self) -> None:
-        from gauntlet.harness.faults.quorum import protect_quorum  # late, as in `__init__`
+        from gauntlet.harness.faults.quorum_guard import protect_quorum  # late, as in `__init__`
 
         await super().start()
         if not self.params["do"]:
@@ -146,7 +154,7 @@ class Command(Fault):
 
     async def __look_up_names(self) -> None:
         """Asks the cluster for the values of {name}. Raises Refused if one is unknown or unsafe."""
-        from gauntlet.harness.faults.quorum import call_roll  # late, as in `__init__`
+        from gauntlet.harness.faults.quorum_guard import call_roll  # late, as in `__init__`
 
         lines = {which: str(self.params.get(which, "")) for which in _COMMANDS}
         for which, line in lines.items():

@@ -67,7 +67,7 @@ class Declaration:
     """Whether it can hit a member that another fault holds. Two faults of one disk cannot, because they
     would repair each other's damage."""
     sharp: bool = False
-    """Whether it is the slight delay of a sharp phase (sharp.py)."""
+    """Whether it is the slight delay of a sharp phase (faults/planning/sharp_phases.py)."""
     when_idle: Mapping[str, Any] = field(default_factory=dict)
     """Parameters to use in place of the drawn ones while nobody writes."""
     in_a_block: Mapping[str, Any] = field(default_factory=dict)

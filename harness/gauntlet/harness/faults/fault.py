@@ -30,8 +30,8 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, TypeVar
 from gauntlet.api.errors import RpcError
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.faults.declaration import Assumption, declaration_of, is_built_in
-from gauntlet.harness.faults.roles import FOLLOWER, ROLES, assign_roles, wait_for_leader
-from gauntlet.harness.faults.roles import LEADER as LEADER
+from gauntlet.harness.faults.member_roles import FOLLOWER, ROLES, assign_roles, wait_for_leader
+from gauntlet.harness.faults.member_roles import LEADER as LEADER
 from gauntlet.harness.targets.base import (
     Target,
     examination_of,
@@ -41,10 +41,10 @@ from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.links import PEER, Links
 
 if TYPE_CHECKING:
-    from gauntlet.harness.application.gate import Gate
-    from gauntlet.harness.application.moments import Moments
+    from gauntlet.harness.application.connection_faults import Gate
     from gauntlet.harness.application.process import Copy
-    from gauntlet.harness.faults.member_observer import MemberObserver
+    from gauntlet.harness.application.trigger_context import Moments
+    from gauntlet.harness.faults.observers.members import MemberObserver
     from gauntlet.workloads.client import Client
 
 LEADER_SECONDS: Final = 3.0  # until somebody leads, where no leader has ever been seen

@@ -19,7 +19,7 @@ from typing import Final, Self
 
 from gauntlet.harness.targets.base import Target
 from gauntlet.harness.targets.links import BACKEND, Link, Links, blockers_of, served_at
-from gauntlet.harness.targets.switchboard_client import LinkCount
+from gauntlet.harness.targets.network.switchboard_client import LinkCount
 
 RECENT_SECONDS: Final = 5.0  # etcd gives up a stream that is silent for so long
 PATIENCE_SECONDS: Final = 2.5  # etcd's followers send each other a heartbeat every 1.7 s

@@ -9,22 +9,22 @@ from importlib.metadata import entry_points
 
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.faults import (
+from gauntlet.harness.faults.fault import APPLICATION, Fault
+from gauntlet.harness.faults.kinds import (
     admin,
     application,
-    disaster,
+    disaster_recovery,
     failpoints,
     legacy,
-    loss,
     machine,
     network,
+    packet_loss,
     process,
-    recovery,
+    snapshot_recovery,
 )
-from gauntlet.harness.faults.fault import APPLICATION, Fault
-from gauntlet.harness.faults.leaderless import Leaderless
-from gauntlet.harness.faults.outages import OUTAGES
-from gauntlet.harness.faults.triggered import TRIGGERED, Triggered
+from gauntlet.harness.faults.kinds.leaderless import Leaderless
+from gauntlet.harness.faults.kinds.traffic_triggered import TRIGGERED, Triggered
+from gauntlet.harness.faults.kinds.triggered_outages import OUTAGES
 from gauntlet.harness.tools.cache import ToolError
 
 GROUP = "gauntlet.faults"  # of entry points
@@ -32,17 +32,17 @@ TRAFFIC = "traffic"
 BUILT_IN: tuple[type[Fault], ...] = (
     *(network.Cut, network.Mute, network.Isolate, network.Split, network.Ring, network.Bridge),
     *(network.Latency, network.Bandwidth, network.Slice, network.Reset, network.Flap, network.Late),
-    *(loss.PacketLoss, network.Firewall, network.StaleCandidate, network.StaleLeader, Leaderless),
+    *(packet_loss.PacketLoss, network.Firewall, network.StaleCandidate, network.StaleLeader, Leaderless),
     *(network.ClientCut, network.ClientMute, network.ClientLatency, network.ClientBandwidth),
-    *(network.ClientSlice, network.ClientReset, network.ClientFlap, loss.ClientPacketLoss),
+    *(network.ClientSlice, network.ClientReset, network.ClientFlap, packet_loss.ClientPacketLoss),
     *(process.Kill, process.Pause, process.Restart, process.Upgrade, process.Downgrade),
     *(failpoints.CrashAt, failpoints.CrashInRecovery, failpoints.SleepAt),
-    recovery.SnapshotRecovery,
+    snapshot_recovery.SnapshotRecovery,
     *(machine.Power, machine.FailingDisk, machine.SlowDisk, machine.StalledDisk),
     *(machine.StalledDatabase, machine.BitFlip, machine.TornFile, machine.LostDisk, machine.Clock),
     *(machine.UnreadLog, machine.Crowd),
     *(admin.Compact, admin.Defragment, admin.MoveLeader, admin.NoSpace, admin.Grow, admin.SwitchAuth),
-    *(disaster.Restore, disaster.ForceNewCluster),
+    *(disaster_recovery.Restore, disaster_recovery.ForceNewCluster),
     *(application.AppPause, application.AppKill, application.AppCut),
     *TRIGGERED,
     *OUTAGES,

@@ -20,11 +20,11 @@ from typing import Any, Self
 import msgspec
 from gauntlet.checkers.verdict import Explanation
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.engine.blame import TRACEBACK, in_a_line
-from gauntlet.harness.engine.observer import Observer, Stop
+from gauntlet.harness.engine.exception_summary import TRACEBACK, in_a_line
+from gauntlet.harness.engine.progress import Observer, Stop
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import Command
-from gauntlet.harness.faults.plan import SECOND_TURN
+from gauntlet.harness.faults.planning.plan import SECOND_TURN
 from gauntlet.harness.hunt.properties import guarantees_of, linearizability_bugs, states_of
 from gauntlet.harness.hunt.symptoms import (
     COMMAND,
@@ -37,15 +37,15 @@ from gauntlet.harness.hunt.symptoms import (
     evidence,
     findings_by_symptom,
 )
-from gauntlet.harness.instrumented.coverage import PROFILE
-from gauntlet.harness.known_bugs.fitting import kind_of
+from gauntlet.harness.known_bugs.likely_cause import kind_of
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.run_listing import RunSummary, summary
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
-from gauntlet.harness.records.runs import RunSummary, summary
 from gauntlet.harness.records.schema import Ending, Played, faults_of, members_of, results_of, sharp_phases_of
 from gauntlet.harness.run import RunResult, record
 from gauntlet.harness.targets.base import TargetError, TargetSpecError
-from gauntlet.harness.tools.launcher import end_with
+from gauntlet.harness.targets.instrumented_etcd.coverage import PROFILE
+from gauntlet.harness.tools.spawn_launcher import end_with
 from porcupine.search import Verdict
 
 

@@ -14,13 +14,13 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import FINDING, read_finding
 from gauntlet.harness.hunt.draw import found_programs
-from gauntlet.harness.hunt.repeat import Has, Repeatable, Tried, measured
 from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.symptoms import Symptom
+from gauntlet.harness.hunt.try_other_etcd import Has, Repeatable, Tried, measured
 from gauntlet.harness.hunt.workers import Workers
-from gauntlet.harness.records.formats import HUNT_FORMAT
+from gauntlet.harness.records.format_versions import HUNT_FORMAT
 from gauntlet.harness.records.rundir import RunDirectory, write_lines
-from gauntlet.harness.settings.spec import NEWEST, Version, release_order
+from gauntlet.harness.settings.target_spec import NEWEST, Version, release_order
 from porcupine.files import read_document
 
 MEASURED: Final = "bisect.json"  # in the finding's folder, for `git bisect run`: its checkout moves

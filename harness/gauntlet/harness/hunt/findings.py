@@ -21,16 +21,16 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
+from gauntlet.harness.analysis.many_runs_verdict import Series, add_caveats
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
-from gauntlet.harness.analysis.series import Series, add_caveats
-from gauntlet.harness.engine.blame import TRACEBACK
+from gauntlet.harness.analysis.unread_verdicts import Watched, note_access, note_seen
+from gauntlet.harness.engine.exception_summary import TRACEBACK
 from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.hunt.attempt import Outcome, tested_in
 from gauntlet.harness.hunt.properties import PropertyCounts
 from gauntlet.harness.hunt.symptoms import DAMAGE, GRAVE, Symptom
 from gauntlet.harness.known_bugs.table import BY_REFERENCE, KNOWN_BUGS, SPOILING, KnownBug
-from gauntlet.harness.runner.unseen import Watched, note_access, note_seen
-from gauntlet.harness.targets.programs import releases_used
+from gauntlet.harness.targets.local.programs import releases_used
 from porcupine.search import Verdict
 
 FREQUENT = 3  # runs of a finding, after which it is known what comes with it

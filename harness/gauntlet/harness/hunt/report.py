@@ -18,19 +18,19 @@ from gauntlet.harness.analysis.pipeline import find_check, judge, read_run
 from gauntlet.harness.analysis.timed_logs import read_logs
 from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.hunt.attempt import Outcome
-from gauntlet.harness.hunt.circumstances import circumstances
 from gauntlet.harness.hunt.findings import Finding
-from gauntlet.harness.hunt.script import SCRIPT
+from gauntlet.harness.hunt.report_faults import circumstances
+from gauntlet.harness.hunt.reproducer_writer import SCRIPT
 from gauntlet.harness.hunt.symptoms import DAMAGE, FINDINGS, KNOWN, START, Symptom, evidence
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.program_versions import gauntlet_version
 from gauntlet.harness.records.rundir import RunDirectory, read_lines, write_lines
 from gauntlet.harness.records.schema import members_of
-from gauntlet.harness.records.versions import gauntlet_version
 from gauntlet.harness.report import write_report as write_page
-from gauntlet.harness.report.markdown import as_block, as_code, as_text
+from gauntlet.harness.report.markdown_text import as_block, as_code, as_text
 from gauntlet.harness.run import RunResult
-from gauntlet.harness.targets.programs import releases_used
+from gauntlet.harness.targets.local.programs import releases_used
 from gauntlet.harness.text.target_names import OWN_NODE, for_people
 from msgspec import to_builtins
 from porcupine.history import Operation

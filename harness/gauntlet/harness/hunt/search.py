@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Final
 
 from gauntlet.harness.hunt.attempt import Outcome
-from gauntlet.harness.hunt.budget import Budget, Spent
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.draw import commanded
 from gauntlet.harness.hunt.findings import Finding, Findings
@@ -21,6 +20,7 @@ from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.shrink import Repeats, showing, shrink
 from gauntlet.harness.hunt.symptoms import DAMAGE
 from gauntlet.harness.hunt.workers import Workers
+from gauntlet.harness.hunt.write_budget import Budget, Spent
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.tools.tasks import until_one_fails
 

@@ -16,12 +16,12 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import Final
 
-from gauntlet.harness.faults.episode import Episode
+from gauntlet.harness.faults.planning.episode import Episode
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.symptoms import Symptom
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.settings.instrumentation import NONE
-from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.target_spec import TargetSpec
 
 MOST_TRIES: Final = 60  # runs to make one finding small
 MOST_INTERLEAVINGS: Final = 400  # the same for simulated etcd

@@ -10,9 +10,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from gauntlet.harness.analysis.pipeline import judge
-from gauntlet.harness.engine.needs import ignored_declarations
-from gauntlet.harness.engine.observer import Observer
-from gauntlet.harness.engine.prepare import prepare
+from gauntlet.harness.engine.planning.cluster_needs import ignored_declarations
+from gauntlet.harness.engine.planning.prepare import prepare
+from gauntlet.harness.engine.progress import Observer
 from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.hunt.attempt import Outcome, attempt, outcome_of
 from gauntlet.harness.hunt.draw import found_programs, with_seed
@@ -23,8 +23,8 @@ from gauntlet.harness.plan import SIMULATED, Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.report import write_report
 from gauntlet.harness.run import default_directory
-from gauntlet.harness.settings.profile import read_profile
-from gauntlet.harness.tools.machine import require_posix
+from gauntlet.harness.settings.store_profile import read_profile
+from gauntlet.harness.tools.machine_load import require_posix
 from gauntlet.harness.tools.signal_errors import cancelled_by_signal_errors, interrupted_by_signal_errors
 from gauntlet.workloads.registry import UnknownWorkload
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from gauntlet.checkers.guarantees import listed
 from gauntlet.checkers.properties import Property
-from gauntlet.harness.analysis.series import brief_caveats
+from gauntlet.harness.analysis.many_runs_verdict import brief_caveats
 from gauntlet.harness.errors import counted
 from gauntlet.harness.hunt.findings import Finding, Findings
 from gauntlet.harness.hunt.properties import IN_PART

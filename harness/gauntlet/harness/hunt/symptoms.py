@@ -21,7 +21,7 @@ from gauntlet.checkers.properties import BY_VALUES, Property
 from gauntlet.checkers.traits import Trait
 from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.harness.analysis.diagnosis import lead_up
-from gauntlet.harness.known_bugs.shows import NO_RESPONSE
+from gauntlet.harness.known_bugs.symptoms import NO_RESPONSE
 from gauntlet.harness.records.schema import Members
 
 KNOWN: Final = "known bug"

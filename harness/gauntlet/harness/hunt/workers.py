@@ -26,12 +26,12 @@ from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome, outcome_of
 from gauntlet.harness.hunt.findings import Finding
 from gauntlet.harness.hunt.report import write_report
-from gauntlet.harness.hunt.script import MEMBERS, write_script
+from gauntlet.harness.hunt.reproducer_writer import MEMBERS, write_script
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.base import PATIENCE
-from gauntlet.harness.tools.launcher import end_with
-from gauntlet.harness.tools.machine import cores
+from gauntlet.harness.tools.machine_load import cores
 from gauntlet.harness.tools.python import restore_environment, start_fork_server
+from gauntlet.harness.tools.spawn_launcher import end_with
 from gauntlet.harness.tools.tasks import readable, shielded
 from gauntlet.harness.tools.watchdog import scratch
 

@@ -14,8 +14,8 @@ from typing import Protocol
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.environment.effects import NEVER
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
-from gauntlet.harness.known_bugs.lives import Life
-from gauntlet.harness.settings.spec import Version, release_order
+from gauntlet.harness.known_bugs.process_lifetimes import Life
+from gauntlet.harness.settings.target_spec import Version, release_order
 from porcupine.history import Operation
 
 Span = tuple[int, int]

@@ -18,9 +18,9 @@ from gauntlet.checkers.guarantees import Finding
 from gauntlet.checkers.lock.records import Lock
 from gauntlet.checkers.run import Failure, Run, error_of, once
 from gauntlet.checkers.timeline.members import UPDATE, members_of
-from gauntlet.harness.known_bugs import sent
+from gauntlet.harness.known_bugs import triggers
 from gauntlet.harness.known_bugs.entry import Occasion, Precondition
-from gauntlet.harness.known_bugs.lives import Life
+from gauntlet.harness.known_bugs.process_lifetimes import Life
 from porcupine.history import Operation
 
 LAG: Final = 2 * SECOND  # by which a leader that serves may be behind in applying entries
@@ -97,28 +97,28 @@ def _operations_by_id(run: Run) -> dict[int, Operation]:
 # ---- requests ----
 
 
-def names(kind: sent.Kind) -> Precondition:
+def names(kind: triggers.Kind) -> Precondition:
     """One of the finding's own operations is of that kind."""
     return lambda occasion: any(map(kind, occasion.operations))
 
 
-def ends_with(kind: sent.Kind) -> Precondition:
+def ends_with(kind: triggers.Kind) -> Precondition:
     """The operation whose response is wrong is of that kind."""
     return lambda occasion: any(map(kind, occasion.operations[-1:]))
 
 
-def after(kind: sent.Kind) -> Precondition:
+def after(kind: triggers.Kind) -> Precondition:
     """A request of that kind had been sent to some member."""
     return lambda occasion: any(
-        first.call_time_ns <= _until(occasion) for first in sent.matching(occasion.run, kind)[:1]
+        first.call_time_ns <= _until(occasion) for first in triggers.matching(occasion.run, kind)[:1]
     )
 
 
-def sent_to_the_member(kind: sent.Kind) -> Precondition:
+def sent_to_the_member(kind: triggers.Kind) -> Precondition:
     """For a crash: the member got a request of that kind itself."""
     return lambda occasion: any(
         _may_be_at(occasion.run, operation.tags.get("member"), _member(occasion))
-        for operation in sent.matching(occasion.run, kind)
+        for operation in triggers.matching(occasion.run, kind)
     )
 
 
@@ -127,7 +127,7 @@ def _may_be_at(run: Run, one: object, other: object) -> bool:
     return one == other or ANY in (one, other) or not run.knows_members
 
 
-def changed_a_key_twice(kind: sent.Kind) -> Precondition:
+def changed_a_key_twice(kind: triggers.Kind) -> Precondition:
     """The finding is about a txn of this kind, or about events of a key that one has put. A crash only has to
     follow one."""
 
@@ -137,7 +137,7 @@ def changed_a_key_twice(kind: sent.Kind) -> Precondition:
         keys = {c.data(record["event"]["key"]) for record in occasion.finding.records if "event" in record}
         return any(
             not keys or any(put.key in keys for put in puts(txn.call))
-            for txn in sent.matching(occasion.run, kind)
+            for txn in triggers.matching(occasion.run, kind)
         )
 
     return holds
@@ -155,16 +155,16 @@ def applied_without_its_caller(occasion: Occasion) -> bool:
     return gave_up or may_lag(occasion)
 
 
-def compacted_after(kind: sent.Kind) -> Precondition:
+def compacted_after(kind: triggers.Kind) -> Precondition:
     """A request of that kind had been sent, and a compaction may have followed it."""
 
     def holds(occasion: Occasion) -> bool:
         run, until = occasion.run, _until(occasion)
-        since = min((request.call_time_ns for request in sent.matching(run, kind)), default=NEVER)
+        since = min((request.call_time_ns for request in triggers.matching(run, kind)), default=NEVER)
         follows = any(
             compaction.call_time_ns <= until
             and (not compaction.is_ok or since <= (compaction.return_time_ns or NEVER))
-            for compaction in sent.matching(run, sent.compaction)
+            for compaction in triggers.matching(run, triggers.compaction)
         )
         return since < until and (follows or run.others_compact)
 
@@ -183,7 +183,9 @@ def _is_single(run: Run) -> bool:
 
 
 def _members_changed(run: Run) -> bool:
-    by_request = sent.matching(run, sent.member_addition) or sent.matching(run, sent.member_removal)
+    by_request = triggers.matching(run, triggers.member_addition) or triggers.matching(
+        run, triggers.member_removal
+    )
     return bool(by_request) or any(environment(run).of({Effect.MEMBERSHIP}))
 
 
@@ -198,7 +200,9 @@ def single_member(occasion: Occasion) -> bool:
 
 @once
 def _began_alone(run: Run) -> bool:
-    joined = min((added.call_time_ns for added in sent.matching(run, sent.member_addition)), default=NEVER)
+    joined = min(
+        (added.call_time_ns for added in triggers.matching(run, triggers.member_addition)), default=NEVER
+    )
     return len({header.member for header in run.headers if header.back < joined}) == 1
 
 
@@ -215,8 +219,8 @@ def restarted(occasion: Occasion) -> bool:
 def updated_a_removed_member(occasion: Occasion) -> bool:
     run = occasion.run
     updated, removed = (
-        {sent.request_of(operation).get("ID") for operation in sent.matching(run, kind)}
-        for kind in (sent.member_update, sent.member_removal)
+        {triggers.request_of(operation).get("ID") for operation in triggers.matching(run, kind)}
+        for kind in (triggers.member_update, triggers.member_removal)
     )
     removed_by_a_fault = any(environment(run).of({Effect.MEMBERSHIP}))
     return run.continued or bool(updated if removed_by_a_fault else updated & removed)
@@ -230,8 +234,8 @@ def promoted_before_the_leader_knew(occasion: Occasion) -> bool:
         added.call_time_ns <= (promotion.return_time_ns or NEVER)
         and promotion.call_time_ns < delays.after(added.return_time_ns or NEVER, LAG)
         for promotion in occasion.operations
-        for added in sent.matching(run, sent.member_addition)
-        if _may_have_added(added, sent.request_of(promotion).get("ID"))
+        for added in triggers.matching(run, triggers.member_addition)
+        if _may_have_added(added, triggers.request_of(promotion).get("ID"))
     )
 
 
@@ -305,7 +309,7 @@ def rebuilt_its_index(occasion: Occasion) -> bool:
     run = occasion.run
     compactions = (
         operation.call_time_ns
-        for operation in sent.matching(run, sent.compaction)
+        for operation in triggers.matching(run, triggers.compaction)
         if isinstance(operation.call, c.Compact) and operation.call.revision == occasion.finding.revision
     )
     since = 0 if run.others_compact else min(compactions, default=0)
@@ -324,7 +328,8 @@ def database_ahead_of_snapshot(occasion: Occasion) -> bool:
 def defragmented_beside_a_snapshot(occasion: Occasion) -> bool:
     """One member had both."""
     members = {
-        str(operation.tags.get("member")) for operation in sent.matching(occasion.run, sent.defragmentation)
+        str(operation.tags.get("member"))
+        for operation in triggers.matching(occasion.run, triggers.defragmentation)
     }
     if occasion.finding.has(Code.CRASH_IN_LOG):
         members &= {_member(occasion)}
@@ -341,7 +346,7 @@ def crashed_in_a_defragmentation(occasion: Occasion) -> bool:
         around.restarts(str(request.tags.get("member"))).touches(
             request.call_time_ns, (request.return_time_ns or request.call_time_ns) + UNSAVED
         )
-        for request in sent.matching(occasion.run, sent.defragmentation)
+        for request in triggers.matching(occasion.run, triggers.defragmentation)
     )
 
 
@@ -367,7 +372,7 @@ def _members(run: Run) -> set[str]:
 def read_during_a_pause(occasion: Occasion) -> bool:
     """The read came while a member stood still, or as it woke. It takes several members."""
     read = _last_operation(occasion)
-    if read is None or sent.change(read) or _is_single(occasion.run):
+    if read is None or triggers.change(read) or _is_single(occasion.run):
         return False
     around, since, until = environment(occasion.run), read.call_time_ns - LAG, read.return_time_ns or NEVER
     stood_still = (*around.of({Effect.PAUSE, Effect.STALL}), *around.stalls)
@@ -395,7 +400,7 @@ def was_watched(occasion: Occasion) -> bool:
     """The member had watchers: a client's, or its own for locks and elections."""
     run, member = occasion.run, _member(occasion)
     by_clients = any(_may_be_at(run, watcher.member, member) for watcher in run.watches)
-    return by_clients or sent_to_the_member(sent.inner_watch)(occasion)
+    return by_clients or sent_to_the_member(triggers.inner_watch)(occasion)
 
 
 def progress_was_requested(occasion: Occasion) -> bool:
@@ -427,7 +432,7 @@ def compacted_past_the_event(occasion: Occasion) -> bool:
         isinstance(operation.call, c.Compact)
         and operation.call.revision > needed
         and operation.call_time_ns <= _until(occasion)
-        for operation in sent.matching(run, sent.compaction)
+        for operation in triggers.matching(run, triggers.compaction)
     )
 
 
@@ -460,7 +465,7 @@ def _after_a_loss(finding: Finding, losses: Sequence[tuple[str, int]]) -> bool:
 def of_a_hash(occasion: Occasion) -> bool:
     """The revision that went back is in the response to `Hash`."""
     last = _last_operation(occasion)
-    return last is not None and sent.hash_of_the_database(last)
+    return last is not None and triggers.hash_of_the_database(last)
 
 
 # ---- locks and elections ----
@@ -484,7 +489,7 @@ def _has_a_rival(run: Run, waiter: Operation, name: bytes) -> bool:
     def contends(other: Operation) -> bool:
         if isinstance(other.call, c.Put | c.Txn):
             return any(put.key.startswith(name + b"/") for put in puts(other.call))
-        return sent.inner_watch(other) and c.data(sent.request_of(other).get("name", "")) == name
+        return triggers.inner_watch(other) and c.data(triggers.request_of(other).get("name", "")) == name
 
     earlier = takewhile(lambda other: other.call_time_ns < (waiter.return_time_ns or NEVER), run.history)
     return any(other.id != waiter.id and contends(other) for other in earlier)
@@ -500,7 +505,7 @@ def another_caller_came_first(occasion: Occasion) -> bool:
         other.id != refused.id
         and other.call_time_ns < (refused.return_time_ns or NEVER)
         and _may_be_at(occasion.run, other.tags.get("member"), refused.tags.get("member"))
-        for other in sent.matching(occasion.run, sent.inner_watch)
+        for other in triggers.matching(occasion.run, triggers.inner_watch)
     )
 
 

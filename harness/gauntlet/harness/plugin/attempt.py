@@ -23,9 +23,9 @@ from gauntlet.harness.plugin import repeat, scenarios
 from gauntlet.harness.plugin.marks import why_unapplied
 from gauntlet.harness.plugin.repeat import Seeds
 from gauntlet.harness.plugin.summary import Line, Listed
+from gauntlet.harness.records.pytest_attempts import FAILED, PAGE, PASSED, RecordedTest, Step
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import members_of
-from gauntlet.harness.records.tests import FAILED, PAGE, PASSED, RecordedTest, Step
 from gauntlet.harness.report.properties import remark_on
 from gauntlet.harness.report.pytest_page import write_test
 from gauntlet.harness.run import LAST_WORDS, RunResult

@@ -10,10 +10,10 @@ from gauntlet.checkers.registry import find as find_check
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.faults import parse_faults
 from gauntlet.harness.plan import FOR_APPLICATIONS, Plan
-from gauntlet.harness.provision.cluster import provide
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import faults_of
 from gauntlet.harness.settings.project import STRICT_TESTS
+from gauntlet.harness.targets.provision import provide
 from gauntlet.harness.testing import OF_THE_CLUSTER, plan_values
 from porcupine.search import Verdict
 

@@ -11,11 +11,11 @@ import pytest
 from _pytest._code import ExceptionInfo  # pytest exports these three only since 7.0
 from _pytest.reports import TestReport
 from _pytest.runner import CallInfo
+from gauntlet.harness.records.pytest_attempts import Step
 from gauntlet.harness.records.rundir import TEST_FAILURE, RunDirectory, RunDirectoryError
 from gauntlet.harness.records.schema import members_of
-from gauntlet.harness.records.tests import Step
-from gauntlet.harness.report.data import load_run
-from gauntlet.harness.report.steps import as_lines, steps_of
+from gauntlet.harness.report.chart_data import load_run
+from gauntlet.harness.report.scenario_steps import as_lines, steps_of
 from gauntlet.harness.report.timeline import contradicting
 from gauntlet.harness.report.write import write_report
 

@@ -20,8 +20,8 @@ import warnings
 from collections.abc import Sequence
 
 import pytest
+from gauntlet.harness.analysis.unread_verdicts import Entry, SilentPassWarning, UnseenVerdictWarning
 from gauntlet.harness.errors import RunFailed
-from gauntlet.harness.runner.unseen import Entry, SilentPassWarning, UnseenVerdictWarning
 from gauntlet.harness.settings.pytest_layers import fails_unseen, is_strict
 from gauntlet.harness.settings.pytest_options import expected_verdicts
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Final, TypedDict
 
 import pytest
-from gauntlet.harness.records.runs import find_runs
+from gauntlet.harness.records.run_listing import find_runs
 from gauntlet.harness.report.index import write_index
 from gauntlet.harness.settings.pytest_layers import out_folder
 from gauntlet.harness.text.target_names import for_people

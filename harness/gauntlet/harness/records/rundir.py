@@ -44,10 +44,10 @@ from stat import S_ISDIR
 from typing import Any
 
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.records import earlier
-from gauntlet.harness.records.formats import FIELD, LONG_RUN_FORMAT, RUN_FORMAT, Format, FormatError
-from gauntlet.harness.records.lines import COMPRESSED, encode, first_lines
-from gauntlet.harness.records.lines import LineWriter as LineWriter
+from gauntlet.harness.records import earlier_releases
+from gauntlet.harness.records.format_versions import FIELD, LONG_RUN_FORMAT, RUN_FORMAT, Format, FormatError
+from gauntlet.harness.records.json_lines import COMPRESSED, encode, first_lines
+from gauntlet.harness.records.json_lines import LineWriter as LineWriter
 
 RUNS = Path("gauntlet-runs")  # where runs go that are not told where
 SIMULATION = "simulation.json"
@@ -97,7 +97,7 @@ class RunDirectory:
     sharp_phases_file = _Entry("sharp.jsonl")
     leaders_file = _Entry("leaders.jsonl")
     members_file = _Entry("members.json")
-    watches_file = _Entry(earlier.WATCHES)
+    watches_file = _Entry(earlier_releases.WATCHES)
     certificate_file = _Entry("certificate.jsonl")
     crash_file = _Entry("traceback.txt")
     results_file = _Entry("results.json")
@@ -284,10 +284,10 @@ class RunDirectory:
 
     def read_plan(self) -> dict[str, Any]:
         stored = _read(self.plan_file)
-        return earlier.plan(stored) if earlier.is_plan(stored) else stored
+        return earlier_releases.plan(stored) if earlier_releases.is_plan(stored) else stored
 
     def is_format_1(self) -> bool:
-        return self.plan_file.exists() and earlier.is_plan(_read(self.plan_file))
+        return self.plan_file.exists() and earlier_releases.is_plan(_read(self.plan_file))
 
     def write_plan(self, plan: Mapping[str, Any]) -> None:
         _replace(self.plan_file, plan)
@@ -349,7 +349,9 @@ class RunDirectory:
         except RunDirectoryError:  # missing or broken: nothing to keep
             before = {}
         if before and FIELD not in before and self.is_format_1():
-            write_lines(self.path / earlier.KEPT_RESULTS, [self.results_file.read_text(encoding="utf-8")])
+            write_lines(
+                self.path / earlier_releases.KEPT_RESULTS, [self.results_file.read_text(encoding="utf-8")]
+            )
         _replace(self.results_file, results)
 
     def check_certificate(self, known: Format) -> None:
@@ -366,13 +368,17 @@ class RunDirectory:
     def faults(self) -> list[dict[str, Any]]:
         """Each with its ``words`` for people."""
         records = self._whole(self.faults_file)
-        return [earlier.fault(record) for record in records if not earlier.is_sharp_phase(record)]
+        return [
+            earlier_releases.fault(record)
+            for record in records
+            if not earlier_releases.is_sharp_phase(record)
+        ]
 
     def sharp_phases(self) -> list[dict[str, Any]]:
         """Returns the records of the run's sharp phases, whose delays are too slight to count as faults."""
         if records := self._whole(self.sharp_phases_file):
             return records
-        among_faults = filter(earlier.is_sharp_phase, self._whole(self.faults_file))
+        among_faults = filter(earlier_releases.is_sharp_phase, self._whole(self.faults_file))
         return [record for record in among_faults if CARRIED not in record]
 
     def leaders(self, type: str = "leader") -> list[dict[str, Any]]:

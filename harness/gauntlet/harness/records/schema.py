@@ -13,7 +13,7 @@ from gauntlet.checkers.by_property import restricted
 from gauntlet.checkers.facts import Facts
 from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.harness.errors import counted, printable
-from gauntlet.harness.records import earlier
+from gauntlet.harness.records import earlier_releases
 from gauntlet.harness.records.examination import Examination
 from gauntlet.harness.records.properties import PropertyResult, unrequired_violations
 from gauntlet.harness.records.rundir import EPOCH_OF, RunDirectory, RunDirectoryError
@@ -627,11 +627,13 @@ class Results(Struct):
 
 def facts_of(run: RunDirectory) -> Facts:
     stored = run.read_plan()
-    return _typed(stored["facts"], Facts, run.plan_file) if "facts" in stored else earlier.facts(stored)
+    return (
+        _typed(stored["facts"], Facts, run.plan_file) if "facts" in stored else earlier_releases.facts(stored)
+    )
 
 
 def members_of(run: RunDirectory) -> Members:
-    return _typed(earlier.members(run.read_members()), Members, run.members_file)
+    return _typed(earlier_releases.members(run.read_members()), Members, run.members_file)
 
 
 def faults_of(run: RunDirectory) -> list[FaultRecord]:

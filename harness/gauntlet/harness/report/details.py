@@ -9,7 +9,7 @@ from typing import Any, Final
 from gauntlet.checkers.by_property import violations
 from gauntlet.checkers.explain.diagnosis import SYMPTOMS, Diagnosis
 from gauntlet.harness.errors import counted
-from gauntlet.harness.faults.triggered import NEVER_AROSE
+from gauntlet.harness.faults.kinds.traffic_triggered import NEVER_AROSE
 from gauntlet.harness.records.schema import FaultRecord, Members, Results
 from gauntlet.harness.settings.instrumentation import instrumentation
 from porcupine.search import Verdict

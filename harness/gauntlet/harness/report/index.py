@@ -15,13 +15,13 @@ from typing import Final
 from urllib.parse import quote
 
 from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.records.pytest_attempts import FAILED, PASSED, Listing, by_test
+from gauntlet.harness.records.run_listing import HUNT_FILE, RunSummary
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError, write_lines
-from gauntlet.harness.records.runs import HUNT_FILE, RunSummary
-from gauntlet.harness.records.tests import FAILED, PASSED, Listing, by_test
 from gauntlet.harness.report.html import chip, text
-from gauntlet.harness.report.shell import document, fill
+from gauntlet.harness.report.page_frame import document, fill
+from gauntlet.harness.report.page_sentences import clock
 from gauntlet.harness.report.trends import Point, trends
-from gauntlet.harness.report.words import clock
 from gauntlet.harness.text.target_names import for_people
 
 MOST_ROWS: Final = 2_000

@@ -7,14 +7,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from gauntlet.harness.records.pytest_attempts import FAILED, PAGE, PASSED, RecordedTest
+from gauntlet.harness.records.run_listing import RunSummary, summary
 from gauntlet.harness.records.rundir import RunDirectory, write_lines
-from gauntlet.harness.records.runs import RunSummary, summary
-from gauntlet.harness.records.tests import FAILED, PAGE, PASSED, RecordedTest
 from gauntlet.harness.report.html import chip, sentence, table, text
 from gauntlet.harness.report.index import colour_of, link
-from gauntlet.harness.report.shell import document
-from gauntlet.harness.report.steps import as_section
-from gauntlet.harness.report.words import clock
+from gauntlet.harness.report.page_frame import document
+from gauntlet.harness.report.page_sentences import clock
+from gauntlet.harness.report.scenario_steps import as_section
 from gauntlet.harness.text.target_names import for_people
 from msgspec.structs import replace
 

@@ -21,12 +21,12 @@ from gauntlet.harness.plan import NO_WORKLOAD, UNLIMITED
 from gauntlet.harness.records.examination import Examination
 from gauntlet.harness.records.properties import State
 from gauntlet.harness.records.schema import FaultRecord
-from gauntlet.harness.report.about import cost
-from gauntlet.harness.report.data import OUTCOMES, RunFiles
+from gauntlet.harness.report.chart_data import OUTCOMES, RunFiles
+from gauntlet.harness.report.explanations import cost
 from gauntlet.harness.report.html import chip, facts, fold, table, text
-from gauntlet.harness.report.sections import link, log_lines
-from gauntlet.harness.report.words import clock, machine_facts, seconds, summary
-from gauntlet.harness.targets.examination import table as examination_table
+from gauntlet.harness.report.page_head import link, log_lines
+from gauntlet.harness.report.page_sentences import clock, machine_facts, seconds, summary
+from gauntlet.harness.targets.external.examination import table as examination_table
 
 MOST_FAULTS = 400
 MOST_CODES, MOST_MEMBERS = 20, 9  # in the table of errors

@@ -12,7 +12,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Mapping
 
-from gauntlet.harness.report.data import COUNTED_NS, Log, Record, RunFiles
+from gauntlet.harness.report.chart_data import COUNTED_NS, Log, Record, RunFiles
 
 MOST_BARS = 2_500
 MOST_ROWS = 60

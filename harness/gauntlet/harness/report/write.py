@@ -10,9 +10,8 @@ from typing import Any
 from gauntlet.harness.plan import load_of, tested_of
 from gauntlet.harness.records.rundir import TEST_FAILURE, RunDirectory, write_lines
 from gauntlet.harness.records.schema import Results, results_of
-from gauntlet.harness.report import long_run, sections, steps, tables
-from gauntlet.harness.report.about import about
-from gauntlet.harness.report.data import (
+from gauntlet.harness.report import long_run, page_head, scenario_steps, tables
+from gauntlet.harness.report.chart_data import (
     MOST_BYTES,
     Log,
     Record,
@@ -24,9 +23,10 @@ from gauntlet.harness.report.data import (
     points,
     rates,
 )
-from gauntlet.harness.report.shell import Kind, document, fill
+from gauntlet.harness.report.explanations import about
+from gauntlet.harness.report.page_frame import Kind, document, fill
+from gauntlet.harness.report.page_sentences import clock, lead
 from gauntlet.harness.report.timeline import named, timeline
-from gauntlet.harness.report.words import clock, lead
 from gauntlet.harness.text.target_names import for_people
 
 MOST_SPANS = 2_000
@@ -78,7 +78,7 @@ def _page(run: RunFiles, around: Record | None, share: int) -> str:
     marked = [run.history.id[index] for index in named(run)]
     members = {name for name in run.history.members.listed() if name}
     members |= {str(sample["member"]) for sample in run.leaders if sample.get("member")}
-    own = [run.history.id[index] for index in steps.calls_of_the_test(run)[-MOST_SPANS:]]
+    own = [run.history.id[index] for index in scenario_steps.calls_of_the_test(run)[-MOST_SPANS:]]
     drawn = points(run, [*marked, *own], share)
     data = {
         "begin": run.begin_ns // 1000,
@@ -97,8 +97,8 @@ def _page(run: RunFiles, around: Record | None, share: int) -> str:
     }
     body = fill(
         "page.html",
-        banner=sections.banner(run),
-        story=sections.story(run, around) + steps.as_section(steps.steps_of(run)),
+        banner=page_head.banner(run),
+        story=page_head.story(run, around) + scenario_steps.as_section(scenario_steps.steps_of(run)),
         tables=tables.tables(run),
         about=about(run),
         heading="The history" if run.source else "The run",

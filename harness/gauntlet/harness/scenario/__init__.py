@@ -8,7 +8,7 @@ from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.scenario.client import Event, RecordedClient, Watch
 from gauntlet.harness.scenario.fault_block import FailpointBlock, FaultBlock
 from gauntlet.harness.scenario.scenario import Scenario
-from gauntlet.harness.scenario.verbs import Async, Sync
+from gauntlet.harness.scenario.sync_and_async import Async, Sync
 from gauntlet.workloads.client import compare, delete, get, put
 
 __all__ = [

@@ -13,10 +13,10 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb, services
 from gauntlet.checkers.etcd.requests import overlap
 from gauntlet.harness.errors import ScenarioError, unknown
-from gauntlet.harness.scenario.calls import Identity
+from gauntlet.harness.scenario.client_choice import Identity
 from gauntlet.harness.scenario.session import WAIT_SECONDS, Session
-from gauntlet.harness.scenario.verbs import Mode, Verbs, verb
-from gauntlet.harness.settings.terms import DISPOSABLE
+from gauntlet.harness.scenario.sync_and_async import Mode, Verbs, verb
+from gauntlet.harness.settings.external_limits import DISPOSABLE
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import ALL, PATHS, Avoided, Client, Data, data
 from google.protobuf.message import Message

@@ -7,13 +7,13 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Self, cast
 
 from gauntlet.harness.errors import ScenarioError
-from gauntlet.harness.faults.armed import Failpoint
 from gauntlet.harness.faults.declaration import declaration_of
 from gauntlet.harness.faults.fault import Fault, Refused
-from gauntlet.harness.faults.process import until_it_serves
-from gauntlet.harness.faults.request import FaultRequest
+from gauntlet.harness.faults.kinds.gofail import Failpoint
+from gauntlet.harness.faults.kinds.process import until_it_serves
+from gauntlet.harness.faults.planning.request import FaultRequest
 from gauntlet.harness.scenario.session import Session
-from gauntlet.harness.scenario.verbs import Mode, Verbs, verb
+from gauntlet.harness.scenario.sync_and_async import Mode, Verbs, verb
 from gauntlet.harness.targets.deadlines import deadlines_of
 
 

@@ -7,20 +7,20 @@ from random import Random
 from typing import Any, cast
 
 from gauntlet.checkers.registry import find as find_check
-from gauntlet.harness.engine.needs import needs_of_fault
+from gauntlet.harness.engine.planning.cluster_needs import needs_of_fault
 from gauntlet.harness.errors import ScenarioError, unknown
-from gauntlet.harness.faults.application import AppCut, NamedClientCut
-from gauntlet.harness.faults.armed import Failpoint, PanicFailpoint, Terms
 from gauntlet.harness.faults.declaration import Declaration, declaration_of, is_built_in
 from gauntlet.harness.faults.fault import APPLICATION, Fault, Refused, RunContext
-from gauntlet.harness.faults.leaderless import Leaderless
-from gauntlet.harness.faults.network import LinkFault
+from gauntlet.harness.faults.kinds.application import AppCut, NamedClientCut
+from gauntlet.harness.faults.kinds.gofail import Failpoint, PanicFailpoint, Terms
+from gauntlet.harness.faults.kinds.leaderless import Leaderless
+from gauntlet.harness.faults.kinds.network import LinkFault
+from gauntlet.harness.faults.kinds.toxic import ClientToxic, PeerToxic
+from gauntlet.harness.faults.planning.request import FaultRequest, allowed_kind, request
 from gauntlet.harness.faults.registry import known_faults
-from gauntlet.harness.faults.request import FaultRequest, allowed_kind, request
-from gauntlet.harness.faults.toxic import ClientToxic, PeerToxic
-from gauntlet.harness.provision.cluster import lacks
 from gauntlet.harness.scenario.session import Session
 from gauntlet.harness.targets.base import FAILPOINTS
+from gauntlet.harness.targets.provision import lacks
 from gauntlet.harness.toxiproxy.toxics import InvalidToxic, check_attributes, check_stream, check_toxicity
 
 

@@ -7,20 +7,20 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from typing import Final
 
-from gauntlet.harness.engine.connecting.reconfiguration import give_flags, note_change, takes_other_flags
+from gauntlet.harness.engine.change_member_flags import give_flags, note_change, takes_other_flags
 from gauntlet.harness.errors import ScenarioError
-from gauntlet.harness.faults.process import until_it_serves
-from gauntlet.harness.faults.request import FaultRequest
-from gauntlet.harness.faults.stop import KillMember, StopMember
+from gauntlet.harness.faults.kinds.process import until_it_serves
+from gauntlet.harness.faults.kinds.stopped_member import KillMember, StopMember
+from gauntlet.harness.faults.planning.request import FaultRequest
 from gauntlet.harness.scenario.fault_block import begin, end
-from gauntlet.harness.scenario.inspection import log_of
+from gauntlet.harness.scenario.logs_and_metrics import log_of
 from gauntlet.harness.scenario.session import Session
 from gauntlet.harness.targets.base import NEW_SETTINGS, PROCESS, START_OVER, Member, Target
-from gauntlet.harness.targets.cluster import LocalCluster
+from gauntlet.harness.targets.current_members import member_or_spare
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetSpecError
-from gauntlet.harness.targets.parts import ConfigurableProcess
-from gauntlet.harness.targets.roster import member_or_spare
+from gauntlet.harness.targets.local.cluster import LocalCluster
+from gauntlet.harness.targets.member_parts import ConfigurableProcess
 from gauntlet.harness.text.redaction import redact, redact_arguments, remember_arguments
 
 _REFUSAL_SECONDS: Final = 2.0  # in which a member that cannot serve yet may still refuse its flags

@@ -13,26 +13,26 @@ from random import Random
 from typing import Any, Final, Protocol, TypeVar, cast, overload
 
 from gauntlet.api.errors import RpcError
-from gauntlet.harness.engine.connecting.application import Application
+from gauntlet.harness.engine.load.application import Application
 from gauntlet.harness.engine.nemesis.scripted import Script
-from gauntlet.harness.engine.prepare import why_no_relay
+from gauntlet.harness.engine.planning.prepare import why_no_relay
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.faults.fault import Fault
-from gauntlet.harness.faults.request import FaultRequest
+from gauntlet.harness.faults.planning.request import FaultRequest
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.run import RunResult
-from gauntlet.harness.runner.drivers import Driver
-from gauntlet.harness.scenario import administration, inspection, restarts, snapshots
+from gauntlet.harness.scenario import logs_and_metrics, membership, restarts, snapshots
 from gauntlet.harness.scenario.client import RecordedClient
+from gauntlet.harness.scenario.event_loop_drivers import Driver
 from gauntlet.harness.scenario.fault_block import FailpointBlock, FaultBlock
 from gauntlet.harness.scenario.fault_choice import choose_failpoint, choose_fault, choose_toxic
-from gauntlet.harness.scenario.members import check_name
+from gauntlet.harness.scenario.member_choice import check_name
 from gauntlet.harness.scenario.session import WAIT_SECONDS, Session
-from gauntlet.harness.scenario.verbs import Async, Mode, Sync, Verbs, verb
+from gauntlet.harness.scenario.sync_and_async import Async, Mode, Sync, Verbs, verb
 from gauntlet.harness.targets import Member, Target
-from gauntlet.harness.targets.local_member import LocalMember
-from gauntlet.harness.targets.roster import member_or_spare
+from gauntlet.harness.targets.current_members import member_or_spare
+from gauntlet.harness.targets.local.member import LocalMember
 from gauntlet.harness.tools.tasks import shielded
 from porcupine.search import Verdict
 
@@ -185,7 +185,7 @@ class Scenario(Verbs[Mode]):
     async def log(self, member: str) -> str:
         """Returns all that the member has logged since the cluster was started, across its restarts."""
         target = self._session.target
-        if (log := inspection.log_of(target, await self.__member(member))) is None:
+        if (log := logs_and_metrics.log_of(target, await self.__member(member))) is None:
             raise ScenarioError(f"Gauntlet does not have the logs of {target.spec.short}")
         return log
 
@@ -193,7 +193,7 @@ class Scenario(Verbs[Mode]):
     async def metric(self, member: str, name: str, /, **labels: str) -> float | None:
         """Returns the sum of the member's Prometheus samples with this name and these labels, or None if it
         has none. Raises `RpcError` if the member does not respond."""
-        return await inspection.metric_of(await self.__member(member), name, labels)
+        return await logs_and_metrics.metric_of(await self.__member(member), name, labels)
 
     @verb
     async def data_directory(self, member: str) -> Path:
@@ -276,18 +276,18 @@ class Scenario(Verbs[Mode]):
     @verb
     async def add_member(self, *, learner: bool = False) -> str:
         """Adds a new member as a learner, and returns its name. It is promoted, unless `learner` is set."""
-        return await self._session.see_through(administration.add(self._session, learner))
+        return await self._session.see_through(membership.add(self._session, learner))
 
     @verb
     async def promote_member(self, member: str) -> None:
         """Makes a learner a voter, as soon as it has caught up."""
-        await self._session.see_through(administration.promote(self._session, member))
+        await self._session.see_through(membership.promote(self._session, member))
 
     @verb
     async def remove_member(self, member: str) -> str:
         """Removes a member or a learner from the cluster, stops it, and returns its name. It may be down or
         cut off."""
-        return await self._session.see_through(administration.remove(self._session, member))
+        return await self._session.see_through(membership.remove(self._session, member))
 
     @verb
     async def save_snapshot(self, member: str = "") -> Path:

@@ -16,20 +16,20 @@ from weakref import WeakSet
 
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.checkers.registry import is_from_a_signal_handler
-from gauntlet.harness.application.routes import process_name
-from gauntlet.harness.engine.connecting.live_run import LiveRun
+from gauntlet.harness.application.connection_routes import process_name
+from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.scripted import Script
 from gauntlet.harness.errors import HarnessError, ScenarioError
-from gauntlet.harness.faults.blocks import Blocks
-from gauntlet.harness.faults.process import wake
+from gauntlet.harness.faults.injection.with_blocks import Blocks
+from gauntlet.harness.faults.kinds.process import wake
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import ScenarioRecord
-from gauntlet.harness.runner.drivers import Driver, InTurns
-from gauntlet.harness.scenario.calls import Callers
-from gauntlet.harness.scenario.members import MemberChoice
-from gauntlet.harness.scenario.names import NamedClients
+from gauntlet.harness.scenario.client_choice import Callers
+from gauntlet.harness.scenario.event_loop_drivers import Driver, InTurns
+from gauntlet.harness.scenario.member_choice import MemberChoice
+from gauntlet.harness.scenario.named_clients import NamedClients
 from gauntlet.harness.targets import Target
-from gauntlet.harness.targets.roster import without_members_down
+from gauntlet.harness.targets.current_members import without_members_down
 from gauntlet.harness.tools.tasks import ended, raise_errors
 
 T = TypeVar("T")

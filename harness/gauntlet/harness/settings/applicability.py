@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import MUTANTS, Options, names_in
-from gauntlet.harness.settings.spec import Kind, TargetSpec
+from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 
 ONLY_EXTERNAL = "it is for --target endpoints:..."
 _OF_A_SCHEDULE = ("faults", "phases", "episodes", "only", "left_out", "allow_missing_faults", "fault_scale")

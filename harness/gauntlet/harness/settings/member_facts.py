@@ -21,7 +21,7 @@ from gauntlet.checkers.facts import (
     MemberFacts,
 )
 from gauntlet.harness.settings.member_settings import MemberSettings, read_settings
-from gauntlet.harness.settings.spec import Kind, TargetSpec
+from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 from gauntlet.harness.text.redaction import redact_arguments
 
 

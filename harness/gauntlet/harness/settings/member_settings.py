@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
 from gauntlet.api.go_text import parse_bool, parse_duration
-from gauntlet.harness.settings.spec import Kind, TargetSpec
+from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 from gauntlet.harness.settings.validators import for_member
 
 T = TypeVar("T")

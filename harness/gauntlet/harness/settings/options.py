@@ -12,7 +12,16 @@ from dataclasses import dataclass, fields
 from typing import Final
 
 from gauntlet.harness.settings import validators
-from gauntlet.harness.settings.option import CLUSTER, FAULTS, LOAD, OUTPUT, Option, Paths, Scope, option
+from gauntlet.harness.settings.option_declaration import (
+    CLUSTER,
+    FAULTS,
+    LOAD,
+    OUTPUT,
+    Option,
+    Paths,
+    Scope,
+    option,
+)
 
 DEFAULT_FAULTS: Final = "all"
 PREFIX: Final = "/gauntlet"

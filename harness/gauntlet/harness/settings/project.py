@@ -25,10 +25,10 @@ from gauntlet.harness.settings.config import (
     read_toml,
     shown,
 )
-from gauntlet.harness.settings.option import Option, Paths, Scope
+from gauntlet.harness.settings.option_declaration import Option, Paths, Scope
 from gauntlet.harness.settings.options import OPTIONS, names_in
 from gauntlet.harness.settings.resolve import Setting, Source
-from gauntlet.harness.settings.spec import Kind, TargetSpec
+from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 
 STORE: Final = "store"
 PROFILE: Final = "profile"

@@ -16,7 +16,8 @@ from typing import Any, Final
 
 import pytest
 from gauntlet.harness.settings.config import Config, ConfigError, read_config, shown
-from gauntlet.harness.settings.option import ONLY_THE_LAST, Option, Paths, Scope, as_given
+from gauntlet.harness.settings.external_limits import Terms
+from gauntlet.harness.settings.option_declaration import ONLY_THE_LAST, Option, Paths, Scope, as_given
 from gauntlet.harness.settings.options import OPTIONS, names_in
 from gauntlet.harness.settings.project import (
     FAIL_UNSEEN,
@@ -45,7 +46,6 @@ from gauntlet.harness.settings.pytest_options import (
     typed_value,
 )
 from gauntlet.harness.settings.resolve import Resolved, Setting, Source, from_code, resolve
-from gauntlet.harness.settings.terms import Terms
 
 Node = pytest.Item | pytest.Collector
 

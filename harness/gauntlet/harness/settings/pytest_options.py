@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any, Final
 
 import pytest
-from gauntlet.harness.settings.option import OUTPUT, Option, Scope
+from gauntlet.harness.settings.option_declaration import OUTPUT, Option, Scope
 from gauntlet.harness.settings.options import OPTIONS
 
 # The options of a wrapped command belong in the mark that names the command.

@@ -18,9 +18,9 @@ from enum import Enum, auto
 from typing import Any, Final
 
 from gauntlet.harness.settings.applicability import ONLY_EXTERNAL, why_unused
-from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import OPTIONS, Options, names_in
-from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.text.redaction import redact
 
 EXCLUDED: Final = "the command line excludes that"

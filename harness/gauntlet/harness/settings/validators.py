@@ -80,7 +80,7 @@ def flag(text: str) -> str | None:
 
 
 def version(text: str) -> str | None:
-    from gauntlet.harness.settings.spec import Version
+    from gauntlet.harness.settings.target_spec import Version
 
     if text and not Version.find(text):
         return f"takes a version of etcd, such as 3.7.4, not {text!r}"

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     )
     from gauntlet.harness.targets.factory import create_target
     from gauntlet.harness.targets.links import Links
-    from gauntlet.harness.targets.parts import Clock, Disk, DiskCounts, Process
+    from gauntlet.harness.targets.member_parts import Clock, Disk, DiskCounts, Process
 
 __all__ = [
     "NETWORK",

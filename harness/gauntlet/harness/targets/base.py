@@ -12,9 +12,9 @@ from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
+from gauntlet.harness.settings.external_limits import PREFIX
 from gauntlet.harness.settings.member_settings import experimental_settings, without_settings
-from gauntlet.harness.settings.spec import Kind, TargetSpec
-from gauntlet.harness.settings.terms import PREFIX
+from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 from gauntlet.harness.targets.capabilities import (
     ALL_CAPABILITIES,
     LINK_CAPABILITIES,
@@ -45,22 +45,22 @@ from gauntlet.harness.targets.links import Links, note_serving
 from gauntlet.harness.targets.member import DIRECT_DIAL_SECONDS as DIRECT_DIAL_SECONDS
 from gauntlet.harness.targets.member import Member as Member
 from gauntlet.harness.targets.member import has_crashed, last_failure
-from gauntlet.harness.targets.parts import (
+from gauntlet.harness.targets.member_parts import (
     Clock,
     Disk,
     JoiningProcess,
     Process,
     declared_parts,
 )
-from gauntlet.harness.targets.parts import DiskCounts as DiskCounts
+from gauntlet.harness.targets.member_parts import DiskCounts as DiskCounts
 from gauntlet.harness.text.crash_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:
     from gauntlet.harness.client import EtcdClient
-    from gauntlet.harness.instrumented.build import Binary
     from gauntlet.harness.records.examination import Examination
+    from gauntlet.harness.targets.instrumented_etcd.build import Binary
     from gauntlet.harness.transport.channel import Channel, Dial
 
 FEW_FILES = 1024  # that a process may open under systemd and in most shells, until it asks for more

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from gauntlet.harness.targets import parts
+from gauntlet.harness.targets import member_parts
 
 NETWORK = "network"  # Links between clients and members can be broken.
 PEER_NETWORK = "peer network"  # Links between members can be broken.
@@ -27,16 +27,16 @@ BACKEND_LINKS = "backend links"  # Links from members to a backend can be broken
 
 LINK_CAPABILITIES: Final = (NETWORK, PEER_NETWORK, PACKETS, PEER_PACKETS)
 PART_FOR: Final[Mapping[str, type]] = {
-    PROCESS: parts.Process,
-    PROGRAMS: parts.UpgradableProcess,
-    FAILPOINTS: parts.FailpointProcess,
-    OPEN_FILES: parts.InspectableProcess,
-    DISK: parts.Disk,
-    POWER: parts.VolatileDisk,
-    TRACED: parts.StallingDisk,
-    FILES: parts.CorruptibleDisk,
-    LOCAL_FILES: parts.HostDisk,
-    CLOCK: parts.Clock,
+    PROCESS: member_parts.Process,
+    PROGRAMS: member_parts.UpgradableProcess,
+    FAILPOINTS: member_parts.FailpointProcess,
+    OPEN_FILES: member_parts.InspectableProcess,
+    DISK: member_parts.Disk,
+    POWER: member_parts.VolatileDisk,
+    TRACED: member_parts.StallingDisk,
+    FILES: member_parts.CorruptibleDisk,
+    LOCAL_FILES: member_parts.HostDisk,
+    CLOCK: member_parts.Clock,
 }
 ALL_CAPABILITIES: Final = (*LINK_CAPABILITIES, COMMANDS, SHELL, *PART_FOR)
 

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 from gauntlet.harness.settings.member_settings import parse_flags
 from gauntlet.harness.settings.options import Options
-from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.settings.validators import for_member
 from gauntlet.harness.targets.base import Target
 

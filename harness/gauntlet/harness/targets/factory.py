@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from pkgutil import resolve_name
 
-from gauntlet.harness.settings.spec import Kind, TargetSpec
+from gauntlet.harness.settings.target_spec import Kind, TargetSpec
 from gauntlet.harness.targets.base import Target, TargetOptions, TargetSpecError
-from gauntlet.harness.targets.cluster import LocalCluster
-from gauntlet.harness.targets.commands import CommandCluster
-from gauntlet.harness.targets.containers import ContainerCluster
-from gauntlet.harness.targets.endpoints import EndpointsTarget
-from gauntlet.harness.targets.own_classes import create_own_target
-from gauntlet.harness.targets.programs import programs_of
-from gauntlet.harness.targets.proxies import ProxiedTarget
+from gauntlet.harness.targets.external.endpoints import EndpointsTarget
+from gauntlet.harness.targets.local.cluster import LocalCluster
+from gauntlet.harness.targets.local.command_target import CommandCluster
+from gauntlet.harness.targets.local.containers import ContainerCluster
+from gauntlet.harness.targets.local.etcd_proxies import ProxiedTarget
+from gauntlet.harness.targets.local.programs import programs_of
+from gauntlet.harness.targets.user_targets import create_own_target
 from gauntlet.harness.text.redaction import remember_arguments
 
 

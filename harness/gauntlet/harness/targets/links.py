@@ -36,7 +36,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.targets.switchboard_client import LinkCount, SwitchboardClient
+from gauntlet.harness.targets.network.switchboard_client import LinkCount, SwitchboardClient
 from gauntlet.harness.toxiproxy.adapter import (
     PROMPT_SECONDS,
     ProxyState,

@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING, TypeVar
 
 from gauntlet.api.errors import RpcError
 from gauntlet.harness.errors import printable
-from gauntlet.harness.settings.terms import PREFIX, probe_key
+from gauntlet.harness.settings.external_limits import PREFIX, probe_key
 from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.targets.failpoints import Failpoints
 from gauntlet.harness.targets.health import AskStatus, Health, health_by_grpc
-from gauntlet.harness.targets.parts import (
+from gauntlet.harness.targets.member_parts import (
     Clock,
     CorruptibleDisk,
     Disk,
@@ -41,7 +41,7 @@ from gauntlet.harness.transport.tls import Tls
 
 if TYPE_CHECKING:
     from gauntlet.harness.client import EtcdClient
-    from gauntlet.harness.targets.trap import Trap
+    from gauntlet.harness.targets.goroutine_trap import Trap
     from gauntlet.harness.transport.channel import Channel, Dial
 
 Part = TypeVar("Part")

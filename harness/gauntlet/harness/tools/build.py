@@ -17,7 +17,7 @@ from functools import partial
 from pathlib import Path
 
 from gauntlet.harness.errors import unknown
-from gauntlet.harness.settings.spec import NEWEST
+from gauntlet.harness.settings.target_spec import NEWEST
 from gauntlet.harness.tools.cache import ToolError, building, cached
 from gauntlet.harness.tools.releases import built_or_downloaded, download, should_download
 

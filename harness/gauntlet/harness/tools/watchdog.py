@@ -2,7 +2,7 @@
 
 While any cleanup is registered, this file runs as a process in a session of its own. It reads the list
 from a pipe. When the pipe closes, the harness has died: it kills the process groups on the last list,
-tidies the directories, and then runs the user's `undo` commands (undo.py) until they succeed.
+tidies the directories, and then runs the user's `undo` commands (undo_commands.py) until they succeed.
 """
 
 from __future__ import annotations

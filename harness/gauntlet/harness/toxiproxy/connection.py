@@ -18,7 +18,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
 
-from gauntlet.harness.toxiproxy.stages import STAGES, Next, Stage
+from gauntlet.harness.toxiproxy.toxic_stages import STAGES, Next, Stage
 from gauntlet.harness.toxiproxy.toxics import DOWNSTREAM, UPSTREAM
 
 _NO_LINGER = struct.pack("ii", 1, 0)

@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import Path, PurePath
 from typing import Final
 
-from gauntlet.harness.targets.unsynced import File
+from gauntlet.harness.targets.machine.unsynced_file import File
 from gauntlet.simulation.etcd.sockets import Send
 from gauntlet.simulation.files import DATA, Directory, FileSystem
 from gauntlet.simulation.process import MS, Life

@@ -7,7 +7,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import cast
 
-from gauntlet.harness.instrumented.build import Binary
 from gauntlet.harness.settings.instrumentation import goroutines_file
 from gauntlet.harness.targets.base import (
     MemberDied,
@@ -15,7 +14,8 @@ from gauntlet.harness.targets.base import (
     TargetOptions,
     TargetSpecError,
 )
-from gauntlet.harness.targets.programs import Program, check_together, programs_of, successor
+from gauntlet.harness.targets.instrumented_etcd.build import Binary
+from gauntlet.harness.targets.local.programs import Program, check_together, programs_of, successor
 from gauntlet.simulation.cluster import Cluster
 from gauntlet.simulation.etcd.life import EtcdLife
 from gauntlet.simulation.etcd.member import EtcdDisk, EtcdMember, EtcdProcess

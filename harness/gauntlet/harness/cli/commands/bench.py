@@ -19,10 +19,10 @@ from gauntlet.harness.cli import completion, settings
 from gauntlet.harness.cli.commands.lists import Entry, show
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.option_types import Duration, a_file, an_output_file, joined
 from gauntlet.harness.cli.options import TERMS, F, cluster, load, output, plan_options, result_as_json
-from gauntlet.harness.cli.terminal.layout import folded, say, width_of
 from gauntlet.harness.cli.terminal.status_line import StatusLine
-from gauntlet.harness.cli.values import Duration, a_file, an_output_file, joined
+from gauntlet.harness.cli.text_layout import folded, say, width_of
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.tools.interrupt import answered_by, interrupted
 
@@ -206,19 +206,19 @@ def bench(
     undecided.
     """
     import msgspec
-    from gauntlet.harness.bench.activities import ACTIVITIES
     from gauntlet.harness.bench.as_json import as_json as for_programs
+    from gauntlet.harness.bench.background_activities import ACTIVITIES
     from gauntlet.harness.bench.baseline import required_cells, sensitivity, turns_of
-    from gauntlet.harness.bench.beside import NAMED_LOADS
+    from gauntlet.harness.bench.beside_option import NAMED_LOADS
     from gauntlet.harness.bench.cells import check_loads
     from gauntlet.harness.bench.compare import Comparison
     from gauntlet.harness.bench.conclusion import undecided
     from gauntlet.harness.bench.loads import LOADS
     from gauntlet.harness.bench.page import as_html
     from gauntlet.harness.bench.results import Results
+    from gauntlet.harness.bench.tables import as_markdown
     from gauntlet.harness.bench.terminal import as_text
-    from gauntlet.harness.bench.text import as_markdown
-    from gauntlet.harness.bench.timed import TIMED
+    from gauntlet.harness.bench.timed_operations import TIMED
     from gauntlet.harness.tools.tasks import run_until_interrupted
     from gauntlet.harness.tools.watchdog import scratch
 
@@ -302,12 +302,12 @@ def bench(
 
 def _with_rates(code: int, results: Results) -> int:
     """Returns the exit code, made worse by the rates that were not sustained."""
-    from gauntlet.harness.bench import rates
+    from gauntlet.harness.bench import sustained_rates
 
-    verdicts = {rate.verdict for rate in rates.given_rates(results)}
-    if code == WORSE or rates.NOT_SUSTAINED in verdicts:
+    verdicts = {rate.verdict for rate in sustained_rates.given_rates(results)}
+    if code == WORSE or sustained_rates.NOT_SUSTAINED in verdicts:
         return WORSE
-    return UNDECIDED if rates.UNDECIDED in verdicts else code
+    return UNDECIDED if sustained_rates.UNDECIDED in verdicts else code
 
 
 def _make_plan(values: dict[str, Any]) -> BenchPlan:

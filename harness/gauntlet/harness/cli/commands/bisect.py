@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING
 
 import click
 from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.option_types import a_file
 from gauntlet.harness.cli.options import result_as_json
-from gauntlet.harness.cli.terminal.layout import say
-from gauntlet.harness.cli.values import a_file
+from gauntlet.harness.cli.text_layout import say
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.records.formats import OUTPUT_FORMAT
-from gauntlet.harness.settings.spec import Version
+from gauntlet.harness.records.format_versions import OUTPUT_FORMAT
+from gauntlet.harness.settings.target_spec import Version
 
 if TYPE_CHECKING:
     from gauntlet.harness.hunt.bisect import Bisection
-    from gauntlet.harness.hunt.repeat import Repeatable, Tried
+    from gauntlet.harness.hunt.try_other_etcd import Repeatable, Tried
     from gauntlet.harness.hunt.workers import Workers
 
 SKIP = 125  # as `git bisect run` takes it
@@ -65,8 +65,8 @@ def bisect(
 
 async def _of_a_checkout(path: Path, checkout: Path, fix: bool, workers: Workers, as_json: bool) -> int:
     from gauntlet.harness.hunt.bisect import repeatable
-    from gauntlet.harness.hunt.repeat import Has, tried_on
-    from gauntlet.harness.instrumented.build import Build
+    from gauntlet.harness.hunt.try_other_etcd import Has, tried_on
+    from gauntlet.harness.targets.instrumented_etcd.build import Build
 
     root = Build(f"{checkout}/").checkout
     async with workers:
@@ -78,7 +78,7 @@ async def _of_a_checkout(path: Path, checkout: Path, fix: bool, workers: Workers
 
 async def _of_releases(path: Path, text: str, workers: Workers, as_json: bool) -> int:
     from gauntlet.harness.hunt import bisect as search
-    from gauntlet.harness.hunt.repeat import release_found_on, tried_on
+    from gauntlet.harness.hunt.try_other_etcd import release_found_on, tried_on
 
     async def attempt(release: str) -> Tried:
         say(str(tried := await tried_on(release, finding, workers, say)))
@@ -99,7 +99,7 @@ async def _of_releases(path: Path, text: str, workers: Workers, as_json: bool) -
 
 
 def _conclusion(result: Bisection, releases: list[str], found_on: str) -> tuple[list[str], int]:
-    from gauntlet.harness.hunt.repeat import Has
+    from gauntlet.harness.hunt.try_other_etcd import Has
 
     shows = {found_on, *(tried.etcd for tried in result.tried if tried.has is Has.SHOWS)}
     showing = [release for release in releases if release in shows]

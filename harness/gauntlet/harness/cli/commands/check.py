@@ -18,11 +18,11 @@ import click
 from gauntlet.harness.cli import completion
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.option_types import Duration, a_file, an_output_file, at_least_one
 from gauntlet.harness.cli.options import as_json
-from gauntlet.harness.cli.terminal.layout import folded, width_of
-from gauntlet.harness.cli.values import Duration, a_file, an_output_file, at_least_one
+from gauntlet.harness.cli.text_layout import folded, width_of
 from gauntlet.harness.errors import HarnessError
-from gauntlet.harness.records.formats import OUTPUT_FORMAT
+from gauntlet.harness.records.format_versions import OUTPUT_FORMAT
 from gauntlet.harness.records.rundir import CARRIED, RunDirectory
 from gauntlet.harness.tools.interrupt import EXIT_CODE, ignore
 
@@ -30,9 +30,9 @@ if TYPE_CHECKING:
     from concurrent.futures import Executor
 
     from gauntlet.checkers.explain.diagnosis import Diagnosis
-    from gauntlet.harness.analysis.saved import Judged, Saved, Verified
+    from gauntlet.harness.analysis.saved_histories import Judged, Saved, Verified
     from gauntlet.harness.records.properties import PropertyResult
-    from gauntlet.harness.report.data import RunFiles
+    from gauntlet.harness.report.chart_data import RunFiles
     from porcupine.loading import Options
     from porcupine.search import Verdict
 
@@ -145,14 +145,14 @@ def check(
 
     Exit codes: 0 valid, 1 invalid, 2 unknown, 3 it could not be checked.
     """
-    from gauntlet.harness.analysis import saved
+    from gauntlet.harness.analysis import saved_histories
     from gauntlet.harness.cli.help import fail
     from porcupine.escape import printable
     from porcupine.kernel import VARIABLE, choose
     from porcupine.loading import Options
 
     asked = _Request(Options(isolation, initial, total_amount, allow_negative_balances), **flags)
-    saved.check_names(asked.format, asked.model, asked.options)
+    saved_histories.check_names(asked.format, asked.model, asked.options)
     several = len(files) > 1
     if several and (asked.html or asked.certificate or asked.verify_certificate):
         raise HarnessError("--html, --certificate and --verify-certificate take one history at a time")
@@ -248,7 +248,7 @@ def _check_epochs(file: Path, epochs: Sequence[Path], asked: _Request) -> Output
 def _properties_of_all(epochs: Sequence[Mapping[str, Any]]) -> dict[str, PropertyResult]:
     """Returns the result for each property over the epochs of a long run, from the JSON of each."""
     from gauntlet.checkers.verdict import CheckResult
-    from gauntlet.harness.analysis.long_run import summed_checks
+    from gauntlet.harness.analysis.long_run_verdict import summed_checks
     from gauntlet.harness.analysis.properties import derive
     from gauntlet.harness.records.schema import Results
     from porcupine.search import Verdict
@@ -267,25 +267,25 @@ def _properties_of_all(epochs: Sequence[Mapping[str, Any]]) -> dict[str, Propert
 def _check_one(file: Path, asked: _Request, properties: dict[str, PropertyResult] | None = None) -> Output:
     """`properties` are shown in place of the file's own, if it is one epoch of several."""
     from gauntlet.checkers.verdict import first_explanation
-    from gauntlet.harness.analysis import saved
+    from gauntlet.harness.analysis import saved_histories
     from porcupine.files import read_lines, refuse_overwrite
     from porcupine.progress import progress
 
-    history = saved.read(file, asked.format, asked.model, asked.options)
-    with saved.reading(file):
+    history = saved_histories.read(file, asked.format, asked.model, asked.options)
+    with saved_histories.reading(file):
         refuse_overwrite(history.path, asked.html, asked.certificate)
     if asked.verify_certificate is not None:
-        with saved.reading(asked.verify_certificate):
-            return _of_a_certificate(saved.verify(history, read_lines(asked.verify_certificate)))
+        with saved_histories.reading(asked.verify_certificate):
+            return _of_a_certificate(saved_histories.verify(history, read_lines(asked.verify_certificate)))
     if asked.jobs > 1 or asked.certificate is not None:
-        history = saved.for_search(history)
+        history = saved_histories.for_search(history)
     if history.searched is None and asked.jobs > 1:
         raise HarnessError(f"--jobs is for the models of porcupine; {history.model} is none of them")
     with _workers(asked.jobs) if asked.jobs > 1 else nullcontext() as pool:
         if pool is not None:
             pool.submit(int).result()  # forks the workers before there is a second thread
         with progress(len(history.operations), asked.budget):
-            judged = saved.judge(history, asked.budget, asked.kernel, pool)
+            judged = saved_histories.judge(history, asked.budget, asked.kernel, pool)
     judged.properties = properties or judged.properties
     judged.explanation = first_explanation(judged.deciding or judged.checks)
     diagnosis = _diagnose(history, judged)
@@ -334,7 +334,7 @@ def _diagnose(history: Saved, judged: Judged) -> Diagnosis | None:
         return None
     from gauntlet.checkers.explain.diagnosis import diagnose
     from gauntlet.harness.analysis.diagnosis import diagnose_run
-    from gauntlet.harness.analysis.saved import RUN_DIRECTORY
+    from gauntlet.harness.analysis.saved_histories import RUN_DIRECTORY
 
     if history.format == RUN_DIRECTORY:
         return diagnose_run(RunDirectory.open(history.path), history.run, judged.deciding or judged.checks)
@@ -350,10 +350,11 @@ def _workers(count: int) -> Executor:
 
 
 def _write_certificate(path: Path, history: Saved, judged: Judged) -> None:
-    from gauntlet.harness.analysis import saved
+    from gauntlet.harness.analysis import saved_histories
 
     lines = (
-        json.dumps(line, separators=(",", ":"), default=repr) + "\n" for line in saved.proof(history, judged)
+        json.dumps(line, separators=(",", ":"), default=repr) + "\n"
+        for line in saved_histories.proof(history, judged)
     )
     first = next(lines, None)
     if first is None:
@@ -368,7 +369,7 @@ def _write_certificate(path: Path, history: Saved, judged: Judged) -> None:
 
 def _results(history: Saved, judged: Judged, diagnosis: Diagnosis | None) -> dict[str, Any]:
     from gauntlet.checkers.verdict import EXIT_CODES
-    from gauntlet.harness.analysis.budget import peak_memory
+    from gauntlet.harness.analysis.check_budget import peak_memory
     from msgspec import to_builtins
     from porcupine.kernel import choose
 
@@ -395,7 +396,7 @@ def _results(history: Saved, judged: Judged, diagnosis: Diagnosis | None) -> dic
 
 def _words(history: Saved, judged: Judged, results: dict[str, Any], diagnosis: Diagnosis | None) -> _Words:
     from gauntlet.checkers.cost import in_words as cost
-    from gauntlet.harness.analysis.saved import FORMATS, RUN_DIRECTORY
+    from gauntlet.harness.analysis.saved_histories import FORMATS, RUN_DIRECTORY
 
     count = len(history.operations)
     what = f"{count:,} operations" if count else f"{len(history.run.watches):,} watchers"
@@ -478,9 +479,9 @@ def _write_html(path: Path, history: Saved, judged: Judged, results: dict[str, A
 
 def _page_of(history: Saved, results: dict[str, Any]) -> RunFiles:
     from gauntlet.harness.analysis.diagnosis import diagnosis_in
-    from gauntlet.harness.analysis.saved import FORMATS
+    from gauntlet.harness.analysis.saved_histories import FORMATS
     from gauntlet.harness.records.schema import FaultRecord, Results
-    from gauntlet.harness.report.data import Log, RunFiles
+    from gauntlet.harness.report.chart_data import Log, RunFiles
     from msgspec import convert
 
     level = ["--isolation", history.run.isolation] if history.run.isolation else []

@@ -9,14 +9,14 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from gauntlet.harness.cli import settings
-from gauntlet.harness.cli.external import attach_to
+from gauntlet.harness.cli.external_cluster import attach_to
 from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import cluster, plan_options, result_as_json
 from gauntlet.harness.cli.terminal.as_json import print_json
 from gauntlet.harness.errors import HarnessError, printable
 
 if TYPE_CHECKING:
-    from gauntlet.harness.targets.endpoints import EndpointsTarget
+    from gauntlet.harness.targets.external.endpoints import EndpointsTarget
 
 
 @command()
@@ -32,9 +32,9 @@ def cleanup(as_json: bool, **values: str) -> int:
     """
     from gauntlet.api.errors import RpcError
     from gauntlet.harness.records.examination import Severity, in_a_line
-    from gauntlet.harness.targets.examination.survey import examine
+    from gauntlet.harness.targets.external.examination.survey import examine
     from gauntlet.harness.tools.tasks import run_until_interrupted
-    from gauntlet.harness.tools.undo import needing_repair
+    from gauntlet.harness.tools.undo_commands import needing_repair
 
     cluster = attach_to("cleanup", values)
     prefix = cluster.options.prefix
@@ -78,8 +78,8 @@ async def _remove(
     import asyncio
 
     from gauntlet.harness.confinement.cleanup import existing, remove
-    from gauntlet.harness.confinement.marker import markers, unmarked_runs
-    from gauntlet.harness.targets.session import Session
+    from gauntlet.harness.confinement.run_marker import markers, unmarked_runs
+    from gauntlet.harness.targets.external.session import Session
 
     runs: dict[str, dict[str, int]] = {}
     async with aclosing(Session(cluster)) as session:

@@ -12,26 +12,26 @@ from json import dumps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from gauntlet.harness.cli import completion, ignored, settings
+from gauntlet.harness.cli import completion, ignored_options, settings
 from gauntlet.harness.cli.completion import offer
 from gauntlet.harness.cli.help import PRINTED, command, option
+from gauntlet.harness.cli.option_types import Duration, an_output_file, at_least_one, split
 from gauntlet.harness.cli.options import TERMS, plan_options
 from gauntlet.harness.cli.terminal.as_json import as_json_text, print_json
-from gauntlet.harness.cli.terminal.layout import say
-from gauntlet.harness.cli.values import Duration, an_output_file, at_least_one, split
+from gauntlet.harness.cli.text_layout import say
 from gauntlet.harness.errors import HarnessError, printable, unknown
-from gauntlet.harness.settings.option import as_given
+from gauntlet.harness.settings.external_limits import Terms
+from gauntlet.harness.settings.option_declaration import as_given
 from gauntlet.harness.settings.options import Options
-from gauntlet.harness.settings.spec import TargetSpec
-from gauntlet.harness.settings.terms import Terms
+from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.text.redaction import redact, redact_json
 
 if TYPE_CHECKING:
     from gauntlet.harness.conformance.case import Case
     from gauntlet.harness.conformance.sequences.search import Search
-    from gauntlet.harness.instrumented.coverage import Coverage
-    from gauntlet.harness.instrumented.patch import Patch
-    from gauntlet.harness.settings.profile import Profile
+    from gauntlet.harness.settings.store_profile import Profile
+    from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage
+    from gauntlet.harness.targets.instrumented_etcd.patch import Patch
 
 _ONLY_CASES = "it is for cases, not for --random"
 
@@ -144,13 +144,13 @@ def conformance(
     Exit codes: 0 every case passes (or is not offered by this version), 1 some do not, 2 inconclusive
     (no case ran, a member did not serve again, or sequences were undecided), 3 the harness failed.
     """
-    from gauntlet.harness.conformance.draft import drafted
-    from gauntlet.harness.conformance.page import as_html
+    from gauntlet.harness.conformance.html_report import as_html
+    from gauntlet.harness.conformance.profile_draft import drafted
     from gauntlet.harness.conformance.report import as_json, as_text
     from gauntlet.harness.conformance.runner import JOBS, Result, run_suite
     from gauntlet.harness.conformance.sequences.search import Search
-    from gauntlet.harness.instrumented.coverage import Coverage
-    from gauntlet.harness.settings.profile import Profile, read_profile
+    from gauntlet.harness.settings.store_profile import Profile, read_profile
+    from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage
     from gauntlet.harness.tools.tasks import run_until_interrupted
     from rich.console import Console
 
@@ -252,10 +252,12 @@ def conformance(
 
 def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> list[Case]:
     """Those of the profile, or of the areas if some are named, whose names fit."""
-    from gauntlet.harness.conformance import cases  # noqa: F401 - importing them registers them
+    from gauntlet.harness.conformance import (
+        cases,  # noqa: F401 - importing them registers them
+        numbered_sequences,
+    )
     from gauntlet.harness.conformance.case import AREAS, PROFILES, REGISTRY
-    from gauntlet.harness.conformance.probes import probes
-    from gauntlet.harness.conformance.sequences import numbered
+    from gauntlet.harness.conformance.trait_probes import probes
 
     names = [each.name for each in REGISTRY.all()]
     for name in profile.accepted.keys() - names:
@@ -268,18 +270,18 @@ def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> lis
     for area in areas:
         if area not in AREAS:
             raise HarnessError(unknown("area", area, AREAS))
-    found = REGISTRY.select(areas or PROFILES[profile.api], globs) + numbered.named_in(globs)
+    found = REGISTRY.select(areas or PROFILES[profile.api], globs) + numbered_sequences.named_in(globs)
     if not found:
         raise HarnessError("no case has such a name; `gauntlet conformance --list` prints them all")
     for glob in globs:
         if not any(case.matches(glob) for case in found):
-            ignored.tell(as_given("--case", glob), "none of the chosen cases has such a name")
+            ignored_options.tell(as_given("--case", glob), "none of the chosen cases has such a name")
     return found if areas or globs else found + probes((*profile.traits, *profile.lacks))
 
 
 def _patch(since: str, target: str, against: str | None) -> Patch:
-    from gauntlet.harness.instrumented.build import Build
-    from gauntlet.harness.instrumented.patch import Patch
+    from gauntlet.harness.targets.instrumented_etcd.build import Build
+    from gauntlet.harness.targets.instrumented_etcd.patch import Patch
 
     checkouts = [Build(word).checkout for word in TargetSpec.parse(target).etcds]
     if against or len(checkouts) != 1 or checkouts[0] is None:
@@ -304,9 +306,9 @@ def _write(path: Path, text: str) -> None:
 
 def _run_stages(options: Options, seconds: float, since: str, patch: Patch | None, json: Path | None) -> int:
     from gauntlet.checkers.verdict import EXIT_CODES
-    from gauntlet.harness.cli.terminal.stages_result import stages_as_json, stages_as_text
-    from gauntlet.harness.conformance.stage_jobs import Setup
-    from gauntlet.harness.conformance.stages import Stages
+    from gauntlet.harness.cli.terminal.conformance_stages import stages_as_json, stages_as_text
+    from gauntlet.harness.conformance.stages.jobs import Setup
+    from gauntlet.harness.conformance.stages.runner import Stages
 
     if seconds == math.inf:
         raise HarnessError("--for must be finite")

@@ -6,7 +6,7 @@ from itertools import groupby
 
 import click
 from gauntlet.harness.cli import settings
-from gauntlet.harness.cli.external import attach_to, with_plain_addresses
+from gauntlet.harness.cli.external_cluster import attach_to, with_plain_addresses
 from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import cluster, plan_options, result_as_json
 from gauntlet.harness.cli.terminal.as_json import print_json
@@ -39,9 +39,9 @@ def examine(as_json: bool, **values: str) -> int:
     cluster refuses writes or the members could not be compared, and 3 if none could be reached.
     """
     from gauntlet.checkers.verdict import EXIT_CODES
-    from gauntlet.harness.analysis.examination import examine_alone, grave_bugs, verdict_of
+    from gauntlet.harness.analysis.examine_verdict import examine_alone, grave_bugs, verdict_of
     from gauntlet.harness.known_bugs.table import LISTED_ON
-    from gauntlet.harness.targets.examination import table
+    from gauntlet.harness.targets.external.examination import table
     from gauntlet.harness.tools.tasks import run_until_interrupted
     from msgspec import to_builtins
 
@@ -72,7 +72,7 @@ def examine(as_json: bool, **values: str) -> int:
 def _is_listed(version: str) -> bool:
     """Returns whether the table of known bugs was checked against this release or a later patch of it."""
     from gauntlet.harness.known_bugs.table import LISTED_UP_TO
-    from gauntlet.harness.settings.spec import Version
+    from gauntlet.harness.settings.target_spec import Version
 
     own = Version.parse(version)
     return any(own[:2] == newest[:2] and own <= newest for newest in map(Version.parse, LISTED_UP_TO))

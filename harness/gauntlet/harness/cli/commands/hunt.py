@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING, Any
 import click
 from gauntlet.harness.cli import settings
 from gauntlet.harness.cli.help import Wrapper, option
+from gauntlet.harness.cli.option_types import Duration, an_output_folder, at_least_one
 from gauntlet.harness.cli.options import FIELDS, output, plan_options, result_as_json
-from gauntlet.harness.cli.terminal.layout import near, say, width_of
-from gauntlet.harness.cli.values import Duration, an_output_folder, at_least_one
+from gauntlet.harness.cli.text_layout import near, say, width_of
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.settings.options import OPTIONS, Options
 from gauntlet.harness.settings.resolve import Source
-from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.target_spec import TargetSpec
 
 if TYPE_CHECKING:
-    from gauntlet.harness.instrumented.patch import Patch
+    from gauntlet.harness.targets.instrumented_etcd.patch import Patch
 
 
 @click.command(cls=Wrapper)
@@ -83,7 +83,7 @@ def hunt(
     """
 
     from gauntlet.harness.cli.terminal import hunt_result
-    from gauntlet.harness.hunt.sitting import hunt_for
+    from gauntlet.harness.hunt.session import hunt_for
 
     if seconds == math.inf:
         raise click.BadParameter("--for must be finite")
@@ -137,7 +137,7 @@ def _with_the_projects_settings(asked: Mapping[str, Any], out: Path | None) -> d
 def _repairs(given: Mapping[str, Any]) -> list[str]:
     """Returns a sentence for each member that the hunt's fault commands have left broken."""
     from gauntlet.harness.hunt.draw import commanded
-    from gauntlet.harness.tools.undo import needing_repair
+    from gauntlet.harness.tools.undo_commands import needing_repair
 
     spec = TargetSpec.parse(given["target"])
     if spec.features.managed or not commanded(given.get("faults", "none")):
@@ -152,8 +152,8 @@ def _error(message: str, repairs: list[str]) -> HarnessError:
 def _patch(since: str | None, target: str | None, out: Path | None) -> Patch | None:
     """Returns what has changed since the ref. A hunt that is resumed without one has that of before."""
     from gauntlet.harness.hunt.directory import HUNT, read_asked
-    from gauntlet.harness.instrumented.build import Build
-    from gauntlet.harness.instrumented.patch import Patch
+    from gauntlet.harness.targets.instrumented_etcd.build import Build
+    from gauntlet.harness.targets.instrumented_etcd.patch import Patch
 
     if out and (out / HUNT).exists():
         saved = read_asked(out)

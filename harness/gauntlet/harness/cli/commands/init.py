@@ -29,6 +29,6 @@ def init(top: Path, target: str | None, ci: str | None, source: str | None) -> i
     DIR is the top of the repository, the current folder when it is not given. No file is overwritten;
     pyproject.toml gets the settings that it lacks.
     """
-    from gauntlet.harness.init.command import init as write_files
+    from gauntlet.harness.cli.init.command import init as write_files
 
     return write_files(top, target, ci, source)

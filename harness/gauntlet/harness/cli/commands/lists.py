@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import as_json
-from gauntlet.harness.cli.terminal.layout import columns, folded, width_of
-from gauntlet.harness.records.formats import OUTPUT_FORMAT
+from gauntlet.harness.cli.text_layout import columns, folded, width_of
+from gauntlet.harness.records.format_versions import OUTPUT_FORMAT
 
 
 class Entry(NamedTuple):
@@ -92,7 +92,7 @@ def checks(as_json: bool) -> int:
     """List the checks for runs and saved histories."""
     from gauntlet.checkers.registry import CHECKERS, installed
     from gauntlet.harness.analysis.member_checks import MEMBER_CHECKS
-    from gauntlet.harness.analysis.saved import CHECKS, OBJECTS, SEARCHED
+    from gauntlet.harness.analysis.saved_histories import CHECKS, OBJECTS, SEARCHED
     from porcupine.kernel import choose
     from porcupine.models import MODELS
 

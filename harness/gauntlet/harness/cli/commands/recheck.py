@@ -7,8 +7,8 @@ from pathlib import Path
 
 import click
 from gauntlet.harness.cli.help import command
+from gauntlet.harness.cli.option_types import a_file
 from gauntlet.harness.cli.options import plan_options, result_as_json, verbose
-from gauntlet.harness.cli.values import a_file
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import Plan, PlanError
 from gauntlet.harness.records.rundir import RunDirectory
@@ -53,7 +53,7 @@ def recheck(
 
 def _declare(directory: RunDirectory, plan: Plan, locks: tuple[str, ...]) -> None:
     """Stores the changed plan, so that the report and the repeat command agree with the verdict."""
-    from gauntlet.harness.engine.prepare import check_required
+    from gauntlet.harness.engine.planning.prepare import check_required
 
     if locks and not plan.relayed:
         raise HarnessError(f"--lock needs a run with an application, and {directory.path} had none")

@@ -7,8 +7,8 @@ from pathlib import Path
 import click
 from gauntlet.harness.cli.commands.simulate import dump_option, run_one
 from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.option_types import a_file, an_output_folder
 from gauntlet.harness.cli.options import output, result_as_json, verbose
-from gauntlet.harness.cli.values import a_file, an_output_folder
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.rundir import COMPLETE, EPOCH_OF, RUNS, RunDirectory
 from gauntlet.harness.settings.project import simulated_target
@@ -38,8 +38,8 @@ def replay(
     Exit codes: those of the run (0 valid, 1 invalid, 2 unknown); 2 also if the replay diverged; 3 the harness
     failed.
     """
-    from gauntlet.harness.analysis.divergence import course_of
     from gauntlet.harness.analysis.pipeline import planned
+    from gauntlet.harness.analysis.replay_divergence import course_of
 
     original = RunDirectory.open(directory)
     plan, _ = planned(original, stored := original.read_plan())

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 from gauntlet.harness.cli.help import command
-from gauntlet.harness.cli.values import a_file
+from gauntlet.harness.cli.option_types import a_file
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.records.rundir import RUNS, RunDirectory
 
@@ -32,7 +32,7 @@ def report(path: Path | None) -> int:
 
 def _last_run() -> Path:
     """Returns the directory of the run that began last. Raises HarnessError if there is none."""
-    from gauntlet.harness.records.runs import find_runs
+    from gauntlet.harness.records.run_listing import find_runs
 
     runs = [run for run in find_runs(RUNS) if run.started] if RUNS.is_dir() else []
     if not runs:

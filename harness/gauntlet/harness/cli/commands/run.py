@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 from gauntlet.harness.cli import settings
 from gauntlet.harness.cli.help import Wrapper
+from gauntlet.harness.cli.option_types import an_output_folder
 from gauntlet.harness.cli.options import (
     FIELDS,
     F,
@@ -17,9 +18,8 @@ from gauntlet.harness.cli.options import (
     result_as_json,
     verbose,
 )
-from gauntlet.harness.cli.terminal.layout import folded, near, width_of
-from gauntlet.harness.cli.values import an_output_folder
-from gauntlet.harness.engine.blame import in_a_line
+from gauntlet.harness.cli.text_layout import folded, near, width_of
+from gauntlet.harness.engine.exception_summary import in_a_line
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
@@ -27,7 +27,7 @@ from gauntlet.harness.tools.interrupt import answered_by, leave
 
 if TYPE_CHECKING:
     from gauntlet.harness.cli.terminal.live_page import LivePage
-    from gauntlet.harness.engine.observer import Observer
+    from gauntlet.harness.engine.progress import Observer
 
 
 def run_options(function: F) -> F:
@@ -80,7 +80,7 @@ def run_with(
     if not (ui or ui_listen):
         return execute(plan, out, verbose, as_json)
     from gauntlet.harness.cli.terminal.live_page import live_page
-    from gauntlet.harness.cli.terminal.serving import wait_for_interrupt
+    from gauntlet.harness.cli.terminal.serve_ui import wait_for_interrupt
 
     said = sys.stderr if as_json else sys.stdout
     with live_page(plan, ui_listen or "0") as page:
@@ -99,7 +99,7 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
     from rich.console import Console
 
     if plan.profile:  # the first line and the directory name its workload
-        from gauntlet.harness.settings.profile import read_profile
+        from gauntlet.harness.settings.store_profile import read_profile
 
         plan = read_profile(plan.profile).applied_to(plan)
     keep_little_free_memory()
@@ -107,7 +107,7 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
     with answered_by(leave(terminal=restored(console))), make_display(console, plan, verbose) as display:
         from gauntlet.harness.cli.terminal.result import headline, show_json, show_result
         from gauntlet.harness.run import conclude, default_directory, tidy
-        from gauntlet.harness.tools.undo import mark_reported, unreported
+        from gauntlet.harness.tools.undo_commands import mark_reported, unreported
 
         if page is not None:
             display.also = page.look
@@ -138,7 +138,7 @@ async def _record(plan: Plan, path: Path, observer: Observer) -> RunDirectory:
     """The first signal asks the run to stop; another one changes nothing, for stopping is under way."""
     import asyncio
 
-    from gauntlet.harness.engine.observer import Stop
+    from gauntlet.harness.engine.progress import Stop
     from gauntlet.harness.run import record
 
     loop = asyncio.get_running_loop()

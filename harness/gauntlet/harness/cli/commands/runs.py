@@ -12,17 +12,17 @@ from typing import TYPE_CHECKING
 
 import click
 from gauntlet.harness.cli.help import command
+from gauntlet.harness.cli.option_types import a_file
 from gauntlet.harness.cli.options import as_json
-from gauntlet.harness.cli.terminal.layout import folded, width_of
-from gauntlet.harness.cli.values import a_file
+from gauntlet.harness.cli.text_layout import folded, width_of
 from gauntlet.harness.errors import counted
-from gauntlet.harness.records.formats import OUTPUT_FORMAT, FormatError
+from gauntlet.harness.records.format_versions import OUTPUT_FORMAT, FormatError
 from gauntlet.harness.records.rundir import RUNS
 from gauntlet.harness.text.target_names import for_people
 
 if TYPE_CHECKING:
-    from gauntlet.harness.records.runs import RunSummary
-    from gauntlet.harness.records.tests import Listing
+    from gauntlet.harness.records.pytest_attempts import Listing
+    from gauntlet.harness.records.run_listing import RunSummary
 
 COLOURS = {"valid": "green", "invalid": "red", "unknown": "yellow"}
 _HEADS = ("time (UTC)", "verdict", "test", "workload", "target", "faults", "seed", "duration", "operations")
@@ -39,8 +39,8 @@ def runs(folder: Path, as_json: bool) -> int:
 
     DIR is the folder of the runs, gauntlet-runs when it is not given.
     """
-    from gauntlet.harness.records.runs import UNSUPPORTED, find_runs
-    from gauntlet.harness.records.tests import by_test
+    from gauntlet.harness.records.pytest_attempts import by_test
+    from gauntlet.harness.records.run_listing import UNSUPPORTED, find_runs
     from gauntlet.harness.report.index import write_index
 
     of_a_hunt = _is_hunt(folder)
@@ -61,7 +61,7 @@ def runs(folder: Path, as_json: bool) -> int:
 
 def _is_hunt(folder: Path) -> bool:
     """FormatError for one of a later release."""
-    from gauntlet.harness.records.runs import HUNT_FILE
+    from gauntlet.harness.records.run_listing import HUNT_FILE
 
     if not (folder / HUNT_FILE).exists():
         return False
@@ -71,7 +71,7 @@ def _is_hunt(folder: Path) -> bool:
 
 
 def _show(folder: Path, listing: Listing, page: Path) -> None:
-    from gauntlet.harness.records.runs import A_HUNT
+    from gauntlet.harness.records.run_listing import A_HUNT
 
     width, found = width_of(sys.stdout), listing.current
     if found:

@@ -11,18 +11,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
-from gauntlet.harness.cli import settings
+from gauntlet.harness.cli import settings, text_layout
 from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.option_types import an_output_folder, times
 from gauntlet.harness.cli.options import FIELDS, output, plan_options, result_as_json, verbose
-from gauntlet.harness.cli.terminal import layout
 from gauntlet.harness.cli.terminal.as_json import print_json
-from gauntlet.harness.cli.terminal.layout import near, say
-from gauntlet.harness.cli.values import an_output_folder, times
+from gauntlet.harness.cli.text_layout import near, say
 from gauntlet.harness.errors import HarnessError, counted
 from gauntlet.harness.plan import SIMULATED, Plan, describe_target
 from gauntlet.harness.records.rundir import RUNS, RunDirectory
 from gauntlet.harness.settings.instrumentation import goroutines_file
-from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import names_in
 from gauntlet.harness.settings.project import simulated_store, simulated_target
 from gauntlet.harness.text.target_names import for_people
@@ -145,28 +144,28 @@ def _print_seeds(found: Findings, first: int, kept: list[Path | None], plan: Pla
     from gauntlet.harness.hunt.findings import REPEAT, campaign_series
 
     print(f"{counted(found.runs, 'seed')} from {first} on, {found.seconds / 3600:.2f} virtual hours")
-    width = layout.width_of(sys.stdout)
+    width = text_layout.width_of(sys.stdout)
     for line in found.describe_undecided():
-        print(layout.folded(line, width, indent="    "))
+        print(text_layout.folded(line, width, indent="    "))
     for what, repeat in found.examples():
-        print(layout.folded(what, width, indent="    "))
-        print(layout.command(repeat, width, REPEAT, "    "))
+        print(text_layout.folded(what, width, indent="    "))
+        print(text_layout.command(repeat, width, REPEAT, "    "))
     known = [finding for finding in found if finding.symptom.names_a_bug]
     for line in (*summary.known_bug_lines(known), *summary.property_lines(found)):
-        print(layout.folded(line, width, indent="    "))
+        print(text_layout.folded(line, width, indent="    "))
     for directory in filter(None, kept):
         print(f"kept in {directory}")
     series = campaign_series(found)
     if series.ends_in_error:
         return
-    print(layout.folded(f"target: {for_people(found.tested or plan.target)}", width, indent="    "))
+    print(text_layout.folded(f"target: {for_people(found.tested or plan.target)}", width, indent="    "))
     settings.print_notes()
     if series.has_violation:
         reason = counted(len(found.counting), "finding")
     else:
         reason = series.why_unknown or ("nothing new found" if known else "nothing found")
     clauses = "; ".join([reason, *summary.verdict_clauses(found)])
-    print(layout.folded(f"{series.verdict.upper()}: {clauses}", width))
+    print(text_layout.folded(f"{series.verdict.upper()}: {clauses}", width))
 
 
 def _seeds_as_json(found: Findings, first: int, kept: list[Path | None]) -> dict[str, Any]:
@@ -199,9 +198,9 @@ def run_one(
     as_json: bool = False,
 ) -> int:
     """Prints the result, and gives the exit code. original: the run that this one has to match."""
-    from gauntlet.harness.analysis.divergence import divergence
+    from gauntlet.harness.analysis.replay_divergence import divergence
     from gauntlet.harness.cli.terminal.result import show_json, show_result
-    from gauntlet.harness.engine.observer import Observer
+    from gauntlet.harness.engine.progress import Observer
     from gauntlet.harness.hunt.simulate import keep
     from gauntlet.harness.run import RunResult, tidy
     from porcupine.search import Verdict

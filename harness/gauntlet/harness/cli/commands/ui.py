@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from gauntlet.harness.cli import text_layout
 from gauntlet.harness.cli.help import command, option
+from gauntlet.harness.cli.option_types import joined, split
 from gauntlet.harness.cli.options import cluster
-from gauntlet.harness.cli.terminal import layout
-from gauntlet.harness.cli.values import joined, split
 from gauntlet.harness.errors import HarnessError
 
 if TYPE_CHECKING:
@@ -55,7 +55,7 @@ def ui(
     """
     import ssl
 
-    from gauntlet.harness.cli.terminal.serving import serving, wait_for_interrupt
+    from gauntlet.harness.cli.terminal.serve_ui import serving, wait_for_interrupt
     from gauntlet.harness.transport.credentials import NOT_VERIFIED, verifies_members
     from gauntlet.harness.transport.tls import accept_any_server
 
@@ -64,7 +64,7 @@ def ui(
         to_etcd = _tls(ssl.Purpose.SERVER_AUTH, cacert, cert, key)
         if not verifies_members():
             accept_any_server(to_etcd)
-            layout.say(NOT_VERIFIED)
+            text_layout.say(NOT_VERIFIED)
     if listen_cert or listen_key:
         to_browsers = _tls(ssl.Purpose.CLIENT_AUTH, None, listen_cert, listen_key)
     with serving(listen, tls=to_browsers, hosts=hosts, read_only=read_only) as server:

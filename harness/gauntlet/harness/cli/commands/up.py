@@ -8,7 +8,7 @@ from gauntlet.harness.cli.commands.run import run_options, run_with
 from gauntlet.harness.cli.help import command
 from gauntlet.harness.cli.options import FIELDS, plan_options
 from gauntlet.harness.plan import FOR_APPLICATIONS
-from gauntlet.harness.settings.option import Scope
+from gauntlet.harness.settings.option_declaration import Scope
 from gauntlet.harness.settings.options import names_in
 
 

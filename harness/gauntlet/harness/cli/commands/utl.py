@@ -12,8 +12,8 @@ from typing import Any
 
 import click
 from gauntlet.harness.cli.help import Command, Group, option
+from gauntlet.harness.cli.option_types import Duration, a_file
 from gauntlet.harness.cli.options import plan_options
-from gauntlet.harness.cli.values import Duration, a_file
 
 TOOLS = "gauntlet.reference.utl"
 FAILED, BAD_ARGUMENTS = 1, 128  # etcdutl's exit codes for wrong options and wrong arguments

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from gauntlet.harness.cli import settings
-from gauntlet.harness.records.formats import OUTPUT_FORMAT
+from gauntlet.harness.records.format_versions import OUTPUT_FORMAT
 
 
 def as_json_text(result: Mapping[str, Any]) -> str:

@@ -10,16 +10,16 @@ from pathlib import Path
 from typing import Any
 
 from gauntlet.checkers.verdict import EXIT_CODES
-from gauntlet.harness.analysis.series import Series
-from gauntlet.harness.cli.terminal.layout import command, folded, near
+from gauntlet.harness.analysis.many_runs_verdict import Series
+from gauntlet.harness.cli.text_layout import command, folded, near
 from gauntlet.harness.errors import counted
 from gauntlet.harness.hunt import summary
+from gauntlet.harness.hunt.application_notes import notes_of
 from gauntlet.harness.hunt.directory import HuntDirectory
 from gauntlet.harness.hunt.findings import Finding, counts, exception_in, hunt_series
-from gauntlet.harness.hunt.notes import notes_of
 from gauntlet.harness.hunt.report import REPORT
 from gauntlet.harness.hunt.search import Search
-from gauntlet.harness.records.formats import OUTPUT_FORMAT
+from gauntlet.harness.records.format_versions import OUTPUT_FORMAT
 from gauntlet.harness.text.target_names import for_people
 from msgspec import to_builtins
 

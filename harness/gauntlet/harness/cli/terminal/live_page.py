@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from gauntlet.harness.cli.terminal.progress import title
-from gauntlet.harness.cli.terminal.serving import serving
-from gauntlet.harness.engine.observer import View
+from gauntlet.harness.cli.terminal.serve_ui import serving
+from gauntlet.harness.engine.progress import View
 from gauntlet.harness.plan import Plan
 
 if TYPE_CHECKING:

@@ -17,8 +17,8 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from gauntlet.harness.cli.terminal.layout import near
-from gauntlet.harness.engine.observer import Observer, View
+from gauntlet.harness.cli.text_layout import near
+from gauntlet.harness.engine.progress import Observer, View
 from gauntlet.harness.errors import printable
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.text.redaction import redact

@@ -7,10 +7,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from gauntlet.harness.cli.help import fail
-from gauntlet.harness.cli.terminal.layout import command, folded, near, width_of
+from gauntlet.harness.cli.text_layout import command, folded, near, width_of
 from gauntlet.harness.report import properties
 from gauntlet.harness.report.details import Row, check_rows
-from gauntlet.harness.report.lines import LABEL, row_lines, summary_lines
+from gauntlet.harness.report.text_lines import LABEL, row_lines, summary_lines
 from gauntlet.harness.run import RunResult, summary_of
 from porcupine.search import Verdict
 from rich.console import Console

@@ -7,7 +7,7 @@ import sys
 import time
 from typing import Final
 
-from gauntlet.harness.cli.terminal.layout import say, width_of
+from gauntlet.harness.cli.text_layout import say, width_of
 from gauntlet.harness.errors import printable
 
 QUIET_SECONDS: Final = 60.0  # CI services end a job that stays silent.

@@ -9,7 +9,7 @@ from typing import Any
 from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.conformance.arena import ROOT
+from gauntlet.harness.conformance.case_client import ALL, Talk
 from gauntlet.harness.conformance.cases.auth_users import (
     READWRITE,
     WRITE,
@@ -17,8 +17,8 @@ from gauntlet.harness.conformance.cases.auth_users import (
     auth_case,
     enable,
 )
+from gauntlet.harness.conformance.clusters import ROOT
 from gauntlet.harness.conformance.expect import expect
-from gauntlet.harness.conformance.talk import ALL, Talk
 
 
 @auth_case()

@@ -7,6 +7,7 @@ from typing import Any
 from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.conformance.case_client import ALL, Talk
 from gauntlet.harness.conformance.cases.auth_users import (
     READ,
     READWRITE,
@@ -17,7 +18,6 @@ from gauntlet.harness.conformance.cases.auth_users import (
     permission,
 )
 from gauntlet.harness.conformance.expect import expect_error, expect_that
-from gauntlet.harness.conformance.talk import ALL, Talk
 
 
 @auth_case()

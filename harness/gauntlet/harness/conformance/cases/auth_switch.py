@@ -6,15 +6,15 @@ from __future__ import annotations
 
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.conformance.arena import ROOT
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.cases.auth_users import (
     alice,
     auth_case,
     enable,
     user,
 )
+from gauntlet.harness.conformance.clusters import ROOT
 from gauntlet.harness.conformance.expect import expect, expect_that
-from gauntlet.harness.conformance.talk import Talk
 
 # ---- on and off ----
 

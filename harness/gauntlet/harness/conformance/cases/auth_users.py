@@ -11,10 +11,10 @@ from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.conformance.arena import PASSWORD, ROOT
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
+from gauntlet.harness.conformance.clusters import PASSWORD, ROOT
 from gauntlet.harness.conformance.expect import expect
-from gauntlet.harness.conformance.talk import Talk
 
 READ, WRITE, READWRITE = authpb.Permission.READ, authpb.Permission.WRITE, authpb.Permission.READWRITE
 auth_case = partial(case, "auth", group="auth", flags=("--bcrypt-cost=4",))

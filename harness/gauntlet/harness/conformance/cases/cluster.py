@@ -9,8 +9,8 @@ from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_in, expect_that, expect_values
-from gauntlet.harness.conformance.talk import Talk
 
 NOBODY = ["http://127.0.0.1:0"]  # a peer URL on the port where nothing can listen
 

@@ -9,8 +9,8 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb as v3
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Channel, Talk
 from gauntlet.harness.conformance.expect import expect, expect_that
-from gauntlet.harness.conformance.talk import Channel, Talk
 
 OBSERVE = "/v3electionpb.Election/Observe"
 LEADER = "/v3electionpb.Election/Leader"

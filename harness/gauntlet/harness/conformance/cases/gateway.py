@@ -9,8 +9,8 @@ from typing import Any
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_in, expect_that
-from gauntlet.harness.conformance.talk import Talk
 from gauntlet.harness.transport.http import HttpAnswer, HttpCall
 
 

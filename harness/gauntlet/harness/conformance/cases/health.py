@@ -6,8 +6,8 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import grpc_health_v1 as health
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.expect import expect, expect_that
-from gauntlet.harness.conformance.talk import Talk
 
 ACTIVATE = pb.AlarmRequest.ACTIVATE
 CHECK, WATCH, LIST = (f"/grpc.health.v1.Health/{name}" for name in ("Check", "Watch", "List"))

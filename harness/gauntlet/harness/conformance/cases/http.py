@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.expect import expect, expect_in, expect_that
-from gauntlet.harness.conformance.talk import Talk
 
 METRICS = (
     "etcd_server_has_leader",

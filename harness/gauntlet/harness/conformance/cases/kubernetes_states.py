@@ -8,10 +8,10 @@ from typing import Final
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.cases.kubernetes import unchanged
 from gauntlet.harness.conformance.cases.kubernetes_scale import LARGE
-from gauntlet.harness.conformance.modelled import Modelled
-from gauntlet.harness.conformance.talk import Talk
+from gauntlet.harness.conformance.model_comparison import Modelled
 
 SHORT_TTL, LONG_TTL = 2, 600  # seconds
 EXPIRY_APART: Final = 1.0  # seconds between the ends of two keys with one deadline, at the most

@@ -5,8 +5,8 @@ from __future__ import annotations
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.expect import expect, expect_that, expect_values
-from gauntlet.harness.conformance.talk import Talk
 
 
 async def history(t: Talk) -> list[int]:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import ALL, Talk
 from gauntlet.harness.conformance.expect import expect, expect_keys, expect_that, expect_unset, expect_values
-from gauntlet.harness.conformance.talk import ALL, Talk
 
 # ---- put ----
 

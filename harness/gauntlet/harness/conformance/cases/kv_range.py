@@ -6,8 +6,8 @@ from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import ALL, Talk
 from gauntlet.harness.conformance.expect import expect, expect_keys, expect_that, expect_values
-from gauntlet.harness.conformance.talk import ALL, Talk
 
 ASCEND, DESCEND = pb.RangeRequest.ASCEND, pb.RangeRequest.DESCEND
 BY_KEY, BY_VERSION, BY_CREATE, BY_MOD, BY_VALUE = (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Channel, Talk
 from gauntlet.harness.conformance.expect import Mismatch, expect, expect_that
-from gauntlet.harness.conformance.talk import Channel, Talk
 
 KEEP_ALIVE = "/etcdserverpb.Lease/LeaseKeepAlive"
 

@@ -8,8 +8,8 @@ from gauntlet.api import errors
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import ALL, Talk
 from gauntlet.harness.conformance.expect import expect, expect_that
-from gauntlet.harness.conformance.talk import ALL, Talk
 
 LARGEST = 1_572_864  # --max-request-bytes: of the request as it goes into the log
 

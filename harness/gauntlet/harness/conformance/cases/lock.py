@@ -9,8 +9,8 @@ from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3lockpb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.expect import expect, expect_that
-from gauntlet.harness.conformance.talk import Talk
 
 
 def lock(t: Talk, lease: int, name: str = "l") -> v3lockpb.LockRequest:

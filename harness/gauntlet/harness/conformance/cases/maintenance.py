@@ -8,8 +8,8 @@ from typing import Any
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.expect import expect, expect_in, expect_that, expect_values
-from gauntlet.harness.conformance.talk import Talk
 
 GET, ACTIVATE, DEACTIVATE = pb.AlarmRequest.GET, pb.AlarmRequest.ACTIVATE, pb.AlarmRequest.DEACTIVATE
 NONE, NOSPACE, CORRUPT = pb.NONE, pb.NOSPACE, pb.CORRUPT

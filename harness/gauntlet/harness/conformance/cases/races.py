@@ -13,14 +13,14 @@ from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.cases.auth_users import auth_case
 from gauntlet.harness.conformance.cases.cluster import NOBODY, members
 from gauntlet.harness.conformance.cases.election import campaign
 from gauntlet.harness.conformance.cases.kubernetes import COMPACT_KEY, unchanged
 from gauntlet.harness.conformance.cases.lock import lock
 from gauntlet.harness.conformance.expect import expect, expect_error, expect_values
-from gauntlet.harness.conformance.talk import Talk
-from gauntlet.harness.conformance.v2_talk import V2Talk, v2_case
+from gauntlet.harness.conformance.v2_client import V2Talk, v2_case
 from gauntlet.harness.tools.tasks import ended
 from google.protobuf.message import Message
 

@@ -11,10 +11,10 @@ from typing import Final
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.cases.kubernetes import create, current, objects, remove, update
 from gauntlet.harness.conformance.expect import expect, expect_keys, expect_values
-from gauntlet.harness.conformance.lists import listed
-from gauntlet.harness.conformance.talk import Talk
+from gauntlet.harness.conformance.range_stream import listed
 
 Names = Sequence[str]
 Body = Callable[[Talk, Names], Awaitable[None]]

@@ -14,13 +14,13 @@ from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import v3electionpb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.cases.election import campaign, observe
 from gauntlet.harness.conformance.cases.gateway import b64
 from gauntlet.harness.conformance.cases.kubernetes import create, remove, update
 from gauntlet.harness.conformance.cases.maintenance import SNAPSHOT
 from gauntlet.harness.conformance.expect import Mismatch, expect, words
-from gauntlet.harness.conformance.lists import expect_same_stream
-from gauntlet.harness.conformance.talk import Talk
+from gauntlet.harness.conformance.range_stream import expect_same_stream
 
 LARGE_VALUE: Final = b"x" * 300_000
 FILLING: Final = 32  # large values that exceed the windows

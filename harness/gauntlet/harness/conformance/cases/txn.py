@@ -8,8 +8,8 @@ from gauntlet.api import errors
 from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import ALL, Talk
 from gauntlet.harness.conformance.expect import expect, expect_values
-from gauntlet.harness.conformance.talk import ALL, Talk
 
 EQUAL, GREATER, LESS, NOT_EQUAL = (
     pb.Compare.EQUAL,

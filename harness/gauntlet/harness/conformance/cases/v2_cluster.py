@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.expect import expect, expect_that
-from gauntlet.harness.conformance.v2_talk import V2Talk, v2_case
+from gauntlet.harness.conformance.v2_client import V2Talk, v2_case
 
 
 @v2_case(compared=False)

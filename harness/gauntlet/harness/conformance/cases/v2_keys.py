@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from gauntlet.harness.conformance.expect import expect, expect_that
-from gauntlet.harness.conformance.v2_talk import V2Talk, v2_case
+from gauntlet.harness.conformance.v2_client import V2Talk, v2_case
 
 
 def _node(key: str, modified: int, created: int = 0, **more: object) -> dict[str, object]:

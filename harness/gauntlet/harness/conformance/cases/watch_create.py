@@ -5,8 +5,8 @@ from __future__ import annotations
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.api.messages import mvccpb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk, Watcher
 from gauntlet.harness.conformance.expect import expect
-from gauntlet.harness.conformance.talk import Talk, Watcher
 
 WATCH = "/etcdserverpb.Watch/Watch"
 PUT, DELETE = mvccpb.Event.PUT, mvccpb.Event.DELETE

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import ALL, Talk
 from gauntlet.harness.conformance.cases.watch_create import (
     DELETE,
     NODELETE,
@@ -12,7 +13,6 @@ from gauntlet.harness.conformance.cases.watch_create import (
     stream,
 )
 from gauntlet.harness.conformance.expect import expect, expect_unset
-from gauntlet.harness.conformance.talk import ALL, Talk
 
 # ---- events ----
 

@@ -6,13 +6,13 @@ import asyncio
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.case import case
+from gauntlet.harness.conformance.case_client import Talk
 from gauntlet.harness.conformance.cases.watch_create import (
     DELETE,
     PUT,
     stream,
 )
 from gauntlet.harness.conformance.expect import expect, expect_that
-from gauntlet.harness.conformance.talk import Talk
 
 # ---- history ----
 

@@ -12,12 +12,11 @@ from itertools import count
 from random import Random
 from typing import Final
 
-from gauntlet.harness.conformance.sequences.abilities import Abilities
-from gauntlet.harness.conformance.sequences.arbitrary import Arbitrary
-from gauntlet.harness.conformance.sequences.changes import CHANGES, Change, Changes
-from gauntlet.harness.conformance.sequences.names import Names
+from gauntlet.harness.conformance.sequences.arbitrary_requests import Arbitrary
+from gauntlet.harness.conformance.sequences.drawn_names import Names
+from gauntlet.harness.conformance.sequences.fault_rounds import Recoveries, Recovery, crash
 from gauntlet.harness.conformance.sequences.pairs import ROUNDS
-from gauntlet.harness.conformance.sequences.recoveries import Recoveries, Recovery, crash
+from gauntlet.harness.conformance.sequences.state_changes import CHANGES, Change, Changes
 from gauntlet.harness.conformance.sequences.steps import (
     Audit,
     AwaitExpiry,
@@ -34,6 +33,7 @@ from gauntlet.harness.conformance.sequences.steps import (
     Step,
     SwitchAuth,
 )
+from gauntlet.harness.conformance.sequences.target_abilities import Abilities
 
 _ARBITRARY_STEPS: Final = 40  # before each round that has any
 LAX: Final = ("--strict-reconfig-check=false",)

@@ -12,8 +12,8 @@ from typing import Any, Final, NamedTuple
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.conformance.normalise import Normaliser
+from gauntlet.harness.conformance.sequences.single_run import Trial
 from gauntlet.harness.conformance.sequences.steps import Call, Script, Step
-from gauntlet.harness.conformance.sequences.trial import Trial
 from gauntlet.harness.faults.fault import ROOT
 from gauntlet.harness.known_bugs.matching import meets
 from gauntlet.harness.known_bugs.table import KNOWN_BUGS

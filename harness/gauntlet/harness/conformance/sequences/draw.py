@@ -13,12 +13,12 @@ from random import Random
 from typing import Final
 
 from gauntlet.checkers.cluster.reconfiguration import CONNECTING, HEALTH_INTERVAL
-from gauntlet.harness.conformance.sequences import large, options, setups
-from gauntlet.harness.conformance.sequences.abilities import Abilities
+from gauntlet.harness.conformance.sequences import large_store as large
+from gauntlet.harness.conformance.sequences import member_setups, option_pairs
 from gauntlet.harness.conformance.sequences.builder import LAX, Builder, add_round, begin_rounds, deal_changes
-from gauntlet.harness.conformance.sequences.changes import CHANGES, Change
+from gauntlet.harness.conformance.sequences.fault_rounds import COMMIT_SECONDS, Recovery, crash
 from gauntlet.harness.conformance.sequences.pairs import Pairs
-from gauntlet.harness.conformance.sequences.recoveries import COMMIT_SECONDS, Recovery, crash
+from gauntlet.harness.conformance.sequences.state_changes import CHANGES, Change
 from gauntlet.harness.conformance.sequences.steps import (
     FIRST,
     NOW,
@@ -34,6 +34,7 @@ from gauntlet.harness.conformance.sequences.steps import (
     Wait,
     call,
 )
+from gauntlet.harness.conformance.sequences.target_abilities import Abilities
 from gauntlet.harness.faults.fault import ROOT
 
 MEMBERS: Final = ("m1", "m2", "m3")
@@ -166,13 +167,13 @@ def on_any_cluster(script: Script, abilities: Abilities) -> Script:
         return script
     if not (abilities.virtual_time or abilities.settings()):  # nothing is known of the program's flags
         return script
-    return setups.with_settings(script, abilities, random)
+    return member_setups.with_settings(script, abilities, random)
 
 
 def pairs_of_options(seed: int, abilities: Abilities) -> Script:
     builder = Builder(seed, "options", abilities)
-    builder.add(options.store(builder.names))
-    for parts in (options.comparisons, options.reads, options.writes, options.watches):
+    builder.add(option_pairs.store(builder.names))
+    for parts in (option_pairs.comparisons, option_pairs.reads, option_pairs.writes, option_pairs.watches):
         builder.add_parts(parts(builder.names))
     return builder.script()
 
@@ -194,7 +195,7 @@ def without_a_quorum(seed: int, abilities: Abilities) -> Script:
     kinds = ("keys", "leases", "leases", "members", "users")
     for builder.round, as_leader in enumerate((False, True)):
         member, other = random.sample(MEMBERS, 2)
-        changes = [Change(make=[_WRITE], probe=list(options.ways_to_read(b"last", names)))]
+        changes = [Change(make=[_WRITE], probe=list(option_pairs.ways_to_read(b"last", names)))]
         changes += [random.choice(CHANGES[kind])(names) for kind in kinds]
         parts = [(builder.new_part(), change) for change in changes]
         builder.add([Lead(member if as_leader else other)])

@@ -12,7 +12,7 @@ from typing import Final
 
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.errors import counted
-from gauntlet.harness.settings.releases import is_since
+from gauntlet.harness.settings.etcd_releases import is_since
 from gauntlet.harness.targets.base import Member
 from gauntlet.harness.targets.member import get_page
 

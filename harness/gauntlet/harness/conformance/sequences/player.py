@@ -17,26 +17,26 @@ from gauntlet.checkers.cluster.reconfiguration import HEALTH_INTERVAL
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.checkers.facts import DEFAULT_QUOTA
 from gauntlet.harness.conformance.sequences import steps
-from gauntlet.harness.conformance.sequences.abilities import changes_state
-from gauntlet.harness.conformance.sequences.callers import Callers
+from gauntlet.harness.conformance.sequences.clients import Callers
+from gauntlet.harness.conformance.sequences.cluster_version import wrong_storage_version
+from gauntlet.harness.conformance.sequences.drawn_names import SHORT_TTL
+from gauntlet.harness.conformance.sequences.fault_rounds import takes_away
 from gauntlet.harness.conformance.sequences.health_pages import wrong_health_page
-from gauntlet.harness.conformance.sequences.names import SHORT_TTL
-from gauntlet.harness.conformance.sequences.recoveries import takes_away
 from gauntlet.harness.conformance.sequences.steps import LEARNER, VACANT, Script, Step, Values, resolve
-from gauntlet.harness.conformance.sequences.versions import wrong_storage_version
-from gauntlet.harness.engine.connecting.facts import facts_of_member
-from gauntlet.harness.engine.connecting.live_run import LiveRun
-from gauntlet.harness.engine.connecting.reconfiguration import give_flags, note_change, takes_other_flags
-from gauntlet.harness.engine.final_checks.space import COMPACTION_SECONDS
-from gauntlet.harness.engine.final_checks.steps import EXPIRY_SECONDS
+from gauntlet.harness.conformance.sequences.target_abilities import changes_state
+from gauntlet.harness.engine.change_member_flags import give_flags, note_change, takes_other_flags
+from gauntlet.harness.engine.live_run import LiveRun
+from gauntlet.harness.engine.liveness.reclaimed_space import COMPACTION_SECONDS
+from gauntlet.harness.engine.recording.cluster_facts import facts_of_member
+from gauntlet.harness.engine.steps.final_checks import EXPIRY_SECONDS
 from gauntlet.harness.errors import is_of_this_machine
-from gauntlet.harness.faults.blocks import Blocks
-from gauntlet.harness.faults.disaster import NotRebuilt
 from gauntlet.harness.faults.fault import Fault, Refused
-from gauntlet.harness.faults.process import AGREED_SECONDS, DowngradeStuck
+from gauntlet.harness.faults.injection.with_blocks import Blocks
+from gauntlet.harness.faults.kinds.disaster_recovery import NotRebuilt
+from gauntlet.harness.faults.kinds.process import AGREED_SECONDS, DowngradeStuck
+from gauntlet.harness.faults.member_roles import wait_for_leader
+from gauntlet.harness.faults.planning.request import FaultRequest, allowed_kind
 from gauntlet.harness.faults.registry import FaultSpecError
-from gauntlet.harness.faults.request import FaultRequest, allowed_kind
-from gauntlet.harness.faults.roles import wait_for_leader
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.tools.tasks import ended

@@ -10,20 +10,20 @@ from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from typing import Final
 
-from gauntlet.harness.analysis.series import Series
+from gauntlet.harness.analysis.many_runs_verdict import Series
 from gauntlet.harness.conformance.sequences import draw
-from gauntlet.harness.conformance.sequences.abilities import Abilities
 from gauntlet.harness.conformance.sequences.compare import first_difference, for_any_release
 from gauntlet.harness.conformance.sequences.pairs import Pair, share_played
 from gauntlet.harness.conformance.sequences.shrink import OutOfTime, shrink
+from gauntlet.harness.conformance.sequences.single_run import Trial, try_script
 from gauntlet.harness.conformance.sequences.steps import Entry, Script
-from gauntlet.harness.conformance.sequences.trial import Trial, try_script
+from gauntlet.harness.conformance.sequences.target_abilities import Abilities
 from gauntlet.harness.errors import counted
 from gauntlet.harness.hunt.draw import settable
 from gauntlet.harness.hunt.symptoms import Symptom
-from gauntlet.harness.instrumented.coverage import Coverage
-from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets.base import TargetSpecError
+from gauntlet.harness.targets.instrumented_etcd.coverage import Coverage
 from porcupine.search import Verdict
 
 SHRINK_SECONDS: Final = 60.0

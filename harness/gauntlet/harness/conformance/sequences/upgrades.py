@@ -16,23 +16,23 @@ from dataclasses import replace
 from random import Random
 from typing import Final
 
-from gauntlet.harness.conformance.sequences.abilities import Abilities
 from gauntlet.harness.conformance.sequences.builder import Builder, add_round, begin_rounds, deal_changes
-from gauntlet.harness.conformance.sequences.changes import REMOVE_LEARNER
 from gauntlet.harness.conformance.sequences.draw import LONG_LOG, SHORT_LOG, on_any_cluster
+from gauntlet.harness.conformance.sequences.fault_rounds import Recovery
 from gauntlet.harness.conformance.sequences.pairs import Pairs
-from gauntlet.harness.conformance.sequences.recoveries import Recovery
 from gauntlet.harness.conformance.sequences.search import say
+from gauntlet.harness.conformance.sequences.state_changes import REMOVE_LEARNER
 from gauntlet.harness.conformance.sequences.steps import AwaitVersion, Begin, End, Entry, Lead, Script, Step
+from gauntlet.harness.conformance.sequences.target_abilities import Abilities
 from gauntlet.harness.faults.declaration import declaration_of
-from gauntlet.harness.faults.haste import sometimes_hasty
-from gauntlet.harness.faults.process import Downgrade, Upgrade
+from gauntlet.harness.faults.kinds.process import Downgrade, Upgrade
+from gauntlet.harness.faults.planning.hasty_procedures import sometimes_hasty
+from gauntlet.harness.faults.planning.upgrade_faults import suits_an_upgrade
 from gauntlet.harness.faults.registry import known_faults
-from gauntlet.harness.faults.versions import suits_an_upgrade
 from gauntlet.harness.hunt.draw import settable, shared_settings
-from gauntlet.harness.settings.spec import TargetSpec
+from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.targets.base import TargetSpecError
-from gauntlet.harness.targets.upgrade_path import is_upgradable, previous_release
+from gauntlet.harness.targets.local.upgrade_path import is_upgradable, previous_release
 
 _SIZES: Final = (1, 3, 3, 3)
 _LONG_LOG_SHARE: Final = 0.4  # of the sequences

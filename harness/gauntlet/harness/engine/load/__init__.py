@@ -1,1 +1,1 @@
-"""The second step of a run: the workloads' load, while a nemesis injects faults."""
+"""The load of a run: the workloads' clients, and the user's application if there is one."""

@@ -10,20 +10,20 @@ from typing import Any, Final
 
 from gauntlet.checkers.facts import Facts
 from gauntlet.harness.confinement.guard import Guard
-from gauntlet.harness.engine.connecting.clients import ClientPool
-from gauntlet.harness.engine.epochs import starts_again
-from gauntlet.harness.engine.load.evidence import Evidence
-from gauntlet.harness.engine.load.probing import probe_kind, probing_of
-from gauntlet.harness.engine.load.usage import Usage
-from gauntlet.harness.engine.long_runs.old_keys import epoch_prefix
-from gauntlet.harness.engine.needs import ignored_needs
-from gauntlet.harness.engine.prepare import PreparedRun
+from gauntlet.harness.engine.clients.pool import ClientPool
+from gauntlet.harness.engine.load.epoch_keys import epoch_prefix
+from gauntlet.harness.engine.load.services_used import Usage
+from gauntlet.harness.engine.load.workload_needs import Evidence
+from gauntlet.harness.engine.planning.cluster_needs import ignored_needs
+from gauntlet.harness.engine.planning.episode_stimuli import helpers
+from gauntlet.harness.engine.planning.epochs import starts_again
+from gauntlet.harness.engine.planning.prepare import PreparedRun
+from gauntlet.harness.engine.planning.probe_choice import probe_kind, probing_of
 from gauntlet.harness.engine.recorder import Pace
-from gauntlet.harness.engine.stimuli import helpers
 from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.records.schema import Clients
 from gauntlet.harness.targets import PROCESS
-from gauntlet.harness.targets.identity import is_another_store
+from gauntlet.harness.targets.external.is_etcd import is_another_store
 from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.workloads.chase import PROBING, Chaser, Probing
 from gauntlet.workloads.client import Client

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 
-from gauntlet.harness.engine.connecting.live_run import LiveRun
+from gauntlet.harness.engine.live_run import LiveRun
 
 OVERTIME = 8.0  # seconds of load after the faults; etcd adds no member for five after one has reconnected
 

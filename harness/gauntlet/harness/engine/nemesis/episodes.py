@@ -1,4 +1,4 @@
-"""Plays a run's episodes (faults/episode.py), one after the other.
+"""Plays a run's episodes (faults/planning/episode.py), one after the other.
 
 Rules:
 1. Clients rest, unless an episode has `load`. Each episode begins with some of their steps.
@@ -19,16 +19,17 @@ from dataclasses import replace
 from random import Random
 from typing import Any, Final
 
-from gauntlet.harness.engine import stimuli
-from gauntlet.harness.engine.connecting.live_run import LiveRun
+from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.base import Nemesis
-from gauntlet.harness.faults import FaultContext, aiming
+from gauntlet.harness.engine.planning import episode_stimuli
+from gauntlet.harness.faults import FaultContext
 from gauntlet.harness.faults.declaration import declaration_of
-from gauntlet.harness.faults.episode import FAIL, FOLLOWER, LEADER, OTHER, Episode, Fail, Trap
 from gauntlet.harness.faults.fault import observed_leader
-from gauntlet.harness.faults.injector import Inject
-from gauntlet.harness.faults.plan import PlannedFault
-from gauntlet.harness.faults.process import until_it_serves
+from gauntlet.harness.faults.injection.injector import Inject
+from gauntlet.harness.faults.kinds.process import until_it_serves
+from gauntlet.harness.faults.planning import episode_faults
+from gauntlet.harness.faults.planning.episode import FAIL, FOLLOWER, LEADER, OTHER, Episode, Fail, Trap
+from gauntlet.harness.faults.planning.plan import PlannedFault
 from gauntlet.harness.records.schema import Played
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.tools.tasks import ended, raise_errors, wait_until
@@ -54,7 +55,7 @@ class Episodes(Nemesis):
         super().__init__(live)
         self._plan, self._load, self._members = live.run.plan, live.load, live.run.target.members
         self.ends_briefly = Random(f"{self._plan.seed}:brief end").random() < BRIEF_ENDS
-        self._faults = stimuli.faults(self._plan)
+        self._faults = episode_stimuli.faults(self._plan)
         self._election = 0.5 if self._plan.spec.features.virtual_time else 1.0  # seconds
         if (timeout := live.run.target._gauntlet_election_timeout or 0.0) > 1.0:
             self._election = timeout
@@ -176,7 +177,7 @@ class Episodes(Nemesis):
                 break
             seconds += self._patience(name)
             if kind and kind.only_holds:  # as a pause, which outlasts the trap
-                seconds += self._election * max(aiming.ELECTIONS)
+                seconds += self._election * max(episode_faults.ELECTIONS)
         return seconds
 
     def _patience(self, action: str) -> float:
@@ -203,7 +204,7 @@ class Episodes(Nemesis):
             return self._beside(self._take(name, member))
         others = [other for other in self._members if other != member]
         members = [member, *self._random.sample(others, len(others))]
-        planned = aiming.aimed(kind, next(self._ids), members, self._random, self._election)
+        planned = episode_faults.aimed(kind, next(self._ids), members, self._random, self._election)
         crashes = kind.takes_down and not kind.only_holds
         return inject(replace(planned, end=0.0) if at_once and crashes else planned, context)
 

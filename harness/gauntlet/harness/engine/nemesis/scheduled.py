@@ -5,9 +5,9 @@ from __future__ import annotations
 from random import Random
 from typing import Final
 
-from gauntlet.harness.engine.connecting.live_run import LiveRun
-from gauntlet.harness.engine.fault_choice import extensions, is_punctual, owed_faults
+from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.nemesis.base import Nemesis
+from gauntlet.harness.engine.planning.fault_choice import extensions, is_punctual, owed_faults
 
 QUIET_END: Final = 15.0  # seconds of a run that is long enough for one
 

@@ -15,19 +15,19 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from gauntlet.checkers.environment.effects import Effect
 from gauntlet.harness.errors import printable
-from gauntlet.harness.faults import network, process
 from gauntlet.harness.faults.declaration import declares
 from gauntlet.harness.faults.fault import Fault, FaultContext, Params, Refused
-from gauntlet.harness.faults.placeholders import fill_shell, values_of
+from gauntlet.harness.faults.kinds import network, process
 from gauntlet.harness.faults.shell import firewall
 from gauntlet.harness.faults.shell.connection import Shell
-from gauntlet.harness.faults.shell.hold import Hold, Steps
-from gauntlet.harness.faults.shell.machine import Machine, Wanted, survey
+from gauntlet.harness.faults.shell.find_member import Machine, Wanted, survey
+from gauntlet.harness.faults.shell.heartbeat import Hold, Steps
+from gauntlet.harness.faults.shell.placeholders import fill_shell, values_of
 from gauntlet.harness.records.examination import ListedMember
 from gauntlet.harness.targets.base import SHELL, TargetError, examination_of
 
 if TYPE_CHECKING:
-    from gauntlet.harness.faults.quorum import Roll
+    from gauntlet.harness.faults.quorum_guard import Roll
 
 LOOKS: Final = 5  # further heartbeats for a proof: followers send each other nothing for almost two seconds
 
@@ -59,7 +59,7 @@ class ShellFault(Fault):
 
     async def start(self) -> None:
         # These load protobuf, which help and Tab must not wait for.
-        from gauntlet.harness.faults.quorum import protect_quorum
+        from gauntlet.harness.faults.quorum_guard import protect_quorum
         from gauntlet.workloads.workload import together
 
         await super().start()
@@ -105,7 +105,9 @@ class ShellFault(Fault):
         return await Shell.open(name, command, self.target.options.directory / f"shell-{name}.log")
 
     async def _survey(self, name: str, member: ListedMember) -> None:
-        from gauntlet.harness.targets.examination.sighting import start_time  # late, as in `start`
+        from gauntlet.harness.targets.external.examination.member_status import (
+            start_time,  # late, as in `start`
+        )
 
         wanted = Wanted(name, member, await start_time(self.target, name))
         shell = await self._holds[name].connect()

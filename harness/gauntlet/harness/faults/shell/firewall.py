@@ -12,8 +12,8 @@ import shlex
 from collections.abc import Iterable
 from typing import Final
 
-from gauntlet.harness.faults.shell.hold import DEADLINE_SECONDS, Steps
-from gauntlet.harness.faults.shell.machine import Address, Socket
+from gauntlet.harness.faults.shell.find_member import Address, Socket
+from gauntlet.harness.faults.shell.heartbeat import DEADLINE_SECONDS, Steps
 
 _COUNTED: Final = r"sed -n 's/.*packets \([1-9][0-9]*\).*/\1 packets dropped/p'"
 

@@ -1,0 +1,36 @@
+"""The keys that are written before a part is measured."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+from gauntlet.harness.bench.cells import Part
+from gauntlet.harness.bench.loads import Sizes
+from gauntlet.harness.bench.plan import BenchPlan
+from gauntlet.harness.confinement.guard import put_cost
+from gauntlet.harness.settings.external_limits import MIB, new_run_prefix
+from gauntlet.workloads.registry import find
+
+
+def fill_mib(plan: BenchPlan, part: Part) -> float:
+    """Returns what the part's keys take of a write budget."""
+    prefix, sizes = new_run_prefix(plan.prefix), part.sizes
+    sets = key_sets(plan, part, replace(sizes, prefix=keys_below(prefix)), prefix)
+    return sum(sizes.keys * put_cost(len(key(sizes.keys)), sizes.value_size) for key in sets) / MIB
+
+
+def key_sets(plan: BenchPlan, part: Part, sizes: Sizes, run_prefix: str) -> list[Callable[[int], bytes]]:
+    """Returns a function from numbers to keys for each set of keys that is written beforehand."""
+
+    def of_class(name: str, number: int) -> bytes:
+        return f"{run_prefix}/{name}/{number}".encode()  # as in `Workload.keys`
+
+    found: list[Callable[[int], bytes]] = [sizes.key] if part.is_filled(plan) else []
+    return found + [partial(of_class, kind.name()) for load in part.filled_classes for kind in find(load)]
+
+
+def keys_below(run_prefix: str) -> bytes:
+    """Returns the prefix of the built-in loads' keys on an external cluster."""
+    return f"{run_prefix}/bench/".encode()

@@ -1,0 +1,186 @@
+"""What a load costs the members, from what the system and their own /metrics say.
+
+A member that runs on this machine is metered with its whole process tree. Any other, such as a container, has
+only /metrics: CPU time in steps of 10 ms, and its current memory. Only Linux knows the peak memory of a
+process and the bytes that it has written.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import sys
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import dataclass, fields
+from pathlib import Path
+from statistics import median
+from typing import Final, Self
+
+import psutil
+from gauntlet.harness.targets import Member
+from gauntlet.harness.targets.member import get_page
+from gauntlet.harness.tools.process_info import process_state, process_tree
+
+_FAMILY: Final = re.compile(rb"^(\w+)(?:\{[^}]*\})? (\S+)$", re.MULTILINE)
+_LOG_SYNCS: Final = b"etcd_disk_wal_fsync_duration_seconds_count"
+_COMMITS: Final = b"etcd_disk_backend_commit_duration_seconds_count"  # each syncs twice
+_METRICS_SECONDS: Final = 10.0
+_QUIET_SECONDS: Final = 0.12  # more than the time between two commits of etcd
+_QUIET_SHARE: Final = 0.1  # of a core, for each member
+SETTLE_SECONDS: Final = 2.0
+
+DISK_TRIES, DISK_SECONDS, DISK_BYTES = 200, 1.0, 4096
+
+
+@dataclass(frozen=True, slots=True)
+class Cost:
+    """Of all members together; None where it cannot be known."""
+
+    cpu: float | None  # seconds since they began
+    memory: int | None  # bytes, the most there were
+    written: int | None  # bytes that went to the disk
+    syncs: int | None  # of the log and the database
+
+    def follows(self, before: Self) -> bool:
+        """Returns False if a counter has fallen, as it does when a member is restarted."""
+        pairs = ((self.cpu, before.cpu), (self.syncs, before.syncs))
+        return all(now is None or then is None or now >= then for now, then in pairs)
+
+    @classmethod
+    def sum(cls, costs: Iterable[Self]) -> Self:
+        every = list(costs)
+        columns = ([getattr(cost, field.name) for cost in every] for field in fields(cls))
+        return cls(*(None if None in column else sum(column) for column in columns))
+
+
+async def cost(members: Iterable[Member], *, before: bool) -> Cost:
+    """`before` a load or after it: a page of /metrics costs a member some ms, which no load is to pay for."""
+    there = list(members)
+    pids = [member.host_pid for member in there]
+    if before:
+        for pid in pids:
+            forget_peak(pid)
+        pages = await asyncio.gather(*map(_metrics, there))
+        processes = [process_cost(pid) for pid in pids]
+    else:
+        processes = [process_cost(pid) for pid in pids]
+        pages = await asyncio.gather(*map(_metrics, there))
+    return Cost.sum(_one(process, page) for process, page in zip(processes, pages, strict=True))
+
+
+def cpu_seconds(members: Iterable[Member]) -> float:
+    """Returns the CPU time that the members on this machine have used so far."""
+    return sum(found.cpu or 0.0 for member in members if (found := process_cost(member.host_pid)))
+
+
+async def settle(members: Iterable[Member]) -> tuple[float, bool]:
+    """Waits after a load until the members on this machine are quiet, for at most SETTLE_SECONDS.
+
+    Returns the seconds of CPU that they used meanwhile, and whether they became quiet.
+    """
+    local = [member for member in members if member.host_pid is not None]
+    if not local:
+        return 0.0, True
+    deadline = time.monotonic() + SETTLE_SECONDS
+    first = latest = cpu_seconds(local)
+    while time.monotonic() < deadline:
+        await asyncio.sleep(_QUIET_SECONDS)
+        previous, latest = latest, cpu_seconds(local)
+        if latest - previous < _QUIET_SHARE * _QUIET_SECONDS * len(local):
+            return latest - first, True
+    return latest - first, False
+
+
+def _one(process: Cost | None, page: dict[bytes, float]) -> Cost:
+    syncs = int(page[_LOG_SYNCS] + 2 * page.get(_COMMITS, 0.0)) if _LOG_SYNCS in page else None
+    if process is not None:
+        return Cost(process.cpu, process.memory, process.written, syncs)
+    memory = page.get(b"process_resident_memory_bytes")
+    return Cost(page.get(b"process_cpu_seconds_total"), None if memory is None else int(memory), None, syncs)
+
+
+def forget_peak(pid: int | None) -> None:
+    """Resets the peak memory of a process tree, where the system allows it."""
+    if pid is None or sys.platform != "linux":
+        return
+    for process in process_tree(pid):
+        with suppress(OSError):
+            Path(f"/proc/{process.pid}/clear_refs").write_text("5", encoding="ascii")
+
+
+def process_cost(pid: int | None) -> Cost | None:
+    """Returns what a process tree has cost so far, or None if there is none or a part of it is hidden."""
+    if pid is None:
+        return None
+    costs = []
+    for process in process_tree(pid):
+        try:
+            costs.append(_single_cost(process))
+        except (psutil.Error, OSError):
+            if process_state(process.pid) not in (None, "Z"):
+                return None
+    return Cost.sum(costs) if costs else None
+
+
+def _single_cost(process: psutil.Process) -> Cost:
+    """On Linux the cost includes children that have ended, so that the sum of a tree does not fall."""
+    times = process.cpu_times()
+    if sys.platform != "linux":
+        return Cost(times.user + times.system, process.memory_info().rss, None, None)
+    # psutil counts CPU time in steps of 10 ms on Linux, and does not report the peak memory.
+    cpu = time.clock_gettime(~process.pid << 3 | 2)  # the clock that clock_getcpuclockid(3) returns
+    peak = re.search(rb"^VmHWM:\s*(\d+) kB", Path(f"/proc/{process.pid}/status").read_bytes(), re.MULTILINE)
+    memory = int(peak[1]) * 1024 if peak else process.memory_info().rss
+    written = process.io_counters().write_bytes if hasattr(process, "io_counters") else None
+    return Cost(cpu + times.children_user + times.children_system, memory, written, None)
+
+
+async def _metrics(member: Member) -> dict[bytes, float]:
+    """Sums of the families that have several lines."""
+    try:
+        answer = await get_page(member, "/metrics", _METRICS_SECONDS)
+    except OSError:
+        return {}
+    found: dict[bytes, float] = {}
+    for name, value in _FAMILY.findall(answer.body):
+        found[name] = found.get(name, 0.0) + float(value)
+    return found
+
+
+def fdatasync_ms(directory: Path) -> float:
+    """How long the disk under the directory takes to make 4 KiB durable: the median of up to a second."""
+    times: list[float] = []
+    end = time.monotonic() + DISK_SECONDS
+    path = directory / "fdatasync"
+    file = os.open(path, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600)
+    try:
+        while len(times) < DISK_TRIES and time.monotonic() < end:
+            os.write(file, bytes(DISK_BYTES))
+            begin = time.perf_counter()
+            _sync_as_etcd(file)
+            times.append(time.perf_counter() - begin)
+    finally:
+        os.close(file)
+        path.unlink()
+    return median(times) * 1000
+
+
+def _sync_as_etcd(file: int) -> None:
+    import fcntl  # Windows lacks it, and must be able to import this module.
+
+    if hasattr(fcntl, "F_FULLFSYNC"):
+        with suppress(OSError):  # not every file system of macOS has it
+            fcntl.fcntl(file, fcntl.F_FULLFSYNC)
+            return
+    getattr(os, "fdatasync", os.fsync)(file)
+
+
+def busy_share(seconds: float = 0.5) -> float:
+    """How much of the processors' time is taken now. The load average would remember the last benchmark."""
+    try:
+        return psutil.cpu_percent(seconds) / 100
+    except OSError:  # /proc is not mounted
+        return min(os.getloadavg()[0] / (os.cpu_count() or 1), 1.0)

@@ -1,0 +1,80 @@
+"""Turns what the load generators and the meter report into the figures of a sample (see results.py)."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+from typing import Final
+
+from gauntlet.harness.bench.generators import Load
+from gauntlet.harness.bench.histogram import LONGEST_US, Histogram
+from gauntlet.harness.bench.request_loops import SLOT
+from gauntlet.harness.bench.resource_meter import Cost
+from gauntlet.harness.bench.results import NEVER_MS, PERCENTILES, Kind, Timeline
+
+TIMELINE_POINTS: Final = 150
+
+
+def load_figures(load: Load, units: int) -> dict[str, float]:
+    """Returns what the clients saw. One operation counts for so many `units`, such as events."""
+    return latency_figures(load.latencies) | {
+        "rate": load.rate * units,
+        "client": load.cpu / max(load.operations * units, 1) * 1e6,
+        "busy": load.busy * 100,
+        "errors": float(load.errors.total()),
+    }
+
+
+def kinds_of(load: Load, units: int, name: str = "") -> dict[str, Kind]:
+    """Returns the load's kinds of request, if it has several. A load beside the measured one has a `name`,
+    and is a kind itself."""
+    kinds = {}
+    if name:
+        figures = latency_figures(load.latencies) | {"rate": load.rate * units, "errors": load.errors.total()}
+        kinds[name] = Kind(figures, load.latencies.encode())
+    if len(load.kinds) > 1:
+        served = {kind: latencies.count_below(LONGEST_US) for kind, latencies in load.kinds.items()}
+        for kind, latencies in load.kinds.items():
+            rate = load.rate * served[kind] / max(sum(served.values()), 1)
+            figures = latency_figures(latencies) | {"rate": rate}
+            kinds[f"{name}.{kind}" if name else kind] = Kind(figures, latencies.encode())
+    return kinds
+
+
+def latency_figures(latencies: Histogram) -> dict[str, float]:
+    if not latencies.get_total_count():
+        return {}
+    return {
+        name: min(latencies.get_value_at_percentile(percentile) / 1000, NEVER_MS)
+        for name, percentile in PERCENTILES.items()
+    }
+
+
+def cost_figures(before: Cost, after: Cost, deferred: float, requests: int) -> dict[str, float]:
+    """Returns what a request cost the members. Of their CPU time, `deferred` seconds came after the load."""
+    figures = {}
+    if before.cpu is not None and after.cpu is not None:
+        figures["cpu"] = (after.cpu - before.cpu) / requests * 1e6
+    if deferred > 0:
+        figures["deferred"] = deferred / requests * 1e6
+    if after.memory is not None:
+        figures["memory"] = after.memory / 1e6
+    if before.written is not None and after.written is not None:
+        figures["written"] = (after.written - before.written) / requests
+    if before.syncs is not None and after.syncs is not None:
+        figures["syncs"] = (after.syncs - before.syncs) / requests
+    return figures
+
+
+def timeline_of(slowest: Mapping[int, float]) -> Timeline:
+    """Merges the slots of a tally into about TIMELINE_POINTS points at most, and keeps every peak."""
+    if not slowest:
+        return ()
+    width = math.ceil((max(slowest) - min(slowest) + 1) / TIMELINE_POINTS)
+    merged: dict[int, float] = {}
+    for slot, latency in slowest.items():
+        first = slot // width * width
+        merged[first] = max(latency, merged.get(first, 0.0))
+    return tuple(
+        (round(slot * SLOT, 3), round(latency * 1000, 3)) for slot, latency in sorted(merged.items())
+    )

@@ -1,0 +1,54 @@
+"""The external cluster of a command that makes no run."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+from gauntlet.harness.cli import ignored_options, settings, text_layout
+from gauntlet.harness.errors import HarnessError
+from gauntlet.harness.settings.external_limits import Terms
+from gauntlet.harness.settings.options import Options
+from gauntlet.harness.settings.project import ENDPOINTS_VARIABLE
+from gauntlet.harness.settings.target_spec import TargetSpec, endpoints_target
+
+if TYPE_CHECKING:
+    from gauntlet.harness.targets.external.endpoints import EndpointsTarget
+
+
+def with_plain_addresses(_context: click.Context, _param: click.Parameter, text: str | None) -> str | None:
+    """Returns a list of addresses, as etcdctl takes it, as an `endpoints:` target. Other targets stay."""
+    if text is None:
+        return None
+    target = endpoints_target(text)
+    try:
+        return target if TargetSpec.parse(target).endpoints else text
+    except ValueError:
+        return text
+
+
+def attach_to(command: str, values: dict[str, str]) -> EndpointsTarget:
+    """Returns the cluster that the command line or the project's settings name, or else the variable of the
+    command's --target, if it has one. It sends no request."""
+    from gauntlet.harness.targets.provision import attach
+
+    given = settings.typed(values)
+    resolved = settings.resolve_command(given)
+    if values["target"] and "target" not in given:
+        of_variable = endpoints_target(values["target"])
+        if TargetSpec.parse(resolved.target).features.managed:
+            resolved = settings.resolve_command(given | {"target": of_variable})
+        elif of_variable != resolved.target:
+            named = resolved.settings["target"]
+            ignored_options.tell(ENDPOINTS_VARIABLE, f"`{named.key}` {named.place} comes first")
+    resolved.keep_only(values, f"{command} has no use for that")
+    if "target" not in resolved.settings:
+        raise click.UsageError("Missing option '--target'.")
+    if TargetSpec.parse(resolved.target).features.managed:
+        raise HarnessError(f"{command} is for --target endpoints:HOST:PORT,..., not for {resolved.target}")
+    terms = Terms.of(Options(**resolved.values))
+    if terms.mistake:
+        raise HarnessError(terms.mistake)
+    for sentence in resolved.notes():
+        text_layout.say(sentence)
+    return attach(resolved.target, terms, say=text_layout.say)

@@ -1,0 +1,289 @@
+"""Replays what `conformance --for --since` has found on the base of the patch, and says whose it is.
+
+Rules:
+1. Each symptom of a piece of work is judged by itself. It is set aside if the base shows the same symptom in
+   the same work. The first that is not set aside fails the command.
+2. The base lacks a symptom after so many misses as hunt/try_other_etcd.py asks for. If the patch hardly
+   repeats it, the base does not build, or the replays take too long, nobody can tell.
+3. A symptom that the base has shown in other work is probably the base's again. So is what follows its crash
+   or its damage. Such a symptom gets one replay on the base. If that misses and the patch repeats it twice,
+   it may be a second bug, and rules 1 and 2 apply. Otherwise it is set aside.
+4. The clock stops for the build and for rules 1 and 2. While rule 3 has had more than its share of the time,
+   its symptoms are set aside without a replay, and counted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import defaultdict
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from gauntlet.harness.analysis.member_logs import NAME as LOGS
+from gauntlet.harness.conformance.sequences.search import SHRINK_SECONDS
+from gauntlet.harness.conformance.stages import jobs
+from gauntlet.harness.conformance.stages.clock import Clock
+from gauntlet.harness.conformance.stages.jobs import Done, Setup
+from gauntlet.harness.errors import HarnessError, counted
+from gauntlet.harness.hunt import try_other_etcd as repeat
+from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.draw import found_programs
+from gauntlet.harness.hunt.symptoms import DAMAGE, Symptom
+from gauntlet.harness.hunt.try_other_etcd import Has
+from gauntlet.harness.hunt.workers import Workers
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.settings.target_spec import TargetSpec
+from gauntlet.harness.targets.instrumented_etcd.base import export_base
+from gauntlet.harness.targets.instrumented_etcd.build import Build, is_checkout
+from gauntlet.harness.targets.instrumented_etcd.patch import Patch
+from gauntlet.harness.tools.tasks import in_thread
+
+REPLAY_SECONDS: Final = 600.0  # for one symptom, after the build
+# On the base, before the patch is measured. No fewer misses can blame the patch.
+_FIRST_TRIES: Final = repeat.misses_needed(repeat.ENOUGH, repeat.ENOUGH)
+_RECHECK_SHARE: Final = 0.5  # of the command's time so far, summed over all workers
+_SHOWS_TOO: Final = "the base shows it too"
+
+_Shown = tuple[Symptom, ...] | None
+"""The symptoms of one replay. None: it does not count as a miss, because it got no verdict."""
+_TargetFor = Callable[[str, bool], Awaitable[str]]
+
+
+@dataclass(frozen=True, slots=True)
+class Blame:
+    """A symptom, and whether the base `has` it."""
+
+    symptom: Symptom
+    has: Has
+    why: str
+
+    def __str__(self) -> str:
+        if self.has is Has.UNKNOWN:
+            return f"cannot tell whether it is from the patch: {self.symptom} ({self.why})"
+        if self.has is Has.SHOWS:
+            return f"not from the patch: {self.symptom} ({self.why})"
+        return f"from the patch: {self.symptom} ({self.why})"
+
+
+@dataclass(slots=True)
+class SetAside:
+    """A symptom that is not from the patch. `stage` and `repeat` are of its first time. The base has
+    shown it too in `confirmed` of its `times`; the others rest on rule 3."""
+
+    symptom: str
+    stage: str
+    repeat: str
+    times: int = 0
+    confirmed: int = 0
+
+
+class Base:
+    """The commit from which a checkout has branched off. It is built when a replay first needs it."""
+
+    def __init__(self, patch: Patch, setup: Setup, clock: Clock, say: Callable[[str], None]) -> None:
+        self.commit = patch.base
+        self.set_aside: dict[Symptom, SetAside] = {}
+        self.unsettled: list[tuple[Done, Symptom]] = []
+        """What is under rules 1 and 2. It stays here after an interrupt."""
+        self._setup, self._clock, self._say = setup, clock, say
+        self._built: dict[tuple[str, bool], str] = {}
+        self._turns: defaultdict[Workers, asyncio.Lock] = defaultdict(asyncio.Lock)  # each has its own loop
+        self._began, self._recheck_seconds = time.monotonic(), 0.0
+        self._has_a_failure = False  # from the patch
+
+    def has_shown(self, symptom: Symptom) -> bool:
+        return symptom.is_in(shown for shown, entry in self.set_aside.items() if entry.confirmed)
+
+    async def blame(self, done: Done, stage: str, workers: Workers) -> Blame | None:
+        """Returns the first symptom of the work that is not the base's, and sets aside those that are."""
+        replays = _Replays(done, self._setup, workers, self._target_for)
+        follows_harm = False
+        for place, symptom in enumerate(done.symptoms):
+            blame = None
+            if not (follows_harm or self.has_shown(symptom)):
+                async with self._turn(symptom, replays):
+                    if not self.has_shown(symptom):  # in other work, while this waited
+                        blame = await self._settle(symptom, replays)
+            blame = blame or await self._recheck(symptom, replays)
+            if blame.has is not Has.SHOWS:
+                later = list(done.symptoms)[place + 1 :]
+                for shown in (other for other in later if other.is_in(replays.seen_on_base)):
+                    self._note(shown, stage, replays)
+                return blame
+            self._note(symptom, stage, replays)
+            follows_harm |= symptom.check in (DAMAGE, LOGS)
+        return None
+
+    async def _recheck(self, symptom: Symptom, replays: _Replays) -> Blame:
+        """Applies rules 3 and 4."""
+        presumed = Blame(symptom, Has.SHOWS, "by rule 3")
+        if self._recheck_seconds > _RECHECK_SHARE * (time.monotonic() - self._began):
+            return presumed
+        try:
+            await replays.build()
+        except HarnessError as error:
+            return Blame(symptom, Has.UNKNOWN, str(error))
+        began = time.monotonic()
+        try:
+            if await replays.shows_on_base(symptom, 1) or not await replays.repeats_on_patch(symptom):
+                return presumed
+            async with self._turn(symptom, replays):
+                return await self._settle(symptom, replays)
+        finally:
+            self._recheck_seconds += time.monotonic() - began
+
+    @asynccontextmanager
+    async def _turn(self, symptom: Symptom, replays: _Replays) -> AsyncIterator[None]:
+        """Stops the clock, and lets one symptom at a time have the workers."""
+        self.unsettled.append((replays.done, symptom))
+        with self._clock.stopped():
+            async with self._turns[replays.workers]:
+                yield
+        self.unsettled.remove((replays.done, symptom))
+
+    async def _settle(self, symptom: Symptom, replays: _Replays) -> Blame:
+        """Applies rules 1 and 2."""
+        if not self._has_a_failure:  # otherwise this is about to be cancelled
+            self._say(f"replaying on the base {self.commit[:12]}: {symptom}")
+        try:
+            await replays.build()
+            async with asyncio.timeout(REPLAY_SECONDS):
+                has, why = await replays.compare(symptom)
+        except HarnessError as error:
+            has, why = Has.UNKNOWN, str(error)
+        except TimeoutError:
+            has, why = Has.UNKNOWN, f"{REPLAY_SECONDS:.0f} s were too short: {replays.tally(symptom)}"
+        self._has_a_failure |= has is Has.LACKS
+        self._say(str(blame := Blame(symptom, has, why)))
+        return blame
+
+    def _note(self, symptom: Symptom, stage: str, replays: _Replays) -> None:
+        first = SetAside(str(symptom), stage, replays.done.symptoms[symptom])
+        entry = self.set_aside.setdefault(replace(symptom, call=""), first)
+        entry.times += 1
+        entry.confirmed += symptom.is_in(replays.seen_on_base)
+
+    async def _target_for(self, target: str, failpoints: bool) -> str:
+        """Returns the target with the base in place of the checkout. HarnessError if that does not build."""
+        if (target, failpoints) not in self._built:
+            with self._clock.stopped():
+                self._built[target, failpoints] = await in_thread(partial(self._build, target, failpoints))
+        return self._built[target, failpoints]
+
+    def _build(self, target: str, failpoints: bool) -> str:
+        """It counts coverage as the patch does, so it has the same pace, and Go has most of it compiled."""
+        spec = TargetSpec.parse(target)
+        [checkout] = filter(None, (Build(word).checkout for word in spec.etcds if is_checkout(word)))
+        try:
+            root = str(export_base(checkout, self.commit))
+            [program] = found_programs(spec.with_programs([root]), self._say, coverage=True)
+            if failpoints:
+                program.take_failpoints(self._say)
+        except HarnessError as error:
+            raise HarnessError(f"the base cannot be built: {error}") from error
+        return spec.with_paths(lambda path: root if is_checkout(path) else path, str)
+
+
+class _Replays:
+    """Does a piece of work again, on the patch and on the base. All its symptoms share the replays."""
+
+    def __init__(self, done: Done, setup: Setup, workers: Workers, target_for: _TargetFor) -> None:
+        assert done.again is not None
+        self.done, self.workers = done, workers
+        self.seen_on_base: set[Symptom] = set()
+        self._again, self._setup, self._target_for = done.again, setup, target_for
+        self._patch: str = done.again.target if isinstance(done.again, Plan) else done.again[1]
+        self._base = ""
+        self._results: defaultdict[str, list[_Shown]] = defaultdict(list)
+
+    async def build(self) -> None:
+        """Call it before any replay. HarnessError."""
+        self._base = await self._target_for(self._patch, self.done.needs_failpoints)
+
+    async def shows_on_base(self, symptom: Symptom, tries: int) -> bool:
+        """Returns whether the base shows it, after so many replays at most."""
+        results = self._results[self._base]
+        while not symptom.is_in(self.seen_on_base) and len(results) < tries:
+            await self._play(self._base, min(self.workers.size, tries - len(results)) if results else 1)
+        return symptom.is_in(self.seen_on_base)
+
+    async def repeats_on_patch(self, symptom: Symptom) -> bool:
+        """Returns whether the first replays all show it."""
+        results = self._results[self._patch]
+        while _count(symptom, results) == len(results) < repeat.LEAST:
+            await self._play(self._patch, 1)
+        return _count(symptom, results[: repeat.LEAST]) == repeat.LEAST
+
+    def tally(self, symptom: Symptom) -> str:
+        """Says what the replays have shown so far, apart from those that hunt/try_other_etcd.py has made of a
+        run.
+        """
+        ours, theirs = self._results[self._patch], self._results[self._base]
+        text = f"the base showed it in none of {counted(len(theirs), 'replay')}"
+        return f"{text}, and the patch in {_count(symptom, ours)} of {len(ours)}" if ours else text
+
+    async def compare(self, symptom: Symptom) -> tuple[Has, str]:
+        """Returns whether the base has it, and why. HarnessError if the patch hardly repeats it."""
+        if await self.shows_on_base(symptom, _FIRST_TRIES):
+            return Has.SHOWS, _SHOWS_TOO
+        if isinstance(self._again, Plan):
+            return await self._compare_runs(self._again, symptom)
+        ours, theirs = self._results[self._patch], self._results[self._base]
+        while (showed := _count(symptom, ours)) < repeat.ENOUGH and len(ours) < repeat.MOST_RUNS:
+            await self._play(self._patch, self.workers.size)
+        on_patch = f"the patch shows it in {showed} of {len(ours)} replays"
+        if showed < repeat.LEAST:
+            raise repeat.TooRare(f"{on_patch}, so a miss on the base would say nothing")
+        needed = repeat.misses_needed(showed, len(ours))
+        while not symptom.is_in(self.seen_on_base):
+            missed = sum(shown is not None for shown in theirs)
+            if missed >= needed:
+                return Has.LACKS, f"{on_patch}, and the base in none of {missed}"
+            if len(theirs) >= repeat.IN_VAIN * (missed + 1):
+                return Has.UNKNOWN, f"{counted(len(theirs) - missed, 'replay')} on the base got no verdict"
+            await self._play(self._base, min(self.workers.size, needed - missed))
+        return Has.SHOWS, _SHOWS_TOO
+
+    async def _compare_runs(self, plan: Plan, symptom: Symptom) -> tuple[Has, str]:
+        """A run may need a trap, and the patch may have moved its site."""
+        end = time.monotonic() + SHRINK_SECONDS
+        finding = await repeat.measured(
+            Outcome(plan), symptom, self.workers, more=lambda: time.monotonic() < end
+        )
+        on_base = replace(finding.plan, target=self._base)
+        tried = await repeat.tried_with(self._base, on_base, finding, self.workers)
+        if tried.has is Has.SHOWS:
+            self.seen_on_base.add(symptom)
+            return Has.SHOWS, _SHOWS_TOO
+        on_patch = f"the patch shows it in {finding.showed} of {finding.runs} replays"
+        if tried.has is Has.LACKS:
+            return Has.LACKS, f"{on_patch}, and the base in none of {tried.why}"
+        return Has.UNKNOWN, f"on the base {tried.why}"
+
+    async def _play(self, target: str, times: int) -> None:
+        """The base begins with the seed that failed. On the patch, a simulator would only repeat itself."""
+        first = len(self._results[target]) + (target == self._patch)
+        results = await asyncio.gather(*(self._once(target, first + number) for number in range(times)))
+        self._results[target] += results
+        if target == self._base:
+            self.seen_on_base.update(symptom for shown in results for symptom in shown or ())
+
+    async def _once(self, target: str, number: int) -> _Shown:
+        if isinstance(self._again, Plan):
+            plan = repeat.repetition_of(replace(self._again, target=target), number)
+            return (await self.workers.run(plan)).symptoms
+        function, _, *arguments = self._again
+        setup = replace(self._setup, repetition=number)
+        try:
+            done = await jobs.call(self.workers, setup, (function, target, *arguments))
+        except HarnessError:
+            return None
+        return tuple(done.symptoms) or (() if done.judged else None)
+
+
+def _count(symptom: Symptom, results: list[_Shown]) -> int:
+    return sum(symptom.is_in(shown or ()) for shown in results)

@@ -1,0 +1,50 @@
+"""What one stage of `conformance --for` has judged, and its verdict."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from gauntlet.harness.analysis.many_runs_verdict import Series
+from gauntlet.harness.conformance.stages.replay_on_base import Blame
+from gauntlet.harness.hunt.try_other_etcd import Has
+from porcupine.search import Verdict
+
+
+@dataclass(slots=True)
+class Stage:
+    """`unit` is what `judged` counts. `is_cut_short`: the time ended work that a pass needs.
+
+    `set_aside` counts the units that had only findings of the base. `base` is whether that has the
+    failure too, if it was asked, and `blame` says so with the evidence.
+    """
+
+    name: str
+    unit: str
+    judged: int = 0
+    seconds: float = 0.0
+    failure: str = ""
+    undecided: list[str] = field(default_factory=list)
+    is_unrecovered: bool = False
+    is_cut_short: bool = False
+    is_interrupted: bool = False
+    set_aside: int = 0
+    base: Has | None = None
+    blame: str = ""
+
+    def fail(self, failure: str, blame: Blame | None) -> None:
+        """The first failure stays."""
+        if not self.failure:
+            self.failure = failure
+            if blame:
+                self.base, self.blame = blame.has, str(blame)
+
+    @property
+    def verdict(self) -> Verdict:
+        undecided = len(self.undecided)
+        is_tied = self.judged == undecided  # A stage needs more than a hunt, which passes with half.
+        return Series(
+            self.judged + undecided,
+            undecided,
+            has_violation=bool(self.failure),
+            is_incomplete=self.is_cut_short or self.is_interrupted or self.is_unrecovered or is_tied,
+        ).verdict

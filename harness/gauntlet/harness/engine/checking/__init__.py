@@ -1,0 +1,1 @@
+"""Starts the checks of a run: in another process, before the run has ended, or after an exception."""

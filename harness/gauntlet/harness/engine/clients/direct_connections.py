@@ -1,0 +1,130 @@
+"""The harness's own connections to the members, past the links that faults break."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from typing import Any, Final
+
+from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.confinement.guard import Guard
+from gauntlet.harness.confinement.guarded_channel import guarded
+from gauntlet.harness.engine.clients.final_reads import READ_ATTEMPTS
+from gauntlet.harness.engine.clients.pool import ClientPool
+from gauntlet.harness.engine.clients.store_watch import StoreWatch
+from gauntlet.harness.engine.planning.prepare import PreparedRun
+from gauntlet.harness.faults.observers.members import Witness
+from gauntlet.harness.settings.external_limits import probe_key
+from gauntlet.harness.targets.capabilities import PROCESS
+from gauntlet.workloads.client import ALL, PATHS, Client
+from google.protobuf.message import Message
+
+WATCH_SECONDS: Final = 3.0  # until a member lets the store be read, so that it can be watched
+
+
+class Connections:
+    """Keeps one connection to each member, in `direct`, and opens further ones. The stack closes them all.
+
+    The watch of the store uses the kept ones. Its clients log in, and so leave a token on each.
+    """
+
+    def __init__(
+        self, run: PreparedRun, clients: ClientPool, guard: Guard | None, stack: AsyncExitStack
+    ) -> None:
+        self._plan, self._target = run.plan, run.target
+        self._clients, self._guard, self._stack = clients, guard, stack
+        self.direct: dict[str, EtcdClient] = {}
+        self.watchers: dict[str, Client] = {}
+        for name in self._target.members:
+            self._keep(name)
+        self.scope = _scope_of(run)
+        """The range of keys that the run may touch."""
+        self.store = clients.store = StoreWatch(self.watchers, *self.scope)
+
+    def open(self, endpoint: str) -> EtcdClient:
+        """Returns a new connection, whose calls are not recorded."""
+        dial = guarded(self._target.wire, self._guard)
+        connection = EtcdClient(endpoint, timeout=self._plan.timeout, dial=dial)
+        self._stack.push_async_callback(connection.close)
+        return connection
+
+    def new_clients(self) -> dict[str, Client]:
+        """Returns a recording client of each member, on a new connection."""
+        endpoints = self._target.direct_endpoints
+        return {name: self._clients.of(self.open(endpoint), name) for name, endpoint in endpoints.items()}
+
+    def witnesses(self) -> Mapping[str, Witness]:
+        return {name: _Witness(self.direct[name], self.watchers[name]) for name in self.direct}
+
+    async def follow_members(self) -> None:
+        """Keeps connections to the members that the cluster has now."""
+        members = self._target.members
+        for name in [name for name in self.direct if name not in members]:
+            await self.store.remove(name)
+            del self.direct[name], self.watchers[name]
+        for name in [name for name in members if name not in self.direct]:
+            self._keep(name)
+            self.store.add(name, self.watchers[name])
+
+    async def log_in(self) -> None:
+        """Leaves a valid token on each kept connection."""
+        await asyncio.gather(*map(self._log_in_at, self.watchers))
+
+    async def _log_in_at(self, member: str) -> None:
+        """A member that has restarted knows no earlier token. A read shows that at less cost than a login."""
+        client = self.watchers[member]
+        for _ in range(READ_ATTEMPTS if client.user else 0):
+            try:
+                await client.keep_logged_in()
+            except RpcError:
+                return
+            try:
+                await self.direct[member].get(probe_key(self._plan.prefix), serializable=True)
+                return
+            except RpcError as error:
+                client.refused(error.message)
+
+    def _keep(self, member: str) -> None:
+        """What a watcher reads is evidence, so it waits however soon the load gives its calls up."""
+        self.direct[member] = self.open(self._target.direct_endpoints[member])
+        self.watchers[member] = self._clients.of(self.direct[member], member, WATCH_SECONDS)
+
+
+def _scope_of(run: PreparedRun) -> tuple[bytes, bytes]:
+    """On an external cluster, only the run's own keys. A partial store may refuse a range of all keys."""
+    plan, target = run.plan, run.target
+    all_over = plan.relayed or (plan.disposable and not all(kind.mixes for kind in plan.workloads()))
+    if (target.can(PROCESS) or all_over) and target.whole:
+        return b"\0", ALL
+    return f"{plan.prefix}/".encode(), f"{plan.prefix}0".encode()
+
+
+@dataclass(frozen=True, slots=True)
+class _Witness:
+    """Calls a member, unrecorded, with the token of a client. A watch outlives its token, so that
+    client would not notice when it is lost."""
+
+    connection: EtcdClient
+    client: Client
+
+    async def status(self, *, timeout: float | None = None) -> Any:
+        return await self.call("Maintenance/Status", pb.StatusRequest(), timeout)
+
+    async def call(self, rpc: str, request: Message, seconds: float | None) -> Any:
+        token = self.connection.token
+        try:
+            return await self.connection.call(PATHS[rpc], request, timeout=seconds)
+        except RpcError as error:
+            if token == self.connection.token:  # else another call has already dealt with it
+                self.client.refused(error.message)
+                if not self.client.needs_token:
+                    raise
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):  # the other members are asked meanwhile
+                await self.client.keep_logged_in()
+        return await self.connection.call(PATHS[rpc], request, timeout=seconds)

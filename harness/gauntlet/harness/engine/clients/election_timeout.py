@@ -1,0 +1,78 @@
+"""Finds the election timeout from which the deadlines of a run follow."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Final
+
+from gauntlet.api.errors import RpcError
+from gauntlet.checkers.facts import Facts
+from gauntlet.harness.client import EtcdClient
+from gauntlet.harness.engine.planning.prepare import PreparedRun
+from gauntlet.harness.targets.base import Target, examination_of
+from gauntlet.harness.targets.deadlines import ASSUMED_ELECTION_TIMEOUT
+from gauntlet.workloads.client import Avoided
+from gauntlet.workloads.registry import checks
+
+_FEWEST_TICKS: Final = 5  # etcd refuses an election timeout of fewer heartbeats
+
+
+async def election_timeout(run: PreparedRun, facts: Facts, members: Mapping[str, EtcdClient]) -> float | None:
+    """Returns the members' longest election timeout in seconds, or None if it is unknown."""
+    seconds = None if facts.election_ms is None else facts.election_ms / 1000
+    if facts.managed and facts.any_program:  # it need have neither etcd's default nor its least TTL
+        return seconds if seconds and seconds > ASSUMED_ELECTION_TIMEOUT else None
+    if seconds and not any("election_timeout" in member.assumed for member in facts.members.values()):
+        return seconds
+    judges_leases = _is_external_etcd(facts) and "lease" in checks(run.workloads)
+    return await _by_least_ttl(members) if judges_leases or _may_break_members(run) else None
+
+
+def add_to_facts(facts: Facts, target: Target) -> bool:
+    """Tells the checks the timeout that an external etcd has given. Returns whether it did.
+
+    They may rely on it only if every voter was asked, and if every election will be seen.
+    """
+    found, seconds = examination_of(target), target._gauntlet_election_timeout
+    sees_all = found.has_an_endpoint_for_each_voter and not found.hides_status
+    if not (seconds and sees_all and _is_external_etcd(facts)):
+        return False
+    for name, member in facts.members.items():
+        facts.members[name] = replace(member, election_timeout=int(1000 * seconds))
+    return True
+
+
+def _is_external_etcd(facts: Facts) -> bool:
+    return not facts.managed and bool(facts.etcd_versions)
+
+
+def _may_break_members(run: PreparedRun) -> bool:
+    if not (run.has_faults and run.target.whole) or len(run.target.members) < 2:
+        return False
+    return not run.nemesis.has_schedule or any(
+        planned.fault.kind != "client" for planned in run.faults.faults
+    )
+
+
+async def _by_least_ttl(members: Mapping[str, EtcdClient]) -> float | None:
+    """Asks each member for a lease of one second. The TTL that it grants gives an upper bound."""
+    granted = 0
+    for connection in members.values():
+        try:
+            lease = await connection.lease_grant(1)
+            await connection.lease_revoke(lease.ID)
+        except (RpcError, Avoided):
+            return None
+        granted = max(granted, lease.TTL)
+    return longest_timeout(granted) if granted > 1 else None
+
+
+def longest_timeout(least_ttl: int) -> float:
+    """Returns the longest election timeout with which etcd has this least TTL. Both are in seconds.
+
+    etcd counts the timeout in whole heartbeats, or ticks. Its least TTL is `3 * ticks // 2` heartbeats,
+    rounded up to a second (`NewServer` in etcdserver/server.go). The division takes half a tick from an odd
+    number, which weighs most for the fewest ticks: the TTL is then only 1.4 timeouts.
+    """
+    return least_ttl * _FEWEST_TICKS / (3 * _FEWEST_TICKS // 2)

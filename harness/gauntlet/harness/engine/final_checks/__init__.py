@@ -1,1 +1,0 @@
-"""The last step of a run: what is asked of the healed cluster."""

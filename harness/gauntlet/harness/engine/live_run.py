@@ -1,0 +1,72 @@
+"""A run that is connected to its cluster: what the load, the nemesis and the final checks work with."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from typing import Any
+
+from gauntlet.checkers.facts import Facts
+from gauntlet.harness.confinement.claim import Claim
+from gauntlet.harness.engine.audit.audit import Audit
+from gauntlet.harness.engine.clients.direct_connections import Connections
+from gauntlet.harness.engine.clients.pool import ClientPool
+from gauntlet.harness.engine.liveness.trial_clients import Trials
+from gauntlet.harness.engine.load.application import Application
+from gauntlet.harness.engine.load.workloads import Load
+from gauntlet.harness.engine.planning.prepare import PreparedRun
+from gauntlet.harness.engine.progress import Stop
+from gauntlet.harness.engine.recorder import Recorder, RunClock
+from gauntlet.harness.engine.recording.epoch_carryover import Carry
+from gauntlet.harness.engine.recording.journal import Journal
+from gauntlet.harness.faults.fault import FaultContext
+from gauntlet.harness.faults.injection.schedule import Schedule
+from gauntlet.harness.faults.observers.members import MemberObserver
+from gauntlet.workloads.client import Client
+
+
+@dataclass(frozen=True, slots=True)
+class LiveRun:
+    run: PreparedRun
+    facts: Facts
+    journal: Journal
+    stop: Stop
+    stack: AsyncExitStack
+    """Closes when the run leaves this cluster."""
+    until_recovery: AsyncExitStack
+    """Closes when the members have recovered from the load."""
+    claim: Claim | None
+    """The run's claim on an external cluster, unless that is disposable."""
+    clock: RunClock
+    """The clock by which the history records its times."""
+    recorder: Recorder
+    carry: Carry | None
+    """What the next epoch needs of the history, if the run may get another."""
+    clients: ClientPool
+    connections: Connections
+    load: Load
+    members: MemberObserver
+    observing: asyncio.Task[None]
+    """Runs `members`, and ends only with an error."""
+    trials: Trials
+    audit: Audit
+    application: Application | None
+    """Records other client libraries, where they can connect."""
+    context: FaultContext
+    schedule: Schedule
+    """The injector of all faults, with the run's timetable if it has one."""
+    end_compaction_probe: Callable[[], Coroutine[Any, Any, None]]
+
+    async def follow_members(self) -> None:
+        """Makes the observers and the load use the members that the cluster has now."""
+        await self.connections.follow_members()
+        self.members.observe(self.connections.witnesses())
+        await self.load.follow_members()
+
+    def connect(self, member: str) -> Client:
+        """Returns a new client whose calls count as the load's."""
+        client = self.clients.connect(member)
+        self.load.adopt(client)
+        return client

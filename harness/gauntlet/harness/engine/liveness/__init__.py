@@ -1,0 +1,1 @@
+"""Tries whether the cluster serves: during a fault that leaves a quorum, and after all faults are healed."""

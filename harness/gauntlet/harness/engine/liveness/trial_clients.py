@@ -1,0 +1,65 @@
+"""Connects the clients of the liveness trials and of the audit, and makes their trials."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from gauntlet.checkers.facts import Facts
+from gauntlet.harness.engine.clients.direct_connections import Connections
+from gauntlet.harness.engine.clients.pool import ClientPool
+from gauntlet.harness.engine.liveness.error_remedies import Remedies
+from gauntlet.harness.engine.liveness.history_summary import Observed
+from gauntlet.harness.engine.liveness.service_probes import Service, Services
+from gauntlet.harness.engine.liveness.trials import Liveness
+from gauntlet.harness.engine.load.workloads import Load
+from gauntlet.harness.engine.planning.prepare import PreparedRun
+from gauntlet.harness.engine.recorder import RunClock
+from gauntlet.harness.engine.recording.journal import Journal
+from gauntlet.harness.faults.observers.members import MemberObserver
+from gauntlet.harness.records.schema import Trial
+from gauntlet.workloads.client import Client
+
+TRIAL_SECONDS: Final = 600.0  # a trial ends its calls itself
+
+
+@dataclass(frozen=True, slots=True)
+class Trials:
+    run: PreparedRun
+    facts: Facts
+    journal: Journal
+    clients: ClientPool
+    connections: Connections
+    load: Load
+    observed: Observed
+    members: MemberObserver
+    clock: RunClock
+
+    def client_of(self, member: str, timeout: float | None = None) -> Client:
+        """Returns a client past the links that faults break, whose calls are no part of the load."""
+        client = self.clients.of(
+            self.connections.open(self.run.target.tested_endpoints[member]), member, timeout
+        )
+        self.load.hidden.append(client.number)
+        return client
+
+    def connect(self, area: str) -> Services:
+        """Returns the services of the present members, with their keys below `area`."""
+        pairs = {
+            member: (self.client_of(member, TRIAL_SECONDS), self.client_of(member, TRIAL_SECONDS))
+            for member in self.run.target.tested_endpoints
+        }
+        store = self.connections.store
+        return Services(self.run, self.facts, self.load.usage, self.observed, pairs, store, area)
+
+    async def make(self, services: Services, wanted: Iterable[Service]) -> list[Trial]:
+        """Returns no trial if a member has ended meanwhile, because that is the finding."""
+        # A loss of power can leave a login without a response, and a trial would wait for it to end.
+        await self.clients.wait_for_logins()
+        remedies = Remedies(self.run.plan, self.facts, services, self.observed)
+        liveness = Liveness(
+            self.run, services, remedies, self.connections.direct, lambda: self.members.term, self.clock
+        )
+        trials = await liveness.trials(wanted)
+        return [] if self.journal.note_deaths() else trials

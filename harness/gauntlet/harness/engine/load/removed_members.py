@@ -1,0 +1,50 @@
+"""Follows the members that the owner of an external cluster removes or replaces during a run.
+
+An endpoint has departed while the member that last responded there is no voter. Nobody waits for it, and it
+gets no load. It is back once a voter responds at its address.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from gauntlet.api.errors import RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.engine.load.workloads import Load
+from gauntlet.harness.faults.observers.members import MemberObserver, MemberView
+from gauntlet.harness.targets.base import Target, examination_of
+from gauntlet.harness.targets.external.examination.member_status import ASK_SECONDS
+from gauntlet.harness.tools.tasks import shielded
+
+_PAUSE: Final = 0.5
+
+
+async def follow_departures(target: Target, observer: MemberObserver, load: Load) -> None:
+    """Runs until it is cancelled."""
+    found, view = examination_of(target), observer.view
+    ids = {endpoint.name: endpoint.member_id for endpoint in found.endpoints if endpoint.member_id}
+    while ids and found.members:
+        await asyncio.sleep(_PAUSE)
+        if not (voters := await _voters(view)):
+            continue
+        for name in [name for name in ids if ids[name] not in voters]:
+            with suppress(RpcError):
+                request = pb.RangeRequest(key=view.key, serializable=True)
+                ids[name] = (await view.calls[name]("KV/Range", request, ASK_SECONDS)).header.member_id
+        departed = frozenset(name for name in ids if ids[name] not in voters)
+        if departed != target._gauntlet_departed and len(departed) < len(target.members):
+            target._gauntlet_departed = departed
+            await shielded(load.follow_members())
+
+
+async def _voters(view: MemberView) -> set[int]:
+    """Returns their IDs, as the first member that has a quorum lists them."""
+    for name in sorted(view.calls, key=lambda name: name in view.target._gauntlet_departed):
+        with suppress(RpcError):
+            listed = await view.calls[name](
+                "Cluster/MemberList", pb.MemberListRequest(linearizable=True), ASK_SECONDS
+            )
+            return {member.ID for member in listed.members if member.ID and not member.isLearner}
+    return set()

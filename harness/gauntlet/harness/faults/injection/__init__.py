@@ -1,0 +1,1 @@
+"""Starts, holds and heals the planned faults, and records what they did."""

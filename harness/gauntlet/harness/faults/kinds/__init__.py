@@ -1,0 +1,1 @@
+"""The built-in faults, with a module for each subject."""

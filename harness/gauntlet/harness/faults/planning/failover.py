@@ -1,0 +1,70 @@
+"""Gives a drawn schedule one fault that holds the leader until another has taken a write.
+
+That is the first drawn fault that takes only the leader, and that no other fault of its phase disturbs. If
+there is none, a phase is added, and the drawn faults keep their IDs. A user's class keeps its own length.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from random import Random
+from typing import Final
+
+from gauntlet.harness.faults.fault import Fault, Params
+from gauntlet.harness.faults.kinds import failpoints, leaderless, legacy, machine, network, process
+from gauntlet.harness.faults.member_roles import LEADER
+from gauntlet.harness.faults.planning.first_faults import is_mild
+from gauntlet.harness.faults.planning.plan import FailoverFault, FaultPlan, Phase, PlannedFault
+from gauntlet.harness.faults.shell import faults as shell
+
+HOLDING: Final[Mapping[type[Fault], Params]] = {
+    network.Isolate: {},
+    legacy.IsolateLeader: {},
+    shell.Isolate: {},
+    network.StaleLeader: {},
+    process.Pause: {},
+    shell.Pause: {},
+    process.Kill: {},
+    machine.Power: {},
+    failpoints.CrashAt: {},
+    leaderless.Leaderless: {},
+    process.Restart: {"rolling": False},
+    shell.Kill: {},
+}
+"""The faults that can hold a leader, with the parameters that this takes. Those that test more come first."""
+# These may need no election: a leader that is asked to end hands over, and a supervisor brings one back.
+_LAST_RESORTS: Final = (process.Restart, shell.Kill)
+LEAST_MEMBERS: Final = 3
+_QUIET: Final = 0.5  # seconds before an added phase
+
+
+def with_a_failover(
+    drawn: FaultPlan, kinds: Collection[type[Fault]], members: Sequence[str], keeps_its_end: bool
+) -> FaultPlan:
+    """`kinds` are the faults that were asked for. With `keeps_its_end`, the last drawn faults stay last."""
+    usable = [kind for kind in HOLDING if kind in kinds and kind.name() not in drawn.refused]
+    if not (usable and drawn.phases) or len(members) < LEAST_MEMBERS:
+        return drawn
+    usable = [kind for kind in usable if kind not in _LAST_RESORTS] or usable
+    phases = list(drawn.phases)
+    for number, phase in enumerate(phases):
+        candidates = (planned for planned in phase.faults if planned.fault in usable)
+        if found := next((planned for planned in candidates if _can_hold(planned, phase)), None):
+            holding = FailoverFault(found.id, found.fault, found.start, found.end, found.params)
+            faults = tuple(holding if planned is found else planned for planned in phase.faults)
+            phases[number] = replace(phase, faults=faults)
+            return replace(drawn, phases=tuple(phases))
+    kind = usable[0]
+    params = {**kind.draw(Random(f"{drawn.seed}:failover"), members), **HOLDING[kind], "members": [LEADER]}
+    added = FailoverFault(f"f{len(drawn.faults) + 1}", kind, 0.0, kind.seconds[0], params)
+    phases.insert(-2 if keeps_its_end and len(phases) > 2 else -1, Phase(_QUIET, (added,)))
+    return replace(drawn, phases=tuple(phases))
+
+
+def _can_hold(planned: PlannedFault, phase: Phase) -> bool:
+    """A second fault of its kind in the phase is the brief lead-in of the decisive isolation."""
+    if planned.params["members"] != [LEADER]:
+        return False
+    has_params = HOLDING[planned.fault].items() <= planned.params.items()
+    return has_params and all(other.fault is planned.fault or is_mild(other.fault) for other in phase.faults)

@@ -1,0 +1,115 @@
+"""Keeps a fault from taking the quorum of an external cluster by surprise.
+
+A fault is refused if a quorum would be left with all voters up, and is not left with those that are up now.
+One that takes a majority by itself, or with other faults of the run, is what the user has asked for.
+
+Gauntlet connects only to the endpoints. Any other voter is unseen, and never counts as up: its peers stay
+connected to it while it is frozen. It is known to be down if no endpoint has a connection to it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from gauntlet.harness.errors import printable
+from gauntlet.harness.faults.fault import Fault, FaultContext, Refused, as_meant, observer_of
+from gauntlet.harness.faults.observers.members import view_of
+from gauntlet.harness.records.examination import UNSEEN_VOTERS, ListedMember
+from gauntlet.harness.targets.base import examination_of
+from gauntlet.harness.targets.external.examination.member_status import listed_members, unconnected
+
+PATIENCE_SECONDS: Final = 4.0  # for an election, or for a member that is just coming back
+ALLOW: Final = "--allow-quorum-loss (in pytest: --gauntlet-allow-quorum-loss)"
+_PAUSE: Final = 0.3
+
+
+@dataclass(frozen=True, slots=True)
+class Roll:
+    """Who is there now. `unseen` are the voters of which nothing can be known."""
+
+    members: Sequence[ListedMember]
+    ids: dict[str, int]  # by endpoint; 0 for one that is not one member
+    responding: set[str]  # endpoints
+    up: set[int]
+    unseen: set[int]
+
+    @property
+    def voters(self) -> set[int]:
+        return {member.id for member in self.members if not member.learner}
+
+    def missing(self, trust_unseen: bool) -> set[int]:
+        return self.voters - self.up - (self.unseen if trust_unseen else set())
+
+    def loses_quorum(self, taken: Collection[str], missing: Collection[int]) -> bool:
+        """Returns whether no quorum is left without these endpoints and these members."""
+        behind_balancers = sum(not self.ids[name] for name in taken)
+        left = self.voters.difference(missing, (self.ids[name] for name in taken))
+        return len(left) - behind_balancers <= len(self.voters) // 2
+
+    def names(self, ids: Collection[int]) -> str:
+        names = (member.name or f"{member.id:x}" for member in self.members if member.id in ids)
+        return printable(", ".join(names))
+
+
+async def protect_quorum(fault: Fault, taken: Sequence[str], trust_unseen: bool) -> Roll:
+    """Notes that the fault holds these members, and returns the roll. Raises Refused as the module says.
+
+    With `trust_unseen`, a voter of which nothing can be known only gives a warning. The fault has to empty
+    its entry in `FaultContext.holding` when it heals.
+    """
+    context, now = fault.context, asyncio.get_running_loop().time
+    if gone := fault.target._gauntlet_departed.intersection(taken):
+        raise Refused(f"{', '.join(sorted(gone))} is no member any more")
+    context.holding[fault.id] = list(taken)
+    deadline = now() + max(PATIENCE_SECONDS, 2 * (fault.target._gauntlet_election_timeout or 0.0))
+    while True:
+        roll = await call_roll(context)
+        held = {name for members in context.holding.values() for name in members}
+        if context.may_lose_quorum or roll.loses_quorum(held, ()):
+            return roll
+        missing = roll.missing(trust_unseen) - {roll.ids[name] for name in held}
+        if not roll.loses_quorum(held, missing):
+            if roll.loses_quorum(held, missing | roll.unseen):
+                as_meant(fault).measured[UNSEEN_VOTERS] = len(roll.unseen)
+                fault.target.options.say(
+                    f"warning: {fault.words()} takes the quorum if {roll.names(roll.unseen)} is down, which"
+                    " cannot be seen from these endpoints"
+                )
+            return roll
+        if now() >= deadline or missing <= roll.unseen:
+            raise Refused(f"{_why_refused(roll, missing)}; {ALLOW} permits it")
+        await asyncio.sleep(_PAUSE)
+
+
+def _why_refused(roll: Roll, missing: set[int]) -> str:
+    reasons = []
+    if down := missing - roll.unseen:
+        reasons.append(f"{roll.names(down)} is missing")
+    if unseen := missing & roll.unseen:
+        reasons.append(f"{roll.names(unseen)} cannot be seen from these endpoints (list every voter's)")
+    return f"it would take the quorum, because {' and '.join(reasons)}"
+
+
+async def call_roll(context: FaultContext) -> Roll:
+    """Looks at every endpoint once."""
+    target, earlier = context.target, examination_of(context.target)
+    async with view_of(target, observer_of(context)) as view:
+        sightings = await view.look()
+        serving = [name for name, sighting in sightings.items() if sighting.serves]
+        members = await listed_members(view.calls[serving[0]]) if serving else []
+    ids = {}
+    for name, sighting in sightings.items():
+        known = earlier.endpoint(name)
+        ids[name] = 0 if known.leads_to_several else sighting.header.member_id or known.member_id
+    responding = {name for name, sighting in sightings.items() if sighting.responds}
+    up = {ids[name] or sightings[name].header.member_id for name in serving}
+    members = members or earlier.members
+    elsewhere = {member.id for member in members if not member.learner} - up - set(ids.values())
+    if not (elsewhere and serving):
+        return Roll(members, ids, responding, up, set())
+    return Roll(
+        members, ids, responding, up, elsewhere.difference(await unconnected(target, serving, elsewhere))
+    )

@@ -1,0 +1,156 @@
+"""Chooses the episodes of a hunt's runs, by what earlier ones have reached and tried.
+
+Rules:
+1. A survey, which has no trap and no action, shows which sites a stimulus reaches. Each stimulus gets one.
+2. The other episodes take a site and an action that have been tried least (episode_actions.py), and a
+   stimulus that reaches the site often and cheaply (stimulus_routes.py).
+3. Sites that come together share their weight. Else the start and the main loops would take most.
+4. A site that is seldom reached gets less weight, because a missed trap costs as much as one that springs.
+5. Where there are no traps, stimuli take the place of sites.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect
+from collections import defaultdict
+from collections.abc import Mapping
+from dataclasses import replace
+from random import Random
+from typing import Final
+
+from gauntlet.checkers.environment.effects import Effect
+from gauntlet.harness.faults.planning.episode import FAIL, Episode, is_file_site
+from gauntlet.harness.hunt.episode_actions import CRASHES, Actions
+from gauntlet.harness.hunt.episode_statistics import Table, role_in
+from gauntlet.harness.hunt.stimulus_routes import Place, Routes, affordable
+from gauntlet.harness.plan import Plan
+
+EPISODES: Final = 10  # of a run
+SIMULATED_EPISODES: Final = {1: 20, 3: 15, 5: 8}  # by the members; there a run's start and end cost most
+ALIKE: Final = 1.6  # the factor within which two sites of a stimulus are as common, and so come together
+FEW: Final = 10  # sites; a smaller group is as likely to be chance
+OF_FILES: Final = 1.3  # the weight of such a site; there the disk's content changes
+UNSEEN: Final = 0.1  # that of a site which this workload has never led to
+SURVEYS: Final = 0.03  # the share of episodes, once every stimulus has had one; a missed trap is one too
+FIRST_VISIT: Final = 0.6  # the share of traps that spring at once
+RESTARTED: Final = 0.4  # the share of episodes with a restart between two audits
+RESTARTED_AGAIN: Final = 0.15  # the same where the episode has restarted the member already
+UNDER_LOAD: Final = 0.1  # the share of episodes with actions
+LOAD_IN_A_FAULT: Final = 0.4  # the same where the other members can go on without the one that it hits
+
+
+class Aim:
+    """Draws the episodes of one run, out of its plan's workloads and faults, and counts them in the table."""
+
+    first_surveys = 0.2
+    """The share of surveys while some stimulus has had none."""
+
+    def __init__(self, table: Table, plan: Plan) -> None:
+        self.table, self.plan, self.random = table, plan, Random(f"{plan.seed}:episodes")
+        self.routes = Routes(table, plan)
+        self.actions = Actions(table, self.routes, self.random)
+        self.weights = self._weigh_places()
+
+    def with_episodes(self) -> Plan:
+        plan = self.plan
+        count = EPISODES
+        if plan.spec.features.controls_goroutines:
+            count = SIMULATED_EPISODES.get(plan.nodes, EPISODES)
+        return replace(plan, episodes=tuple(str(self._next()) for _ in range(count)))
+
+    def _next(self) -> Episode:
+        episode = self._survey_if_due() or self.experiment()
+        self.table.count_tries(self.plan, episode)
+        place = Place(role_in(self.plan, episode.target), episode.trap or episode.stimulus)
+        for action in episode.do:
+            self.actions.count(place, action)
+        load = bool(episode.do) and self.random.random() < self.share_under_load(episode)
+        return replace(episode, then=self.recovery(episode), load=load, seed=self.random.randrange(1, 10**6))
+
+    def experiment(self) -> Episode:
+        """Draws an episode that is no survey."""
+        if self.weights:
+            return self.trapped(self.weights)
+        roles = {Place(role_in(self.plan, at), name): at for name, at in self.routes.known}
+        place, kind = self.actions.least_tried(dict.fromkeys(roles, 1.0))
+        return Episode(place.site, roles[place], do=self.actions.of_kind(kind, place, place.site))
+
+    def trapped(self, weights: Mapping[Place, float], stimuli: Mapping[str, float] | None = None) -> Episode:
+        """Draws an episode with a trap at one of these places. `stimuli` has weights for the ways there."""
+        place, kind = self.actions.least_tried(weights)
+        routes = self.routes.to[place]
+        merits = [route.merit**3 * (1.0 if stimuli is None else stimuli[route.stimulus]) for route in routes]
+        [route] = self.random.choices(routes, merits)
+        visit = 1
+        if self.random.random() > FIRST_VISIT:  # each order of magnitude is as likely as the next
+            visit = int((route.visits + 1) ** self.random.random())
+        on = "" if route.on == route.at else route.on
+        actions = self.actions.of_kind(kind, place, route.stimulus)
+        return Episode(route.stimulus, route.at, place.site, on, visit, actions)
+
+    def recovery(self, episode: Episode) -> str:
+        """Draws what happens to the member between two audits, if anything."""
+        crashes = [name for name in CRASHES if name in self.routes.faults]
+        if crashes and self.random.random() < (RESTARTED_AGAIN if self.restarts(episode) else RESTARTED):
+            return self.random.choices(crashes, [self.actions.kinds[name] for name in crashes])[0]
+        return ""
+
+    def restarts(self, episode: Episode) -> bool:
+        """Says whether an action of the episode restarts its member."""
+        return any(action == FAIL or self.routes.restarts(action) for action in episode.do)
+
+    def share_under_load(self, episode: Episode) -> float:
+        """Returns the chance that the clients go on during this episode, which has actions."""
+        if episode.do[0] == "pause":
+            return 1.0
+        if self.plan.nodes > 1 and self.routes.only_hinders(episode.stimulus):
+            return LOAD_IN_A_FAULT
+        return UNDER_LOAD
+
+    def urgency(self, name: str) -> int:
+        """Returns how soon a stimulus is surveyed, among those that have had as many surveys."""
+        if name.startswith(f"{self.plan.workload}."):  # few other runs have this step
+            return 1
+        if self.routes.faults.get(name) == {Effect.CLIENTS}:  # a member runs little code for it
+            return -1
+        return 0
+
+    def _survey_if_due(self) -> Episode | None:
+        if not self.plan.spec.features.controls_goroutines:
+            return None
+        name, at = min(self.routes.known, key=lambda stimulus: self._survey_order(*stimulus))
+        share = SURVEYS if self._surveys(name, at) else self.first_surveys
+        if self.weights and self.random.random() >= share:
+            return None
+        self.table.stimulus(self.plan, name, at).surveys += 1
+        return Episode(name, at)
+
+    def _surveys(self, name: str, at: str) -> float:
+        """Knowledge from a single member or from missed traps counts as half a survey."""
+        own = self.table.stimulus(self.plan, name, at).surveys
+        return own or (0.5 if self.routes.known[name, at].complete else 0.0)
+
+    def _survey_order(self, name: str, at: str) -> tuple[float, int, float]:
+        effort = self._surveys(name, at) * self.routes.known[name, at].price
+        return effort, -self.urgency(name), self.random.random()
+
+    def _weigh_places(self) -> dict[Place, float]:
+        routes, seen = self.routes, self.table.seen.get(self.plan.workload)
+        commonness = {place: sum(route.chance for route in found) for place, found in routes.to.items()}
+        companions = defaultdict(list)  # how common the places are that a route leads to, in order
+        for place in sorted(commonness, key=commonness.__getitem__):
+            for route in routes.to[place]:
+                companions[route.stimulus, route.at, route.on].append(commonness[place])
+        weights = {}
+        for place, best in routes.best.items():
+            others = companions[best.stimulus, best.at, best.on]
+            together = bisect(others, commonness[place] * ALIKE) - bisect(others, commonness[place] / ALIKE)
+            weight = affordable(best.price) / (together + FEW)
+            if is_file_site(place.site):  # the rare ones among them, such as a new segment's, matter most
+                weight *= OF_FILES * best.chance
+            else:
+                weight *= best.chance**2
+            if seen and place.site not in seen:
+                weight *= UNSEEN
+            weights[place] = weight
+        return weights

@@ -1,0 +1,115 @@
+"""What a hunt has learned from its runs, and what it has tried. It is stored as episodes.json.
+
+A try counts when it is drawn, so that runs which are under way at the same time make different ones. It is
+taken back if the action did not take place.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from gauntlet.harness.faults.planning.episode import FOLLOWER, OTHER, Episode
+from gauntlet.harness.hunt.attempt import Outcome
+from gauntlet.harness.hunt.site_names import leaves_a_trace
+from gauntlet.harness.plan import Plan
+from gauntlet.harness.records.schema import Played
+from msgspec import Struct
+
+ALONE: Final = "alone"  # the role of a single member
+MISSED: Final = 0.5  # of a try: what remains of it when its trap was not reached
+
+
+class Reach(Struct, array_like=True):
+    """How often one stimulus has reached one site."""
+
+    times: int = 0  # episodes that reached it
+    early: int = 0  # episodes that say something of the site, although they were not complete
+    visits: int = 1  # in the last complete episode that reached it
+
+
+class Stimulus(Struct):
+    """What is known of one stimulus at one role."""
+
+    surveys: int = 0
+    complete: int = 0  # episodes in which it ran to its end before any action
+    cost: float = 0.0  # of those, together
+    sites: dict[str, dict[str, Reach]] = {}  # by the role of the member that reached them
+
+    @property
+    def price(self) -> float:
+        """The cost of an episode with this stimulus, where the episode's other parts cost 1."""
+        return 1 + self.cost / max(self.complete, 1)
+
+
+class Tally(Struct):
+    """A number of runs, and how many of them reached each block or site near a patch."""
+
+    runs: int = 0
+    reached: dict[str, int] = {}
+
+
+class Table(Struct):
+    stimuli: dict[str, Stimulus] = {}  # by `ROLE NAME`
+    tries: dict[str, float] = {}  # by `ROLE SITE ACTION`; without a trap the stimulus stands for the site
+    seen: dict[str, set[str]] = {}  # the sites that the runs of each workload have reached
+    aimed: int = 0  # episodes whose actions have hit a goroutine in its trap
+    after: dict[str, str] = {}  # by site: the last file operation or send before it, when it was first seen
+    tallies: dict[str, Tally] = {}  # by a stimulus that the runs had (patch_steering.py)
+
+    def stimulus(self, plan: Plan, name: str, at: str) -> Stimulus:
+        return self.stimuli.setdefault(f"{role_in(plan, at)} {name}", Stimulus())
+
+    def count_tries(self, plan: Plan, episode: Episode, amount: float = 1.0) -> None:
+        place = f"{role_in(plan, episode.target)} {episode.trap or episode.stimulus}"
+        for action in episode.do:
+            self.tries[f"{place} {action}"] = max(0.0, self.tries.get(f"{place} {action}", 0) + amount)
+
+    def learn(self, outcome: Outcome) -> None:
+        plan = outcome.plan
+        for played in outcome.episodes:
+            self._learn(plan, played, Episode.parse(played.episode))
+        for number, episode in enumerate(map(Episode.parse, plan.episodes)):
+            if number >= len(outcome.episodes):
+                self.count_tries(plan, episode, -1)
+            elif not outcome.episodes[number].acted:
+                self.count_tries(plan, episode, MISSED - 1)
+
+    def _learn(self, plan: Plan, played: Played, episode: Episode) -> None:
+        known = self.stimulus(plan, episode.stimulus, episode.at)
+        if played.sprung and played.acted:
+            self.aimed += 1
+        if episode.load:  # then the other clients reach sites too
+            if reach := known.sites.get(episode.target, {}).get(episode.trap):
+                reach.early += 1
+                if played.sprung:
+                    reach.times += 1
+            return
+        if played.complete and played.cost:
+            known.complete += 1
+            known.cost += played.cost
+        for role, visited in played.visits.items():
+            self.seen.setdefault(plan.workload, set()).update(visited)
+            self._learn_order(list(visited))
+            sites = known.sites.setdefault(role, {})
+            for site, visits in visited.items():
+                reach = sites.setdefault(site, Reach())
+                reach.times += 1
+                if played.complete:
+                    reach.visits = visits
+                else:
+                    reach.early += 1
+
+    def _learn_order(self, sites: list[str]) -> None:
+        """The sites are in the order of their first visits."""
+        last_trace = ""
+        for site in sites:
+            if leaves_a_trace(site):
+                last_trace = site
+            self.after.setdefault(site, last_trace)
+
+
+def role_in(plan: Plan, role: str) -> str:
+    """Returns the role as the table knows it. Followers are alike."""
+    if plan.nodes == 1:
+        return ALONE
+    return FOLLOWER if role == OTHER else role

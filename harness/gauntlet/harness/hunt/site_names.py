@@ -1,0 +1,39 @@
+"""What the name of a site says, as in `sync:wal.WAL.sync+12:storage.storage.Save`."""
+
+from __future__ import annotations
+
+import re
+from functools import cache
+from typing import Final
+
+from gauntlet.harness.faults.planning.episode import function_of, is_file_site
+
+_SENDING_PACKAGE: Final = "rafthttp"
+# A gauge is a closure in a package's initializer, or in a function that sets metrics up.
+_OF_METRICS: Final = re.compile(r"metric|^\w+\.(?:init|glob\.)\.func", re.IGNORECASE)
+
+
+def functions_of(site: str) -> list[str]:
+    """Returns the site's function and, for a file operation, its caller in another package."""
+    return function_of(site).split(":")[1:]
+
+
+@cache
+def object_of(site: str) -> str:
+    """Returns the type whose method has the site, as `mvcc.store`. Its methods share its locks and data."""
+    return ".".join(functions_of(site)[0].split(".")[:2])
+
+
+def package_of(site: str) -> str:
+    return object_of(site).partition(".")[0]
+
+
+@cache
+def is_of_metrics(site: str) -> bool:
+    """Says whether the site only serves metrics, so that no action there can change what clients see."""
+    return bool(_OF_METRICS.search(functions_of(site)[0]))
+
+
+def leaves_a_trace(site: str) -> bool:
+    """Says whether the site operates on a file or sends to a peer, which outlasts a crash."""
+    return is_file_site(site) or package_of(site) == _SENDING_PACKAGE

@@ -1,1 +1,0 @@
-"""Makes a cluster from its description, with what faults, workloads, cases and loads need of it."""

@@ -1,0 +1,44 @@
+"""Text within Markdown, and a Markdown file as a page."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from gauntlet.harness.errors import printable
+from gauntlet.harness.report.page_frame import document
+from markdown_it import MarkdownIt
+
+# What can begin markup within a line, in CommonMark or on GitHub; and what can at the start of one.
+_MARKUP: Final = re.compile(r"[\\`*\[\]<>&|~$#]|(?<![^\W_])_|_(?![^\W_])|^[-+=]")
+
+
+def as_text(text: str) -> str:
+    """Markdown for one line that shows exactly this."""
+    escaped = _MARKUP.sub(r"\\\g<0>", printable(text).strip())
+    return re.sub(r"^(\d+)([.)](?!\S))", r"\1\\\2", escaped)  # no item of a numbered list
+
+
+def as_code(text: str) -> str:
+    """The same as a code span."""
+    marks = _backticks(text, 1)
+    space = " " * (len(marks) > 1)
+    return f"{marks}{space}{printable(text)}{space}{marks}"
+
+
+def as_block(text: str, language: str = "") -> str:
+    """A fenced block of lines."""
+    fence = _backticks(text, 3)
+    return f"{fence}{language}\n{text.rstrip()}\n{fence}"
+
+
+def _backticks(text: str, least: int) -> str:
+    """More of them than the text has in a row."""
+    return "`" * max([least, *(len(run) + 1 for run in re.findall("`+", text))])
+
+
+def page_of(markdown: str, title: str, subtitle: str, footer: str) -> str:
+    """The text quotes keys and logs of the store under test, so it gets no HTML, links or images of its own.
+    `footer` is HTML."""
+    parser = MarkdownIt("commonmark", {"html": False}).disable(["link", "image", "autolink", "reference"])
+    return document("finding", title, subtitle, f"<section>{parser.render(markdown)}</section>", footer)

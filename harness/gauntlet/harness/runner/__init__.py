@@ -1,1 +1,0 @@
-"""Takes a run through its clusters and epochs, and checks it as it goes."""

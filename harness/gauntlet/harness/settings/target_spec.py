@@ -1,0 +1,298 @@
+"""The syntax of --target, and of versions. No other module takes either apart."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from difflib import get_close_matches
+from enum import StrEnum
+from functools import cache
+from typing import Final, NamedTuple
+
+from gauntlet.harness.errors import unknown
+from gauntlet.harness.settings.target_features import Features
+from gauntlet.harness.settings.user_targets import accepted_options, registered_targets, split_own_target
+
+# What `etcd:3.6` stands for: the newest patch releases that Gauntlet follows.
+NEWEST: Final = {"3.4": "3.4.23", "3.5": "3.5.37", "3.6": "3.6.18", "3.7": "3.7.5"}
+# What it stood for in earlier releases of Gauntlet, and still does on a machine that has only that one.
+FORMERLY_NEWEST: Final = {"3.5.37": "3.5.36", "3.6.18": "3.6.17", "3.7.5": "3.7.4"}
+_PROXIES: Final = ("grpc", "gateway")
+_PROXY: Final = re.compile(r"proxy:(?:(grpc|gateway)(?:@([^:,]+))?:)?")
+_VERSION: Final = re.compile(r"v?([0-9]+)(?:\.([0-9]+))?(?:\.([0-9]+))?(?:[-+][\w.+-]*)?")
+_STAGES: Final = ("alpha", "beta", "rc")
+_PRE_RELEASE: Final = re.compile(rf"-({'|'.join(_STAGES)})\.?([0-9]+)")
+# `${link:0:3}` is a shell's.
+_BACKEND: Final = re.compile(r"(?<!\$)\{link:([^{}]*)\}")
+_ENDPOINT: Final = re.compile(r"(?:(https?)://)?((?:[\w.-]+|\[[\w:.%]+\]):([0-9]{1,5}))/?")
+
+
+class Version(NamedTuple):
+    major: int
+    minor: int = 0
+    patch: int = 0
+
+    @classmethod
+    def find(cls, text: str) -> Version | None:
+        """None if the text is no version. A suffix such as `-alpha.0` is ignored; missing numbers are 0."""
+        found = _VERSION.fullmatch(text)
+        return found and cls(*map(int, found.groups("0")))
+
+    @classmethod
+    def parse(cls, text: str) -> Version:
+        if (version := cls.find(text)) is None:
+            raise ValueError(f"not a version: {text!r}")
+        return version
+
+    def __str__(self) -> str:
+        return f"{self.major}.{self.minor}.{self.patch}"
+
+
+def release_order(text: str) -> tuple[int, ...]:
+    """Returns a key that sorts `3.7.0-alpha.0` before `3.7.0-rc.0`, and that before `3.7.0`. Other suffixes
+    are ignored. ValueError if the text is no version."""
+    stage, number = len(_STAGES), 0
+    if found := _PRE_RELEASE.search(text):
+        stage, number = _STAGES.index(found[1]), int(found[2])
+    return (*Version.parse(text), stage, number)
+
+
+class Kind(StrEnum):
+    REFERENCE = "reference"
+    SIMULATED = "simulated"
+    ETCD = "etcd"
+    COMMAND = "command"
+    DOCKER = "docker"
+    ENDPOINTS = "endpoints"
+
+
+_PROCESSES: Final = Features(local_processes=True, takes_flags=True, takes_env=True, takes_tls=True)
+_FEATURES: Final = {
+    Kind.REFERENCE: _PROCESSES,
+    Kind.ETCD: _PROCESSES,
+    Kind.SIMULATED: Features(virtual_time=True, takes_flags=True, takes_env=True),
+    Kind.COMMAND: Features(local_processes=True, any_program=True, takes_env=True),
+    Kind.DOCKER: Features(takes_flags=True, takes_env=True),
+    Kind.ENDPOINTS: Features(managed=False),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class TargetSpec:
+    """`[proxy:[PROXY[@PROGRAM]:]]KIND[:ARGUMENT]`. `members` is the text without the proxy."""
+
+    text: str
+    members: str
+    kind: Kind | None
+    argument: str
+    proxy: str  # grpc, gateway, or empty
+    proxy_program: str
+    own_class: str = ""  # `module:Class` of a user's own target, which has no kind
+
+    @staticmethod
+    @cache
+    def parse(text: str) -> TargetSpec:
+        """Takes any text, so that every saved run opens; see `mistake`."""
+        found = _PROXY.match(text)
+        members = text[found.end() :] if found else text
+        word, colon, argument = members.partition(":")
+        known = word in {*Kind} and bool(colon) != (word in (Kind.REFERENCE, Kind.SIMULATED))
+        known = known or members.startswith("simulated:etcd:")
+        proxy = (found[1] or "grpc", _program(found[2] or Kind.REFERENCE)) if found else ("", "")
+        if word not in {*Kind} and (own := split_own_target(members)):
+            return TargetSpec(text, members, None, own[1], *proxy, own_class=own[0])
+        return TargetSpec(text, members, Kind(word) if known else None, argument, *proxy)
+
+    @property
+    def features(self) -> Features:
+        """What the rest of the harness needs to know of this kind of target."""
+        if self.kind is None:
+            accepted = accepted_options(self.own_class)
+            features = Features(
+                any_program=True,
+                takes_flags="flags" in accepted,
+                takes_env="env" in accepted,
+                takes_tls="tls" in accepted,
+            )
+        else:
+            features = _FEATURES[self.kind]
+        if self.kind is Kind.COMMAND:
+            features = replace(features, takes_flags=self.takes_flags)
+        if self.simulated_etcd:
+            features = replace(features, controls_goroutines=True)
+        if self.proxy:
+            features = replace(features, behind_proxy=True, forwards_progress=self.proxy != "grpc")
+        return features
+
+    @property
+    def simulated(self) -> bool:
+        return self.kind is Kind.SIMULATED
+
+    @property
+    def simulated_etcd(self) -> bool:
+        """Is it `simulated:etcd:...`?"""
+        return self.simulated and bool(self.argument)
+
+    @property
+    def external(self) -> bool:
+        """Is it a cluster that Gauntlet does not start?"""
+        return self.kind is Kind.ENDPOINTS
+
+    @property
+    def local(self) -> bool:
+        """Are its members processes that Gauntlet starts?"""
+        return self.kind in (Kind.REFERENCE, Kind.ETCD, Kind.COMMAND)
+
+    @property
+    def takes_flags(self) -> bool:
+        """Can its members be given etcd's flags? Any program can say so, by `{flags}`."""
+        return self.kind is not Kind.COMMAND or "{flags}" in self.argument
+
+    @property
+    def backends(self) -> list[str]:
+        """What a command names in its fields `{link:HOST:PORT}`, each once."""
+        return list(dict.fromkeys(_BACKEND.findall(self.argument))) if self.kind is Kind.COMMAND else []
+
+    @property
+    def has_peers(self) -> bool:
+        """Whether its members are told an address at which they can reach each other."""
+        return self.takes_flags or "{cluster}" in self.argument or "{advertised}" in self.argument
+
+    @property
+    def shares_a_backend(self) -> bool:
+        """Whether a command gives its members a link to a backend, or a common name for their data there."""
+        return self.kind is Kind.COMMAND and (bool(self.backends) or "{run}" in self.argument)
+
+    @property
+    def is_one_member(self) -> bool:
+        """Whether it is a command by which further members would have nothing in common with the first."""
+        return not (self.has_peers or self.shares_a_backend)
+
+    @property
+    def has_own_flags(self) -> bool:
+        """May its members have settings that the run did not give them?"""
+        return self.kind is Kind.COMMAND
+
+    @property
+    def programs(self) -> list[str]:
+        """What members run, each a version, a path or `reference`: one for all, or one for each."""
+        if self.simulated_etcd:
+            return self.parse(self.argument).programs
+        if self.kind is Kind.ETCD:
+            return [_program(word.strip()) for word in self.argument.split(",")]
+        return [self.members] if self.kind is Kind.REFERENCE else []
+
+    @property
+    def etcds(self) -> list[str]:
+        """The programs other than our node, each once."""
+        return [word for word in dict.fromkeys(self.programs) if word != Kind.REFERENCE]
+
+    @property
+    def releases(self) -> list[str]:
+        """The programs that are releases of etcd, each once."""
+        return [word for word in dict.fromkeys(self.programs) if Version.find(word)]
+
+    @property
+    def endpoints(self) -> dict[str, str]:
+        """The scheme, possibly empty, by `HOST:PORT`, of a list as etcdctl takes or prints it. ValueError."""
+        found: dict[str, str] = {}
+        for part in re.split(r"\s*,\s*|\s+", self.argument.strip()):
+            parsed = _ENDPOINT.fullmatch(part)
+            if "@" in part:
+                raise ValueError("an endpoint takes no user: set ETCDCTL_USER and ETCDCTL_PASSWORD")
+            if parsed is None or not 0 < int(parsed[3]) < 65536:
+                raise ValueError(
+                    f"{part!r} is not HOST:PORT, nor its http or https URL (in --target endpoints:...)"
+                )
+            if parsed[2] in found:
+                raise ValueError(f"{parsed[2]} is given twice")
+            found[parsed[2]] = parsed[1] or ""
+        if {*found.values()} > {"https"}:
+            raise ValueError(f"{self.members}: either all or none are https")
+        return found
+
+    def with_paths(self, path: Callable[[str], str], command: Callable[[str], str]) -> str:
+        """The text, with the paths of its programs and its command line as these functions give them."""
+
+        def program(word: re.Match[str]) -> str:
+            return path(word[0]) if "/" in _program(word[0]) else word[0]
+
+        proxy = re.sub(r"(?<=@)[^:]+", program, self.text.removesuffix(self.members))
+        if self.kind is Kind.COMMAND:
+            return f"{proxy}{Kind.COMMAND}:{command(self.argument)}"
+        if not self.etcds:
+            return proxy + self.members
+        head, etcd, programs = self.members.partition(f"{Kind.ETCD}:")
+        return proxy + head + etcd + re.sub(r"[^,\s][^,]*", program, programs)
+
+    def with_programs(self, programs: Sequence[str]) -> str:
+        """Returns this target of etcd, real or simulated, with other programs."""
+        head, etcd, _ = self.text.partition(f"{Kind.ETCD}:")
+        return head + etcd + ",".join(programs)
+
+    def upgraded_from(self, release: str, members: int) -> str:
+        """Returns the target whose members begin on this release, while this target's program stands by for
+        an upgrade. Without a release, it returns this target."""
+        if not release:
+            return self.text
+        return self.with_programs([*[release] * members, *self.text.split(f"{Kind.ETCD}:", 1)[1:]])
+
+    @property
+    def begins_on(self) -> str:
+        """The release that was given to `upgraded_from`, if this target has that form. Otherwise nothing."""
+        *first, last = self.programs or [""]
+        if len(set(first)) == 1 and first[0] in self.releases and first[0] != last and last in self.etcds:
+            return first[0]
+        return ""
+
+    @property
+    def short(self) -> str:
+        """Without the folders of programs, for headings."""
+        return (
+            re.sub(r"[^:,@]*/(?=[^,])", "", self.text)
+            if self.kind in (Kind.ETCD, Kind.SIMULATED)
+            else self.text
+        )
+
+    @property
+    def mistake(self) -> str | None:
+        """Why this is no kind of target, in a line."""
+        word, rest = re.split("[:@]", self.members)[0], self.argument
+        if self.proxy and self.simulated:
+            return f"{self.text}: simulated members have no address that a proxy could dial"
+        if self.kind is not None or self.own_class:
+            return None
+        if self.proxy and word in ("", "proxy"):
+            return (
+                f"{self.text!r} is not proxy:TARGET, proxy:KIND:TARGET or proxy:KIND@VERSION:TARGET,"
+                " where KIND is grpc or gateway, and TARGET is not itself a proxy"
+            )
+        if self.proxy and get_close_matches(word, _PROXIES):
+            return unknown("kind of proxy", word, _PROXIES)
+        if word in ("http", "https") or rest.partition(",")[0].isdigit():  # a URL, or HOST:PORT
+            return unknown("target", self.members, [f"endpoints:{self.members}"])
+        if re.fullmatch(r"(etcd[-@ ]?)?v?\d+\.\d+[-.\w]*|[~./].*", self.members):  # a version, or a path
+            program = re.sub(r"^etcd[-@ ]?", "", self.members)
+            return unknown("target", self.members, (), meant={self.members: f"etcd:{program}"})
+        if word == Kind.SIMULATED:
+            return unknown(
+                "target", self.members, [f"simulated:etcd:{rest if Version.find(rest) else 'VERSION'}"]
+            )
+        forms = ["reference", "simulated", f"etcd:{rest or 'VERSION'}", "etcd:/path/to/etcd"]
+        forms += ["command:PROGRAM ... {port} ... {data}", "docker:IMAGE", "proxy:TARGET"]
+        forms += ["module:Class", *registered_targets()]
+        forms += ["simulated:etcd:RELEASE"] * (not rest)
+        return unknown("target", self.members, [*forms, f"endpoints:{rest or 'HOST:PORT,...'}"])
+
+
+def endpoints_target(addresses: str) -> str:
+    """Returns the target for a list of addresses as etcdctl takes it. The list may be that target already."""
+    return f"{Kind.ENDPOINTS}:{addresses.removeprefix(f'{Kind.ENDPOINTS}:')}"
+
+
+def _program(word: str) -> str:
+    if word in (".", ".."):
+        return f"{word}/"
+    version = word.removeprefix("v")
+    return NEWEST.get(version, version) if Version.find(word) else str(word)

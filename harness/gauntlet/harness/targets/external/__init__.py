@@ -1,0 +1,1 @@
+"""Clusters that somebody else runs, and that Gauntlet knows only by their addresses."""

@@ -1,0 +1,225 @@
+"""One look at whichever member a connection leads to."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable, Collection, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.messages import etcdserverpb as pb
+from gauntlet.harness.records.examination import ListedMember
+from gauntlet.harness.settings.external_limits import probe_key
+from gauntlet.harness.targets.base import Target, examination_of
+from gauntlet.harness.targets.external.session import Session
+from gauntlet.harness.targets.health import NOT_PERMITTED
+from gauntlet.harness.targets.member import get_page
+from google.protobuf.message import Message
+
+if TYPE_CHECKING:
+    from gauntlet.harness.client import EtcdClient
+
+ASK_SECONDS: Final = 3.0  # for a call, with its connection
+_ACTIVE_PEER: Final = re.compile(
+    rb'^etcd_network_active_peers\{Local="([0-9a-f]+)",Remote="([0-9a-f]+)"\} 1(?:\.0)?$', re.M
+)
+_DENIAL: Final = re.compile(
+    "permission denied|user name is empty|authentication failed|user (name )?not found"
+)
+_OF_A_MEMBER: Final = "etcdserver: "
+
+Call = Callable[[str, Message, float], Awaitable[Any]]
+"""Sends a request of the named RPC to one member, and waits for so many seconds. Raises RpcError."""
+
+
+def is_silence(outcome: object) -> bool:
+    """Returns whether the outcome of a call is that nothing came in time."""
+    return isinstance(outcome, RpcError) and outcome.code is Code.DEADLINE_EXCEEDED
+
+
+def is_disconnection(outcome: object) -> bool:
+    """Returns whether the outcome of a call is a connection that was refused or broke."""
+    return (
+        isinstance(outcome, RpcError)
+        and outcome.code is Code.UNAVAILABLE
+        and not outcome.message.startswith(_OF_A_MEMBER)
+    )
+
+
+def is_denial(outcome: object) -> bool:
+    """Returns whether a call was denied to its user. Some releases do not translate these errors."""
+    return isinstance(outcome, RpcError) and bool(_DENIAL.search(outcome.message))
+
+
+async def start_time(target: Target, endpoint: str) -> int:
+    """Returns when the member's process started, in seconds since 1970, or 0 if that cannot be known."""
+    if examination_of(target).endpoint(endpoint).leads_to_several:
+        return 0
+    return await target.members[endpoint].metric(b"process_start_time_seconds")
+
+
+class StartTimes:
+    """Tells a restart from a pause, by when each member's process has started."""
+
+    def __init__(self, target: Target) -> None:
+        self._target = target
+        self._known: dict[str, int] = {}
+
+    async def has_changed(self, endpoint: str) -> bool | None:
+        """Returns whether the member has restarted since its start time was last read, or None if it has not
+        told that twice."""
+        before = self._known.get(endpoint)
+        now = self._known[endpoint] = await start_time(self._target, endpoint)
+        return now != before if before and now else None
+
+
+async def connected_members(target: Target, endpoints: Sequence[str]) -> set[int] | None:
+    """Returns the IDs at both ends of these endpoints' links to their peers, or None if no metrics tell."""
+    pages = []
+    for name in endpoints:
+        with suppress(OSError):
+            pages.append((await get_page(target.members[name], "/metrics")).body)
+    if not any(b"etcd_network_active_peers" in page for page in pages):
+        return None
+    return {int(end, 16) for page in pages for ends in _ACTIVE_PEER.findall(page) for end in ends}
+
+
+async def unconnected(target: Target, endpoints: Sequence[str], ids: Collection[int]) -> list[int]:
+    """Returns those of these members to which no endpoint has a connection, as far as their metrics tell."""
+    connected = await connected_members(target, endpoints)
+    return [] if connected is None else [member for member in ids if member not in connected]
+
+
+@dataclass(frozen=True, slots=True)
+class Sighting:
+    """The outcomes of three calls. A store may lack the first two, or deny any of them to this user."""
+
+    status: pb.StatusResponse | RpcError
+    local_read: pb.RangeResponse | RpcError
+    read: pb.RangeResponse | RpcError
+    local_read_seconds: float
+    read_seconds: float
+
+    @property
+    def serves(self) -> bool:
+        """Whether the cluster has confirmed a read through this member."""
+        return not isinstance(self.read, RpcError) or self.read.code in NOT_PERMITTED
+
+    @property
+    def serving_ids(self) -> set[int]:
+        """The IDs of the members that this shows to serve. A balancer of single calls may give the status
+        of another member than the one that was read, and that counts if it has a leader."""
+        if not self.serves:
+            return set()
+        ids = set() if isinstance(self.read, RpcError) else {self.read.header.member_id}
+        return ids | {self.known_status.header.member_id} if self.known_status.leader else ids
+
+    @property
+    def failures(self) -> dict[int, str]:
+        """What is wrong with each member that has responded, by its ID."""
+        failures = {}
+        if isinstance(self.read, RpcError) and not self.serves:
+            failure = f"fails a linearizable read ({self.read.message})"
+            failures = {header.member_id: failure for header in self.headers}
+        if self.has_no_leader:
+            failures[self.known_status.header.member_id] = "has no leader"
+        return failures
+
+    @property
+    def is_silent(self) -> bool:
+        return all(map(is_silence, self._outcomes))
+
+    @property
+    def is_disconnected(self) -> bool:
+        return all(map(is_disconnection, self._outcomes))
+
+    @property
+    def responds(self) -> bool:
+        return not (self.is_silent or self.is_disconnected)
+
+    @property
+    def header(self) -> pb.ResponseHeader:
+        """The header of a response, or an empty one if every call failed."""
+        return next(iter(self.headers), pb.ResponseHeader())
+
+    @property
+    def headers(self) -> list[pb.ResponseHeader]:
+        return [outcome.header for outcome in self._outcomes if not isinstance(outcome, RpcError)]
+
+    @property
+    def known_status(self) -> pb.StatusResponse:
+        """The status, or an empty one if the call failed."""
+        return pb.StatusResponse() if isinstance(self.status, RpcError) else self.status
+
+    @property
+    def leads(self) -> bool:
+        status = self.known_status
+        return status.leader != 0 and status.leader == status.header.member_id
+
+    @property
+    def has_no_leader(self) -> bool:
+        return not isinstance(self.status, RpcError) and self.status.leader == 0
+
+    @property
+    def _outcomes(self) -> Sequence[pb.StatusResponse | pb.RangeResponse | RpcError]:
+        return self.read, self.local_read, self.status
+
+
+async def sight(call: Call, key: bytes, seconds: float) -> Sighting:
+    """Asks a member for its status, and reads the key there in both ways."""
+    (status, _), (local_read, local_seconds), (read, read_seconds) = await asyncio.gather(
+        _timed(call, "Maintenance/Status", pb.StatusRequest(), seconds),
+        _timed(call, "KV/Range", pb.RangeRequest(key=key, serializable=True), seconds),
+        _timed(call, "KV/Range", pb.RangeRequest(key=key), seconds),
+    )
+    return Sighting(status, local_read, read, local_seconds, read_seconds)
+
+
+async def listed_members(call: Call) -> list[ListedMember]:
+    """Returns the members that this one knows of, or none if it does not tell."""
+    listed, _ = await _timed(call, "Cluster/MemberList", pb.MemberListRequest(), ASK_SECONDS)
+    if isinstance(listed, RpcError):
+        return []
+    if not any(member.ID for member in listed.members):
+        return []  # A gRPC proxy lists itself, without an ID.
+    return [
+        ListedMember(member.ID, member.name, member.isLearner, [*member.peerURLs], [*member.clientURLs])
+        for member in listed.members
+    ]
+
+
+async def _timed(call: Call, rpc: str, request: Message, seconds: float) -> tuple[Any, float]:
+    """Returns the response or the error, and the seconds that it took."""
+    now = asyncio.get_running_loop().time
+    began = now()
+    try:
+        outcome = await call(rpc, request, seconds)
+    except RpcError as error:
+        outcome = error
+    return outcome, now() - began
+
+
+class Lookout(Session):
+    """A session that looks at members outside a run. It only reads, and of the keys only the probe key."""
+
+    def __init__(self, target: Target) -> None:
+        super().__init__(target)
+        self.by_endpoint = dict(zip(target.direct_endpoints, self.clients, strict=True))
+        self.key = probe_key(target.options.prefix)
+
+    async def look(self, client: EtcdClient, seconds: float = ASK_SECONDS) -> Sighting:
+        return await sight(partial(self.call_within, client), self.key, seconds)
+
+    async def list_members(self, client: EtcdClient) -> list[ListedMember]:
+        return await listed_members(partial(self.call_within, client))
+
+    async def call_within(self, client: EtcdClient, rpc: str, request: Message, seconds: float) -> Any:
+        """A login gets more time, because its password may be costly."""
+        try:
+            return await self.call_at(client, rpc, request, seconds)
+        except TimeoutError:
+            raise RpcError(Code.DEADLINE_EXCEEDED, f"no response within {seconds:.0f} s") from None

@@ -1,0 +1,1 @@
+"""Clusters that Gauntlet starts on this machine, as processes or containers."""

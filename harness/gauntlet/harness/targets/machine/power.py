@@ -1,0 +1,74 @@
+"""Makes the power of several members fail at the same moment."""
+
+# mypy: disable-error-code="type-abstract"
+
+from __future__ import annotations
+
+import asyncio
+from abc import abstractmethod
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from gauntlet.harness.targets.machine.member_pauses import Stops
+from gauntlet.harness.targets.member import Member, find_part
+from gauntlet.harness.targets.member_parts import VolatileDisk
+
+
+class PowerFailure:
+    """One loss of power, shared by the members that it hits.
+
+    Each member is armed to end at one of its syncs. As soon as one has ended, the others end too, wherever
+    they are. If the failure is `immediate`, nobody waits for a sync. `of_a_quorum` says that it hits several
+    members, which are a majority.
+    """
+
+    def __init__(self, immediate: bool = False, of_a_quorum: bool = False) -> None:
+        self.immediate = immediate
+        self.of_a_quorum = of_a_quorum
+        self._has_ended: list[Callable[[], bool]] = []
+        self._unarmed = 0
+        self._all_armed = asyncio.Event()
+
+    @contextmanager
+    def arming(self, has_ended: Callable[[], bool]) -> Iterator[None]:
+        """Adds a member, which the block arms. `has_ended` says whether its process has ended."""
+        self._has_ended.append(has_ended)
+        self._unarmed += 1
+        self._all_armed.clear()
+        try:
+            yield
+        finally:
+            self._unarmed -= 1
+            if not self._unarmed:
+                self._all_armed.set()
+
+    async def until_all_armed(self) -> None:
+        await self._all_armed.wait()
+
+    async def wait(self, seconds: float) -> None:
+        """Returns when the caller's member has to end: once any member has, or after so many seconds."""
+        now = asyncio.get_running_loop().time
+        deadline = now() + seconds
+        while not self.immediate and now() < deadline:
+            if any(has_ended() for has_ended in self._has_ended):
+                return
+            await asyncio.sleep(0.001)
+
+
+class SharedPowerDisk(VolatileDisk, Stops):
+    """A disk that can lose its power together with those of other members."""
+
+    async def lose_power(self, syncs: int) -> str:
+        return await self.lose_power_in(PowerFailure(), syncs)
+
+    @abstractmethod
+    async def lose_power_in(self, failure: PowerFailure, syncs: int) -> str:
+        """Does what `Member.lose_power` says, unless the failure comes earlier for another member's sync."""
+
+
+async def lose_power_in(failure: PowerFailure, member: Member, syncs: int) -> str:
+    """Cuts the member's power, and says what became of its files. A user's target chooses its own moment."""
+    disk = find_part(member, SharedPowerDisk)
+    if disk is None or type(member).lose_power is not Member.lose_power:
+        return await member.lose_power(syncs)
+    return await disk.lose_power_in(failure, syncs)

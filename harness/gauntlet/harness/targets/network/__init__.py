@@ -1,0 +1,1 @@
+"""What Toxiproxy cannot do for the links: telling which member has dialed, and dropping packets."""

@@ -1,0 +1,191 @@
+"""Keeps track of the user's `undo` commands that have not succeeded yet, beyond the life of this process.
+
+Rules:
+1. From before a `do` starts until its `undo` has succeeded, there is a note on disk, and the watchdog has the
+   `undo`. The watchdog runs it once this process has ended, however that came about.
+2. The note is a shell script that runs the `undo` and then deletes itself. It holds neither credentials nor
+   the environment. Whoever deletes it declares the fault repaired, and nobody tries the `undo` again.
+3. A run locks the note while the fault is meant to be in force. It lets go when the `undo` first fails, and
+   the system lets go when the run is killed. So a note without a lock means that a member needs repair.
+4. A process that ends with a note of its own says so last.
+"""
+
+from __future__ import annotations
+
+import atexit
+import json
+import os
+import secrets
+import shlex
+import socket
+import sys
+from collections.abc import Collection
+from contextlib import suppress
+from dataclasses import asdict, dataclass
+from pathlib import Path
+from typing import BinaryIO
+
+import msgspec
+from gauntlet.harness.errors import printable
+from gauntlet.harness.text.redaction import REDACTED, redact
+from gauntlet.harness.tools.home_and_temp import home
+from gauntlet.harness.tools.watchdog import guard_undo
+
+_unreported: list[Undo] = []
+
+
+@dataclass(frozen=True, slots=True)
+class Note:
+    """What a fault did to one member. `cluster` has the addresses of all members, as HOST:PORT."""
+
+    path: str
+    fault: str
+    member: str
+    address: str
+    cluster: list[str]
+    undo: str
+
+    def __str__(self) -> str:
+        secret = f", once you have filled in {REDACTED} there" if REDACTED in self.undo else ""
+        return (
+            f"the fault {self.fault} was not undone on {self.member} ({self.address}), which needs"
+            f" `{redact(self.undo)}`: repair it with `sh {shlex.quote(self.path)}`{secret}, or delete that"
+            " file if it is repaired"
+        )
+
+
+class Undo:
+    """The `undo` for one member, in the working directory and the environment that its `do` had."""
+
+    def __init__(self, note: Note, line: str, seconds: float) -> None:
+        """`line` is the command with its credentials, and one try may take `seconds`. Raises OSError if the
+        note cannot be written."""
+        self.note, self.line = note, line
+        self.directory, self.environment = Path.cwd(), dict(os.environ)
+        self.has_failed = False
+        self._file = _write(note, self.directory)
+        self._unguard = guard_undo(line, self.directory, self.environment, Path(note.path), seconds)
+        _unreported.append(self)
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether the note is still there."""
+        return os.path.exists(self.note.path)
+
+    def failed(self) -> None:
+        """Lets other processes see that the member needs repair."""
+        self.has_failed = True
+        self._file.close()
+
+    def succeeded(self) -> None:
+        """Deletes the note, and takes the command back from the watchdog."""
+        Path(self.note.path).unlink(missing_ok=True)
+        self._unguard()
+        self._file.close()
+        with suppress(ValueError):
+            _unreported.remove(self)
+
+
+def notes_folder() -> Path:
+    """Returns the folder in which the notes of all runs of this user are kept."""
+    state = os.environ.get("XDG_STATE_HOME") or home() / ".local" / "state"
+    return Path(state).absolute() / "gauntlet" / "undo"
+
+
+def new_path(folder: Path, member: str) -> str:
+    """Returns a name for a note that no other run will choose."""
+    return str(folder.absolute() / f"{member}-{secrets.token_hex(4)}.sh")
+
+
+def _write(note: Note, directory: Path) -> BinaryIO:
+    """Returns the open file, which holds the lock. The note gets its name once it is whole and locked."""
+    import fcntl  # Windows lacks it, and must be able to import this module.
+
+    path = Path(note.path)
+    script = (
+        f"# {json.dumps(asdict(note))}\n"
+        f"cd {shlex.quote(str(directory))} &&\n"
+        f"/bin/sh -c {shlex.quote(note.undo)} &&\n"
+        f"rm -f {shlex.quote(note.path)}\n"
+    )
+    path.parent.mkdir(parents=True, exist_ok=True)
+    draft = path.with_suffix(".new")
+    draft.touch(0o600, exist_ok=False)
+    file = draft.open("wb", buffering=0)
+    try:
+        with suppress(OSError):  # not every file system has locks
+            fcntl.flock(file, fcntl.LOCK_EX)
+        file.write(os.fsencode(script))
+        os.fsync(file)
+        draft.rename(path)
+    except OSError:
+        file.close()
+        draft.unlink()
+        raise
+    return file
+
+
+def needing_repair(addresses: Collection[str] | None = None) -> list[Note]:
+    """Returns the notes without a lock: all, or those of the cluster that has one of these addresses."""
+    notes: list[Note] = []
+    with suppress(OSError):  # where there is no folder to be had, there are no notes
+        notes = [note for path in sorted(notes_folder().glob("*.sh")) if (note := _read_unlocked(path))]
+    if addresses is None:
+        return notes
+    return [note for note in notes if _resolved(note.cluster) & _resolved(addresses)]
+
+
+def _read_unlocked(path: Path) -> Note | None:
+    """A note that is damaged still counts, although it belongs to no cluster."""
+    try:
+        with path.open("rb") as file:
+            if _is_locked(file.fileno()) or not path.exists():  # a run deletes its note before it lets go
+                return None
+            return msgspec.convert(json.loads(file.readline().removeprefix(b"#")), Note)
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError, msgspec.ValidationError):
+        return Note(str(path), "of some run", "a member", "its note cannot be read", [], "undo")
+
+
+def _is_locked(descriptor: int) -> bool:
+    import fcntl  # Windows lacks it, and must be able to import this module.
+
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+def _resolved(addresses: Collection[str]) -> set[tuple[str, str]]:
+    """Returns (host, port) for each of the addresses, both by name and by IP address."""
+    found = set()
+    for address in addresses:
+        name, _, port = address.rpartition(":")
+        found.add((name, port))
+        with suppress(OSError, UnicodeError):
+            found |= {(str(entry[4][0]), port) for entry in socket.getaddrinfo(name.strip("[]"), None)}
+    return found
+
+
+def unreported() -> list[str]:
+    """Returns a sentence for each `undo` of this process that is still needed, and has not been reported."""
+    return [str(undo.note) for undo in _unreported if undo.is_needed]
+
+
+def mark_reported() -> None:
+    """The caller's last line has named them all, so nothing has to be said when the process ends."""
+    _unreported.clear()
+
+
+def _report() -> None:
+    if sentences := unreported():
+        with suppress(OSError, ValueError):  # the terminal may be gone
+            sys.stdout.flush()
+            print(f"gauntlet: {printable('; '.join(sentences))}", file=sys.stderr, flush=True)
+
+
+atexit.register(_report)
+if hasattr(os, "register_at_fork"):  # Windows has no fork
+    os.register_at_fork(after_in_child=mark_reported)
