@@ -33,7 +33,7 @@ from typing import Final, NamedTuple
 from gauntlet.harness.targets.base import TargetError
 from gauntlet.harness.tools.process_info import missing_for_attaching
 
-# Machine code, of which tests/harness/targets/clock.s is the source. Before it come four numbers (_SETTING).
+# Machine code, assembled from tests/harness/targets/machine/clock.s. Before it come four numbers (_SETTING).
 _CODE: Final = bytes.fromhex(
     "b8e40000000f0585c0756983ff1f7764ba210800000fa3fa7216bad20000000fa3fa73504531c94c8b15c2ffffff"
     "eb0e4c8b0da9ffffff4c8b15aaffffff48690600ca9a3b480346084901c14c29d0480faf05a1ffffff48c1f80a49"

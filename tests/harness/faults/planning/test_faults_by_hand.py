@@ -12,7 +12,7 @@ from gauntlet.harness.targets import NETWORK, PEER_NETWORK, PROCESS
 
 MEMBERS = ["m1", "m2", "m3"]
 ALL = [NETWORK, PEER_NETWORK, PROCESS]
-PAGE = Path(__file__).parents[3] / "docs" / "reference" / "faults.md"
+PAGE = Path(__file__).parents[4] / "docs" / "reference" / "faults.md"
 
 
 def test_the_plan_of_the_page(tmp_path: Path) -> None:

@@ -211,5 +211,5 @@ def test_parameters_name_members_and_units(name: str, count: int) -> None:
 @pytest.mark.integration
 def test_the_page_is_current() -> None:
     """If not: python scripts/document_faults.py"""
-    script = Path(__file__).parents[3] / "scripts" / "document_faults.py"
+    script = Path(__file__).parents[4] / "scripts" / "document_faults.py"
     subprocess.run([sys.executable, str(script), "--check"], check=True, timeout=60)

@@ -12,7 +12,7 @@ from gauntlet.harness import cli
 from gauntlet.harness.cli.init.command import JOBS
 
 Capture = pytest.CaptureFixture[str]
-EXAMPLES = Path(__file__).resolve().parents[3] / "examples" / "ci"
+EXAMPLES = Path(__file__).resolve().parents[4] / "examples" / "ci"
 SOURCE = "git+https://example.org/gauntlet@v1"
 
 
