@@ -1,5 +1,9 @@
-"""`check`: the one entry point. Partitions, searches, verifies what is valid, shrinks and explains what is
-not."""
+"""`check`, the entry point: partitions a history, searches each part, and verifies or explains the outcome.
+
+It has four strategies, and the first that applies decides: the native kernel checks the whole history; a few
+operations of one part contradict each other; an executor searches the parts in parallel; or the parts are
+checked in turn.
+"""
 
 from __future__ import annotations
 
@@ -26,6 +30,8 @@ from porcupine.words import in_words
 EXPLAINED_PARTS = 3
 SHRINK_SECONDS = 10.0
 BRIEF = 2_000  # configurations before a shortcut is taken: a search also tells how far an order gets
+
+_Parts = Mapping[Hashable, Sequence[Operation]]
 
 
 @dataclass(slots=True)
@@ -54,24 +60,24 @@ class Result:
     unjudged: list[Hashable] = field(default_factory=list)
     """The keys of parts that were left out because another one had failed (`first_failure`)."""
     kernel: str = "python"
-    """Which kernel searched: "python", or "native" with its version, or both."""
+    """The search kernel that was used: "python", or "native" with its version, or both."""
     model: Model[Any] = field(default_factory=Model)
 
     def __str__(self) -> str:
-        """For people: the verdict, why, and the operations that contradict each other."""
+        """Returns the verdict in words, with its reason and the operations that contradict each other."""
         return in_words(self)
 
     def __bool__(self) -> bool:
-        """True only for a valid one, so that `assert check(...)` can fail."""
+        """Returns True only if the verdict is valid, so that `assert check(...)` can fail."""
         return self.verdict is Verdict.VALID
 
     def to_html(self, title: str = "") -> str:
-        """A page with everything on it: operations, the order that was found, the state after each step."""
+        """Returns an HTML page with the operations, the order found, and the state after each step."""
         return draw(self, title)
 
     @property
     def explanation(self) -> Explanation | None:
-        """Of the first part that failed."""
+        """The explanation of the first part that failed, or None if no part has one."""
         return next((part.explanation for part in self.parts if part.explanation is not None), None)
 
     @property
@@ -110,96 +116,163 @@ def check(
     if isinstance(cast(object, model), type):
         raise TypeError(f"check takes a model, not its class: {cast(type, model).__name__}()")
     history = history if isinstance(history, History) else History(history)
-    budget = budget or Budget()
-    started = clock() if clock is not None else 0.0
-    chosen = choose(kernel)
-    result = Result(Verdict.VALID, [], kernel=chosen.name, model=model)
-    verdict_only = first_failure and not explained
-    together = None
-    if not witnesses and not as_meant(model).has_shortcut:
-        together = chosen.check(history, model, reductions, budget, clock, first_failure, verdict_only)
-    if together is not None:
-        found_apart, result.unjudged = together
-        for key, judged, outcome in found_apart:
-            own = model if outcome.verdict is Verdict.VALID else model.for_part(judged)
-            _add(result, Part(key, outcome.verdict, outcome.order, outcome, judged, own))
-    parts = model.partition(list(history)) if together is None else {}
-    models: dict[Hashable, Model[Any]] = {}
-    if verdict_only and len(parts) > 1 and chosen.native is None and (reductions or ALL).tighten:
-        contradicted = _contradicted(parts, model, models)
-        if contradicted is not None:
-            _add(result, contradicted)
-            result.unjudged = [key for key in parts if key != contradicted.key]
-            parts = {}
-    apart = executor is not None and chosen.native is None and len(parts) > 1 and not witnesses
-    apart = apart and not as_meant(model).has_shortcut
-    ahead = search_apart(executor, parts, model, reductions, budget, clock) if executor and apart else {}
-    for key, operations in parts.items():
-        if first_failure and not ahead and result.parts and result.parts[-1].verdict is Verdict.INVALID:
-            result.unjudged = list(parts)[len(result.parts) :]
-            break
-        left = _left(budget, result.stats, started, clock) if result.parts else budget
-        own = models.get(key) or model.for_part(operations)
-        found = ahead.get(key) or _suggested(operations, model, (witnesses or {}).get(key))
-        if found is None and as_meant(model).has_shortcut:
-            found = _by_shortcut(chosen, operations, model, reductions, left, clock)
-            left = _left(budget, result.stats, started, clock)
-        if found is None:
-            found = chosen.search(operations, own, reductions, left, clock)
-        _add(result, Part(key, found.verdict, found.order, found, list(operations), own))
-        if found.verdict is Verdict.VALID:
-            verify(operations, found.order, model.plain(operations))
+    checking = _Checking(
+        model,
+        choose(kernel),
+        reductions,
+        budget or Budget(),
+        clock,
+        first_failure,
+        verdict_only=first_failure and not explained,
+        witnesses=witnesses or {},
+    )
+    if not _check_in_native_kernel(checking, history):
+        parts = model.partition(list(history))
+        if not _find_contradiction(checking, parts) and not _check_in_parallel(checking, parts, executor):
+            _check_in_turn(checking, parts)
+    result = checking.result
     result.verdict = worst(part.verdict for part in result.parts)
     if result.parts:
         result.kernel = result.stats.kernel
     if explained:
         for part in result.failed[:EXPLAINED_PARTS]:
-            seconds = SHRINK_SECONDS / EXPLAINED_PARTS if clock is not None else None
-            with suppress(MemoryError):  # the verdict is certain without this
-                if not part.found.contradiction and isinstance(part.model, LastWriter):
-                    part.found.contradiction = contradiction(part.operations, part.model)
-                shrinker = Shrinker(
-                    part.operations, model, seconds=seconds, clock=clock, search=chosen.search
-                )
-                part.shrunk = shrinker.shrink(part.found)
-            part.explanation = explain(part.operations, part.model, part.found, part.shrunk, part.key)
-            _name_enough(part.explanation, model)
+            _shrink_and_explain(checking, part)
     return result
 
 
-def _name_enough(explanation: Explanation, model: Model[Any]) -> None:
-    """The model of a part may know things from operations that a label does not name."""
-    named, small = explanation.operations, explanation.shrunk
-    if small and named != small and has_order(named, model.for_part(named)):
-        both = sorted(dict.fromkeys((*named, *small)), key=lambda each: each.call_time_ns)
-        explanation.operations = small if has_order(both, model.for_part(both)) else both
+@dataclass(slots=True)
+class _Checking:
+    """The arguments of one call of `check`, and the result to which its strategies add their parts."""
+
+    model: Model[Any]
+    kernel: Kernel
+    reductions: Reductions | None
+    budget: Budget
+    clock: Clock | None
+    first_failure: bool
+    verdict_only: bool
+    witnesses: Mapping[Hashable, Sequence[Operation]]
+    result: Result = field(init=False)
+    _started: float = field(init=False)
+    _part_models: dict[Hashable, Model[Any]] = field(init=False, default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self.result = Result(Verdict.VALID, [], kernel=self.kernel.name, model=self.model)
+        self._started = self.clock() if self.clock is not None else 0.0
+
+    @property
+    def only_searches(self) -> bool:
+        """Whether every part needs a plain search, because there is no witness and no shortcut to try."""
+        return not self.witnesses and not as_meant(self.model).has_shortcut
+
+    def model_of(self, key: Hashable, operations: Sequence[Operation]) -> Model[Any]:
+        """Returns the model for one part, which is made only once."""
+        if key not in self._part_models:
+            self._part_models[key] = self.model.for_part(operations)
+        return self._part_models[key]
+
+    def budget_left(self) -> Budget:
+        """Returns the budget less the configurations of the finished parts and the time since the start."""
+        left = self.budget
+        if left.configurations is not None:
+            spent = self.result.stats.configurations
+            left = replace(left, configurations=max(1, left.configurations - spent))
+        if left.seconds is not None and self.clock is not None:
+            left = replace(left, seconds=max(0.0, left.seconds - (self.clock() - self._started)))
+        return left
+
+    def add(self, part: Part) -> None:
+        self.result.parts.append(part)
+        self.result.stats.add(part.found.stats)
+        if part.verdict is Verdict.UNKNOWN and not self.result.reason:
+            self.result.reason = part.found.reason
+
+    def add_verified(self, key: Hashable, operations: Sequence[Operation], found: SearchResult) -> None:
+        """Adds the outcome of a part's search. Raises CertificateError if the order found is wrong."""
+        self.add(
+            Part(key, found.verdict, found.order, found, list(operations), self.model_of(key, operations))
+        )
+        if found.verdict is Verdict.VALID:
+            verify(operations, found.order, self.model.plain(operations))
 
 
-def _contradicted(
-    parts: Mapping[Hashable, Sequence[Operation]], model: Model[Any], models: dict[Hashable, Model[Any]]
-) -> Part | None:
-    """The first part of which a few operations show by themselves that it has no order; `models` keeps what
-    was learned on the way."""
+def _check_in_native_kernel(checking: _Checking, history: History) -> bool:
+    """Lets the native kernel partition, search and verify the whole history. Returns False if it cannot."""
+    if not checking.only_searches:
+        return False
+    model = checking.model
+    outcome = checking.kernel.check(
+        history,
+        model,
+        checking.reductions,
+        checking.budget,
+        checking.clock,
+        checking.first_failure,
+        checking.verdict_only,
+    )
+    if outcome is None:
+        return False
+    parts, checking.result.unjudged = outcome
+    for key, operations, found in parts:
+        part_model = model if found.verdict is Verdict.VALID else model.for_part(operations)
+        checking.add(Part(key, found.verdict, found.order, found, operations, part_model))
+    return True
+
+
+def _find_contradiction(checking: _Checking, parts: _Parts) -> bool:
+    """Looks in every part for a few operations that contradict each other, before any part is searched.
+
+    That is enough where only the verdict counts. Returns whether it has decided the history.
+    """
+    is_worthwhile = checking.verdict_only and len(parts) > 1 and checking.kernel.native is None
+    if not is_worthwhile or not (checking.reductions or ALL).tighten:
+        return False
     for key, operations in parts.items():
-        own = models[key] = model.for_part(operations)
-        core = contradiction(operations, own) if isinstance(own, LastWriter) else ()
+        model = checking.model_of(key, operations)
+        core = contradiction(operations, model) if isinstance(model, LastWriter) else ()
         if core:
             stats = Stats(operations=len(operations))
             found = SearchResult(Verdict.INVALID, [], stats, frontier=core[-1], contradiction=core)
-            return Part(key, Verdict.INVALID, [], found, list(operations), own)
-    return None
+            checking.add(Part(key, Verdict.INVALID, [], found, list(operations), model))
+            checking.result.unjudged = [other for other in parts if other != key]
+            return True
+    return False
 
 
-def _add(result: Result, part: Part) -> None:
-    result.parts.append(part)
-    result.stats.add(part.found.stats)
-    if part.verdict is Verdict.UNKNOWN and not result.reason:
-        result.reason = part.found.reason
+def _check_in_parallel(checking: _Checking, parts: _Parts, executor: Executor | None) -> bool:
+    """Searches all parts side by side with the Python kernel. Returns False if that does not apply."""
+    if executor is None or checking.kernel.native is not None or len(parts) < 2 or not checking.only_searches:
+        return False
+    found = search_apart(
+        executor, parts, checking.model, checking.reductions, checking.budget, checking.clock
+    )
+    for key, operations in parts.items():
+        checking.add_verified(key, operations, found[key])
+    return True
 
 
-def _suggested(
+def _check_in_turn(checking: _Checking, parts: _Parts) -> None:
+    """Checks one part after the other, each by its witness, the model's shortcut, or else a full search."""
+    result = checking.result
+    for key, operations in parts.items():
+        budget = checking.budget_left() if result.parts else checking.budget
+        model = checking.model_of(key, operations)
+        found = _by_witness(operations, checking.model, checking.witnesses.get(key))
+        if found is None and as_meant(checking.model).has_shortcut:
+            found = _by_shortcut(checking, operations, budget)
+            budget = checking.budget_left()
+        if found is None:
+            found = checking.kernel.search(operations, model, checking.reductions, budget, checking.clock)
+        checking.add_verified(key, operations, found)
+        if checking.first_failure and found.verdict is Verdict.INVALID:
+            result.unjudged = list(parts)[len(result.parts) :]
+            return
+
+
+def _by_witness(
     operations: Sequence[Operation], model: Model[Any], order: Sequence[Operation] | None
 ) -> SearchResult | None:
+    """Returns a valid result if an order was suggested and the verifier accepts it, and otherwise None."""
     if order is None:
         return None
     try:
@@ -209,15 +282,12 @@ def _suggested(
     return SearchResult(Verdict.VALID, list(order), Stats(operations=len(operations)))
 
 
-def _by_shortcut(
-    kernel: Kernel,
-    operations: Sequence[Operation],
-    model: Model[Any],
-    reductions: Reductions | None,
-    budget: Budget,
-    clock: Clock | None,
-) -> SearchResult | None:
-    """None where only the whole search can decide."""
+def _by_shortcut(checking: _Checking, operations: Sequence[Operation], budget: Budget) -> SearchResult | None:
+    """Tries a brief search, and then the model's shortcut. Returns None if only the full search can decide.
+
+    The shortcut is not trusted: its order is verified, and the operations that it suspects are searched.
+    """
+    model, kernel, reductions, clock = checking.model, checking.kernel, checking.reductions, checking.clock
     brief = replace(budget, configurations=min(BRIEF, budget.configurations or BRIEF))
     found = kernel.search(operations, model.for_part(operations), reductions, brief, clock)
     if found.verdict is not Verdict.UNKNOWN:
@@ -226,7 +296,7 @@ def _by_shortcut(
     if shortcut is None:
         return None
     if shortcut.order is not None:
-        return _suggested(operations, model, shortcut.order)
+        return _by_witness(operations, model, shortcut.order)
     suspects = tuple(shortcut.suspects)
     alone = kernel.search(suspects, model.for_part(suspects), reductions, budget, clock)
     if alone.verdict is not Verdict.INVALID:
@@ -234,8 +304,34 @@ def _by_shortcut(
     return SearchResult(Verdict.INVALID, [], found.stats, frontier=alone.frontier, contradiction=suspects)
 
 
+def _shrink_and_explain(checking: _Checking, part: Part) -> None:
+    """Sets `shrunk` and `explanation` of an invalid part."""
+    model, clock = checking.model, checking.clock
+    seconds = SHRINK_SECONDS / EXPLAINED_PARTS if clock is not None else None
+    with suppress(MemoryError):  # the verdict is certain without this
+        if not part.found.contradiction and isinstance(part.model, LastWriter):
+            part.found.contradiction = contradiction(part.operations, part.model)
+        shrinker = Shrinker(
+            part.operations, model, seconds=seconds, clock=clock, search=checking.kernel.search
+        )
+        part.shrunk = shrinker.shrink(part.found)
+    part.explanation = explain(part.operations, part.model, part.found, part.shrunk, part.key)
+    _name_enough(part.explanation, model)
+
+
+def _name_enough(explanation: Explanation, model: Model[Any]) -> None:
+    """Adds to the operations that an explanation names, until they have no valid order by themselves.
+
+    The model of a part may have learned facts from operations that the explanation does not name.
+    """
+    named, small = explanation.operations, explanation.shrunk
+    if small and named != small and has_order(named, model.for_part(named)):
+        both = sorted(dict.fromkeys((*named, *small)), key=lambda each: each.call_time_ns)
+        explanation.operations = small if has_order(both, model.for_part(both)) else both
+
+
 def worst(verdicts: Iterable[Verdict]) -> Verdict:
-    """Invalid outranks unknown outranks valid."""
+    """Returns the worst verdict: invalid outranks unknown, which outranks valid. Valid if there is none."""
     worst = Verdict.VALID
     for verdict in verdicts:
         if verdict is Verdict.INVALID:
@@ -243,12 +339,3 @@ def worst(verdicts: Iterable[Verdict]) -> Verdict:
         if verdict is Verdict.UNKNOWN:
             worst = verdict
     return worst
-
-
-def _left(budget: Budget, spent: Stats, started: float, clock: Clock | None) -> Budget:
-    left = budget
-    if left.configurations is not None:
-        left = replace(left, configurations=max(1, left.configurations - spent.configurations))
-    if left.seconds is not None and clock is not None:
-        left = replace(left, seconds=max(0.0, left.seconds - (clock() - started)))
-    return left
