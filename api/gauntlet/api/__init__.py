@@ -1,1 +1,1 @@
-"""What every etcd speaks: messages, errors, the wire."""
+"""etcd's API as all implementations share it: the messages, the errors and the wire protocols."""

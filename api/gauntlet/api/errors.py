@@ -1,10 +1,10 @@
 """Every error an etcd client can see, and what it says about the operation that failed.
 
 An error is definite when the operation certainly did not take effect, and indefinite when it may have. A
-checker drops operations that failed definitely and must try both ways for the others. Calling an error
-definite wrongly makes the checker accuse an innocent cluster; calling it indefinite wrongly only blunts it.
-So: when in doubt, indefinite, and definite only where etcd's own code (read at 3.7.1 and 3.5.33) leaves no
-other way. D is definite, I is indefinite:
+checker drops operations that failed definitely and must try both ways for the others. Wrongly calling an error
+definite makes the checker reject a correct cluster; wrongly calling it indefinite only weakens the check.
+So an error is definite only where etcd's own code (read at 3.7.1 and 3.5.33) rules out any effect, and
+indefinite when in doubt. D is definite, I is indefinite:
 
 | | what the client sees                        | why                                                       |
 |-|---------------------------------------------|-----------------------------------------------------------|
@@ -83,11 +83,13 @@ class RpcError(Exception):
         object.__setattr__(self, "definite", definite)
 
     def fresh(self) -> RpcError:
-        """A copy without a traceback, to be raised."""
+        """Returns a copy of this error without a traceback, to be raised in place of a shared constant."""
         return RpcError(self.code, self.message, self.definite)
 
     def __reduce__(self) -> tuple[type[RpcError], tuple[Code, str, bool]]:
-        """For copies and pickles. Libraries that pickle tracebacks too leave out `__init__` without this."""
+        """Supports copying and pickling. Without this, libraries that also pickle tracebacks skip
+        `__init__`.
+        """
         return RpcError, (self.code, self.message, self.definite)
 
     def __setattr__(self, name: str, value: object) -> None:
@@ -239,7 +241,7 @@ _SEVERAL_STEPS = frozenset(
 
 
 def classify(code: int, message: str, path: str = "") -> RpcError:
-    """The error for a status that came back, from the server or from the client's own library.
+    """Returns the RpcError, definite or indefinite, for a gRPC status from the server or the client library.
 
     code: a gRPC status code; a number outside 0..16 is read as UNKNOWN, as gRPC prescribes.
     path: the method called ("/etcdserverpb.KV/Put"), where known; it can only turn definite into indefinite.

@@ -21,7 +21,10 @@ _ESCAPES = str.maketrans({c: f"\\u{ord(c):04x}" for c in "<>&\u2028\u2029"})
 
 
 def quoted(text: bytes | str, named: dict[int, str] = _NAMED) -> str:
-    """As %q: what can be printed stays. `named` are the characters with an escape of their own."""
+    """Returns `text` quoted as by Go's %q, which leaves printable characters unchanged.
+
+    `named` maps code points to their special escape sequences.
+    """
     parts = []
     for character in text if isinstance(text, str) else text.decode("utf-8", "surrogateescape"):
         number = ord(character)
@@ -39,7 +42,10 @@ def quoted(text: bytes | str, named: dict[int, str] = _NAMED) -> str:
 
 
 def message_text(message: Message) -> str:
-    """One line, such as `header:{ID:5} put:{key:"a"}`: headers come first, as etcd declares them."""
+    """Formats a protobuf message on one line, such as `header:{ID:5} put:{key:"a"}`.
+
+    Headers come first, as etcd declares them.
+    """
     parts = []
     for field, value in sorted(message.ListFields(), key=lambda pair: pair[0].name != "header"):
         values: Sequence[Any] = value if field.is_repeated else (value,)
@@ -61,7 +67,7 @@ def _field(field: FieldDescriptor, value: Any) -> str:
 
 
 def size_text(size: int) -> str:
-    """Bytes for people, in powers of 1000."""
+    """Formats a number of bytes for display, such as `1.5 MB`, with units in powers of 1000."""
     value, unit = float(size), 0
     while value >= 1000 and unit + 1 < len(_UNITS):
         value /= 1000
@@ -71,7 +77,7 @@ def size_text(size: int) -> str:
 
 
 def go_json(value: object) -> bytes:
-    """As Go's encoding/json writes it."""
+    """Serializes `value` to JSON as Go's encoding/json does."""
     text = json.dumps(value, ensure_ascii=False, separators=(",", ":"))
     for code, escape in _ESCAPES.items():  # str.translate is slow on long texts
         text = text.replace(chr(code), escape)
@@ -79,7 +85,7 @@ def go_json(value: object) -> bytes:
 
 
 def parse_duration(text: str) -> float:
-    """Go's duration text (`1h2m3.5s`, `300ms`) in seconds. ValueError for anything else."""
+    """Converts a Go duration (`1h2m3.5s`, `300ms`) to seconds. Raises ValueError for any other text."""
     rest, total = text, 0.0
     if rest == "0":
         return 0.0
@@ -99,7 +105,7 @@ def parse_duration(text: str) -> float:
 
 
 def parse_bool(text: str) -> bool:
-    """Go's boolean texts."""
+    """Parses a boolean in any spelling that Go accepts. Raises ValueError for any other text."""
     if text in _TRUE:
         return True
     if text in _FALSE:
@@ -108,7 +114,7 @@ def parse_bool(text: str) -> bool:
 
 
 def duration_text(seconds: float) -> str:
-    """As Go prints a duration: `1.5ms`, `2s`, `1h0m3s`."""
+    """Formats `seconds` as Go prints a duration: `1.5ms`, `2s`, `1h0m3s`."""
 
     def decimal(number: float) -> str:
         return f"{number:.9f}".rstrip("0").rstrip(".")
@@ -123,7 +129,7 @@ def duration_text(seconds: float) -> str:
 
 
 def table(header: Sequence[str], *rows: Sequence[str]) -> str:
-    """With lines around, names in the middle and values on the right."""
+    """Formats a text table with borders, centered column names and right-aligned values."""
     rows = tuple([value.strip() for value in row] for row in rows)
     widths = [max(map(len, column)) for column in zip(header, *rows, strict=True)]
 

@@ -1,4 +1,4 @@
-"""Ranges of keys, as requests spell them."""
+"""Key ranges in the form that etcd's requests use: a key and a range end."""
 
 from __future__ import annotations
 

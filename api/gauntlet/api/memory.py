@@ -1,4 +1,4 @@
-"""Memory that a process has freed, and still holds."""
+"""Controls how much freed memory glibc's allocator keeps in the process."""
 
 from __future__ import annotations
 
@@ -8,13 +8,19 @@ _TRIM_THRESHOLD, _TOP_PAD, _MMAP_THRESHOLD, _ARENA_MAX = -1, -2, -3, -8  # of ma
 
 
 def keep_little_free_memory() -> None:
-    """From now on. Left alone, glibc keeps free memory for each thread, the more the larger a block has been.
-    asyncio's buffers of 256 KiB stay below the size that is mapped anew each time."""
+    """Configures glibc's allocator to keep little freed memory for the rest of the process's life.
+
+    By default glibc keeps free memory for each thread, and keeps more after larger allocations. asyncio's
+    buffers of 256 KiB stay below the size at which every allocation is a new mmap.
+    """
     _set_allocator({_ARENA_MAX: 1, _MMAP_THRESHOLD: 512 << 10, _TRIM_THRESHOLD: 2 << 20})
 
 
 def reuse_free_memory() -> None:
-    """From now on, up to some megabytes: a page that was given back costs a fault when it is needed again."""
+    """Configures glibc's allocator to keep up to some megabytes of freed memory for reuse.
+
+    A page that was returned to the system costs a page fault when it is needed again.
+    """
     _set_allocator({_MMAP_THRESHOLD: 4 << 20, _TRIM_THRESHOLD: 16 << 20, _TOP_PAD: 2 << 20})
 
 
@@ -27,7 +33,7 @@ def _set_allocator(options: dict[int, int]) -> None:
 
 
 def return_free_memory() -> None:
-    """Gives the system what glibc's allocator holds unused, such as a log or a history that was read."""
+    """Makes glibc's allocator release unused memory to the system, as after reading a log or a history."""
     with suppress(ImportError, AttributeError):  # a Python without ctypes, or another C library
         import ctypes
 

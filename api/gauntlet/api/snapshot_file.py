@@ -13,9 +13,10 @@ _DIGEST_BYTES = 32
 
 
 async def save_responses(responses: AsyncIterable[pb.SnapshotResponse], path: str) -> str:
-    """Returns what `etcdctl snapshot save` prints. Only its owner can read the file.
+    """Saves a snapshot stream to `path`, and returns the text that `etcdctl snapshot save` prints.
 
-    After any error `path` is as it was. ValueError when the data does not match its digest.
+    Only its owner can read the file. After any error `path` is unchanged. Raises ValueError if the data does
+    not match its digest.
     """
     part, version = f"{path}.part", ""  # 3.5 does not tell its version
     digest, behind = hashlib.sha256(), b""

@@ -10,7 +10,7 @@ LOOKUP_SECONDS = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """Priority (lowest first) and weight are those of RFC 2782."""
+    """A client URL with the priority (lowest first) and weight of its SRV record, as in RFC 2782."""
 
     url: str
     priority: int = 0
@@ -18,8 +18,11 @@ class Endpoint:
 
 
 def client_endpoints(domain: str, name: str = "") -> list[Endpoint]:
-    """Those of `_etcd-client-ssl._tcp.DOMAIN`, then those of `_etcd-client._tcp.DOMAIN`, each in the order of
-    RFC 2782. `name` is a suffix of the service. Blocks; OSError when neither has a record."""
+    """Looks up a cluster's client endpoints in the DNS SRV records of `domain`. The call blocks.
+
+    The endpoints of `_etcd-client-ssl._tcp.DOMAIN` come first, then those of `_etcd-client._tcp.DOMAIN`, each
+    in the order of RFC 2782. `name` is a suffix of the service name. Raises OSError if neither has a record.
+    """
     import dns.exception  # a large library, which users of Endpoint do not need
     import dns.resolver
 

@@ -1,12 +1,11 @@
-"""What a client pays for frames that cost it next to nothing. PURE.
+"""Rate limits for HTTP/2 frames that are cheap for a client to send but make work for the server. PURE.
 
 Rules:
-
-- Frames that make work for nothing are paid for from an allowance of ALLOWANCE frames that refills with
+- Frames that cause useless work are charged to an allowance of ALLOWANCE frames, which refills at
   ALLOWANCE_RATE a second.
-- A ping sooner than the agreed time earns a strike. Sending headers or data wipes the strikes; the third is
-  the end (gRPC's own rule).
-- Who runs out of either is sent away with ENHANCE_YOUR_CALM.
+- A ping sooner than the agreed interval counts as a strike. Sending headers or data resets the strikes; the
+  third strike ends the connection (gRPC's own rule).
+- A client that exceeds either limit is disconnected with ENHANCE_YOUR_CALM.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ PING_WITHOUT_STREAM = 7200.0
 
 
 class Allowance:
-    """Times in seconds."""
+    """One connection's rate limits for useless HTTP/2 frames and for pings. Times are in seconds."""
 
     __slots__ = ("_at", "_last_ping", "_left", "_strikes")
 
@@ -38,7 +37,11 @@ class Allowance:
             raise ConnectionFault(ErrorCode.ENHANCE_YOUR_CALM, "too many frames that do nothing")
 
     def ping(self, now: float, agreed: float, earned: bool) -> None:
-        """`agreed`: the least time between two; `earned`: something was sent since the last one."""
+        """Records a ping from the client, and raises ConnectionFault after too many early pings.
+
+        `agreed` is the minimum interval between pings. `earned` means that the server has sent something
+        since the last ping, which resets the count.
+        """
         since, self._last_ping = now - self._last_ping, now
         if earned:
             self._strikes = 0

@@ -1,11 +1,11 @@
-"""The body of a request between the connection that brings it and the handler that may want it. PURE.
+"""Buffers the body of an HTTP request between the connection and the request's handler. PURE.
 
 Rules:
-
-- What arrives waits until the handler has said how it wants it: whole, or piece by piece. If it has said
-  nothing when it returns (`settle`), and did not pause, the body is thrown away, and so is what still comes.
-- While it is paused nothing is handed on, the end included.
-- A whole body of more than its limit is thrown away; the handler hears so in its place.
+- Incoming data is buffered until the handler asks for the body, either whole or piece by piece. If the
+  handler returns (`settle`) without asking or pausing, the body is discarded, including data that arrives
+  later.
+- While the body is paused, neither data nor the end of the body is delivered.
+- A body that is read whole and exceeds its limit is discarded, and the handler is notified instead.
 """
 
 from __future__ import annotations
@@ -15,22 +15,25 @@ from typing import Protocol
 
 
 class Source(Protocol):
-    """The end of the connection."""
+    """The callbacks through which a request `Body` notifies the connection that receives it."""
 
     def body_wanted(self) -> None:
-        """The handler waits for it: a client that waits to be asked is to be told."""
+        """Called when the handler waits for the body, so that a client that expects 100 Continue gets it."""
 
     def body_paused(self, paused: bool) -> None: ...
 
     def body_held(self, change: int) -> None:
-        """So many bytes more, or fewer, wait for the handler."""
+        """Called when the number of body bytes buffered for the handler grows or shrinks by `change`."""
 
     def body_too_large(self) -> None:
-        """The answer, where the handler has none of its own."""
+        """Sends the default response to an oversized body, if the handler has no callback for that case."""
 
 
 class Body:
-    """`length`: what the client has announced, None if nothing. `received` counts what was thrown away."""
+    """The body of one HTTP request, buffered until the handler reads it.
+
+    `length` is the size that the client announced, or None. `received` also counts discarded bytes.
+    """
 
     __slots__ = (
         "_buffer",
@@ -108,12 +111,12 @@ class Body:
             self._deliver()
 
     def end(self) -> None:
-        """All of it is here."""
+        """Marks the body as completely received, and delivers what the handler is waiting for."""
         self.complete = True
         self._deliver()
 
     def settle(self) -> None:
-        """The handler had its chance to ask."""
+        """Discards the body if the handler, which has had its chance, neither asked for it nor paused it."""
         asked = self._on_whole is not None or self._on_data is not None or self._on_end is not None
         if not (asked or self.paused or self.unwanted):
             self.discard()
@@ -126,12 +129,12 @@ class Body:
             self._source.body_paused(False)
 
     def forget(self) -> None:
-        """What waits, and who for."""
+        """Drops the buffered data and the handler's callbacks."""
         self._on_whole = self._on_data = self._on_end = self._too_large = None
         self._take()
 
     def overflow(self) -> None:
-        """It is more than the handler takes, or than there is room for."""
+        """Discards a body that exceeds the handler's limit or the buffer space, and calls `too_large`."""
         callback = self._too_large
         self.discard()
         if callback is not None:
@@ -139,7 +142,7 @@ class Body:
 
     @property
     def wanted_whole(self) -> bool:
-        """Whether it has to be kept until all of it is here."""
+        """Whether the handler asked for the body in one piece, so that it must be buffered until complete."""
         return self._on_whole is not None
 
     def _asked(self) -> None:

@@ -1,12 +1,12 @@
-"""gRPC calls: messages out of a stream's bytes, their answers, and how a call ends.
+"""The server side of gRPC calls: splits a stream's bytes into messages, and sends responses and status.
 
-PURE. A call is *answered* once its status is given to the connection, and *over* once that is out, or the
-call was cancelled. It is *deaf* when it reads nothing more. Its deadline is watched only while it waits for
-its answer.
+PURE. A call is *answered* once its status is passed to the connection, and *over* once the status is sent or
+the call was cancelled. It is *deaf* when it ignores further input. Its deadline is watched only until it is
+answered.
 
-Messages are handed on as far as the turn has time for them; the rest waits in the buffer, and the client's
-window stays shut meanwhile. What a service raises that is no RpcError is a defect: it is reported, and costs
-the call it came from, which is answered with INTERNAL.
+Messages are delivered as long as the event loop's current turn has time left; the rest stay in the buffer,
+and the client's flow-control window stays closed meanwhile. If a service raises anything but an RpcError,
+that is a defect: it is reported, and only the affected call fails, with INTERNAL.
 """
 
 from __future__ import annotations
@@ -43,14 +43,17 @@ MESSAGES_A_LOOK = 4
 
 
 class Terms(NamedTuple):
-    """What all calls of a server go by."""
+    """The limits and the deadline tracker that all gRPC calls of a server share."""
 
     limits: Limits
     deadlines: Deadlines
 
 
 class Route:
-    """What a head means: `method` is served, or `refusal` is sent, or (neither) it is plain HTTP."""
+    """How to handle a request with given headers.
+
+    Either the gRPC `method` is called, or `refusal` is sent, or (if both are None) the request is plain HTTP.
+    """
 
     __slots__ = ("gzip", "metadata", "method", "opening", "refusal", "subtype")
 
@@ -64,11 +67,11 @@ class Route:
 
 
 def _never(work: Callable[[], None]) -> None:
-    """What becomes of work for a call that is over."""
+    """Ignores `work`. This replaces `Context.in_line` once a call has ended."""
 
 
 class Call(Stream):
-    """What unary and streaming calls have in common: messages out of bytes, and a status at the end."""
+    """The base of the server's unary and streaming gRPC calls: parses messages and sends the final status."""
 
     __slots__ = ("answered", "buffer", "context", "deaf", "opened", "route", "terms", "waits")
 
@@ -95,11 +98,11 @@ class Call(Stream):
         self.waits = False  # for another turn, with messages in the buffer
 
     def message(self, data: bytes) -> None:
-        """One whole message, uncompressed."""
+        """Handles one complete, decompressed request message."""
         raise NotImplementedError
 
     def input_ended(self) -> None:
-        """The client has sent its last message."""
+        """Called when the client has sent its last message."""
         raise NotImplementedError
 
     def data_received(self, data: bytes) -> None:
@@ -133,7 +136,7 @@ class Call(Stream):
             self.input_ended()
 
     def _go_on(self) -> None:
-        """Another turn, with time for more messages."""
+        """Resumes delivering the buffered messages in a later turn of the event loop."""
         if self.deaf:
             return
         self.waits = False
@@ -142,7 +145,7 @@ class Call(Stream):
             self.connection.release(self)
 
     def _read_messages(self) -> None:
-        """Hands on the whole messages in the buffer."""
+        """Passes the complete messages in the buffer to `message`, as far as the current turn has time."""
         buffer = self.buffer
         assert buffer is not None
         limit = self.terms.limits.max_message_bytes
@@ -193,7 +196,7 @@ class Call(Stream):
             self.buffer = None
 
     def decode(self, data: bytes) -> Any:
-        """The request in `data`; raises RpcError."""
+        """Parses `data` as the method's request message. Raises RpcError if it is malformed."""
         method = self.route.method
         assert method is not None
         try:
@@ -203,7 +206,7 @@ class Call(Stream):
         raise status.undecodable("cannot parse invalid wire-format data")
 
     def close(self, error: RpcError | None) -> None:
-        """Give the status. Nothing is received from here on."""
+        """Ends the call by sending its gRPC status (OK if `error` is None). Further input is ignored."""
         self.answered = self.deaf = True
         self._done()
         self._drop_buffer()
@@ -224,13 +227,15 @@ class Call(Stream):
             self.connection.done(size)
 
     def fail(self, error: RpcError) -> None:
-        """End the call for a reason its handler does not know of."""
+        """Ends an unanswered call with an error that did not come from its handler, and cancels the
+        handler.
+        """
         if not self.answered:
             self.close(error)
             self._cancelled()
 
     def defect(self, error: Exception) -> None:
-        """The service raised what it should not."""
+        """Fails the call with INTERNAL and reports `error`, an unexpected exception from the service."""
         self.fail(DEFECT)
         self.connection.turns.report(error)
 
@@ -256,9 +261,10 @@ class Call(Stream):
 
 
 class UnaryCall(Call):
-    """One request, one response. Bytes behind the first message are ignored, as grpc-go ignores them.
+    """The server side of a gRPC call with one request and one response.
 
-    A client that does not take its answers gets no new ones made: its calls wait (`Sender.put_off`).
+    Bytes after the first message are ignored, as in grpc-go. While a client is behind in reading its
+    responses, its new calls wait before their handlers run (`Sender.put_off`).
     """
 
     __slots__ = ()
@@ -321,7 +327,7 @@ class UnaryCall(Call):
         self.fail(status.NO_REQUEST)
 
     def reply(self, answer: Answer) -> None:
-        """The handler's `reply`."""
+        """Sends the response or error that ends the call. The handler gets this as its `reply` callback."""
         if self.answered:
             if self.context.cancelled or self.over:
                 return
@@ -343,14 +349,14 @@ class UnaryCall(Call):
 
 
 class StreamCall(Call):
-    """A streaming call: the ServerStream its service holds."""
+    """The server side of a streaming gRPC call. The service uses it as its `ServerStream`."""
 
     __slots__ = ("_drain", "_first", "receiver")
 
     torn = status.TORN_STREAM_REQUEST
 
     def begin(self) -> None:
-        """Hand the call to its service."""
+        """Starts the call by invoking the service's stream handler, and starts watching the deadline."""
         self._drain: Callable[[], None] | None = None
         self._first: Any = None
         self.receiver: StreamReceiver | None = None
@@ -415,7 +421,7 @@ class StreamCall(Call):
             receiver.on_cancel()
 
     def _let_go(self) -> StreamReceiver | None:
-        """Call and receiver hold each other: without this they would wait for the collector."""
+        """Detaches and returns the receiver, which breaks the reference cycle between call and receiver."""
         receiver, self.receiver, self._drain = self.receiver, None, None
         return receiver
 

@@ -3,14 +3,13 @@
 It has no socket or clock of its own: a `Loop` and a `Transport` drive it as asyncio drives a protocol.
 
 Rules:
-
-1. DATA leaves within three bounds: the stream's window, the connection's, and what the socket takes. Streams
-   that wait take turns, one frame each.
+1. DATA is sent within three bounds: the stream's window, the connection's, and what the socket accepts.
+   Streams that wait take turns, one frame each.
 2. A stream's window is opened again as its messages arrive, unless WINDOW bytes of them wait for a reader.
 3. While calls are open, a connection that was silent for `ping_seconds` is pinged, and given up when it stays
    silent for `pong_seconds` more. With `ping_idle`, this goes on after the last call.
-4. What a connection sends in one turn of the event loop is one write, but for long messages. What answers
-   bring about leaves as soon as all of them are read.
+4. What a connection sends in one turn of the event loop is one write, except for long messages. Output that
+   is triggered by responses is written as soon as all of those responses are read.
 """
 
 from __future__ import annotations
@@ -107,7 +106,7 @@ class Transport(Protocol):
 
 
 def request_fields(origin: Origin, path: str) -> list[Field]:
-    """What every call of a method begins with."""
+    """Returns the header fields that every gRPC call of the method `path` sends."""
     return [
         (b":method", b"POST"),
         (b":scheme", b"https" if origin.scheme.endswith("s") else b"http"),
@@ -120,7 +119,7 @@ def request_fields(origin: Origin, path: str) -> list[Field]:
 
 
 def _timeout_text(seconds: float) -> bytes:
-    """In eight digits at most."""
+    """Formats `seconds` as the value of a `grpc-timeout` header, which has at most eight digits."""
     if seconds < 0.001:
         return b"%du" % max(1, math.ceil(seconds * 1e6))
     ms = math.ceil(seconds * 1000)
@@ -137,14 +136,17 @@ def request_head(origin: Origin, path: str, timeout: float | None, metadata: Met
 
 
 def dial_failure(origin: Origin, error: Exception, seconds: float) -> RpcError:
-    """What calls are told when a dial that was given `seconds` ended with `error`."""
+    """Returns the RpcError that calls get when a connection attempt fails with `error`.
+
+    `seconds` is the timeout that the attempt had.
+    """
     reason = f"no connection within {seconds:g} s" if isinstance(error, TimeoutError) else error
     text = f"failed to connect to all addresses; last error: {origin.authority}: {reason}"
     return classify(Code.UNAVAILABLE, text)
 
 
 class _Call:
-    """What a connection knows of a call, of either kind."""
+    """The client-side state of one gRPC call, shared by unary and streaming calls."""
 
     __slots__ = (
         "_connection",
@@ -183,7 +185,7 @@ class _Call:
         self.reset(RpcError(Code.CANCELLED, "the stream is closed"))
 
     def reset(self, failure: RpcError) -> None:
-        """Our end of it: the server is told."""
+        """Aborts the call from the client side: sends RST_STREAM and ends the call with `failure`."""
         if not self._ended:
             self._connection.forget(self, ErrorCode.CANCEL)
             self.end(failure)
@@ -192,7 +194,9 @@ class _Call:
         self.reset(RpcError(Code.DEADLINE_EXCEEDED, "Deadline Exceeded"))
 
     def _joined(self, data: bytes) -> bytes:
-        """`data` behind what came before it, or nothing while that cannot be a whole message yet."""
+        """Appends `data` to a partial message and returns all its bytes, or b"" while some are still
+        missing.
+        """
         self._partial.append(data)
         self._missing -= len(data)
         if self._missing > 0:
@@ -203,11 +207,11 @@ class _Call:
     # What the connection calls.
 
     def data_received(self, data: bytes) -> None:
-        """The content of a DATA frame. Each kind of call makes messages of it in its own way."""
+        """Handles the payload of a DATA frame. Each subclass assembles messages in its own way."""
         raise NotImplementedError
 
     def written(self) -> None:
-        """Nothing is pending any more."""
+        """Called when all of the call's pending data has been written."""
 
     def headers_received(self, fields: dict[bytes, bytes], ended: bool) -> None:
         status = fields.get(b":status", b"200")
@@ -232,14 +236,14 @@ class _Call:
             self.end(classify(int(given), text, self._path))
 
     def end(self, failure: RpcError | None) -> None:
-        """Nothing more will come."""
+        """Marks the call as ended and cancels its timeout. `failure` is None if the call succeeded."""
         self._ended = True
         if self._timer is not None:
             self._timer.cancel()
 
 
 class UnaryCall(_Call):
-    """One request, one answer, which `done` gets, or what went wrong."""
+    """A client's gRPC call with one request. The callback `done` gets the response or the RpcError."""
 
     __slots__ = ("_answer", "_done", "heard")
 
@@ -252,7 +256,10 @@ class UnaryCall(_Call):
         self.heard = False  # any DATA
 
     def succeed(self, answer: bytes) -> None:
-        """In place of `data_received` and `end`, where all comes at once."""
+        """Completes the call with the response `answer`.
+
+        This replaces `data_received` and `end` when the response and the trailers arrive together.
+        """
         _Call.end(self, None)
         self._done(answer)
 
@@ -290,7 +297,7 @@ class UnaryCall(_Call):
 
 
 class ClientStream(_Call):
-    """A streaming call. One task may send while another receives; two must not do the same."""
+    """A client's streaming gRPC call. At most one task may send, and one receive, at the same time."""
 
     __slots__ = ("_failure", "_messages", "_reader", "_unread", "_writer")
 
@@ -396,7 +403,10 @@ class ClientStream(_Call):
 
 
 class ClientConnection:
-    """One connection: `takes_calls` from the server's SETTINGS until it is lost or says goodbye."""
+    """A gRPC client's HTTP/2 connection.
+
+    `takes_calls` is true from the server's SETTINGS until the connection is lost or receives GOAWAY.
+    """
 
     def __init__(self, loop: Loop, ping_seconds: float, pong_seconds: float, ping_idle: bool = False) -> None:
         self._ping_seconds = ping_seconds
@@ -435,7 +445,7 @@ class ClientConnection:
         return len(self._streams) >= self._most_streams
 
     async def unary(self, path: str, head: bytes, request: bytes, timeout: float | None = None) -> bytes:
-        """The answer to one request. RpcError when the call fails."""
+        """Makes a unary call and returns the serialized response. Raises RpcError if the call fails."""
         answered: Future[bytes] = self.loop.create_future()
 
         def done(answer: bytes | RpcError) -> None:
@@ -454,7 +464,10 @@ class ClientConnection:
             call.cancel()
 
     def begin(self, call: _Call, head: bytes, request: bytes | None = None) -> None:
-        """With a request it is the only one."""
+        """Opens a stream for `call` and sends the header block `head`.
+
+        If `request` is given, it is sent as the call's only message, which half-closes the stream.
+        """
         stream_id = call.id = self._next_id
         call.send_window = self._first_window
         call.half_closed = request is not None
@@ -504,7 +517,7 @@ class ClientConnection:
     # For calls.
 
     def write(self, data: bytes) -> None:
-        """Leaves with everything else of this turn."""
+        """Queues `data` to be sent in one write with the other output of this turn of the event loop."""
         if not (self._out or self._reading):
             self.loop.call_soon(self._flush)
         self._out.append(data)
@@ -532,7 +545,7 @@ class ClientConnection:
         self._pump()
 
     def forget(self, stream: _Call, code: ErrorCode) -> None:
-        """We are done with a stream that the server has not ended."""
+        """Drops a stream that the server has not ended, and sends RST_STREAM with `code`."""
         self._drop(stream)
         self.write(frames.rst_stream(stream.id, code))
 
@@ -546,7 +559,9 @@ class ClientConnection:
             self._hang_up()
 
     def _pump(self) -> None:
-        """Let the waiting streams take turns while the bounds allow."""
+        """Sends the waiting streams' data, one frame each in turn, while flow control and the socket
+        allow.
+        """
         waiting = self._waiting
         while waiting and not self._blocked:
             stream = next(iter(waiting))
@@ -636,8 +651,11 @@ class ClientConnection:
         return position
 
     def _whole_answer(self, stream_id: int, data: bytes, start: int, stop: int) -> int:
-        """The usual end of a unary call: its one message lies between `start` and `stop`, and the trailers of
-        success follow. Returns where they end. For anything else it does nothing, and returns `stop`."""
+        """Completes a unary call on the fast path, and returns the offset after its trailers.
+
+        This applies if the call's only message is `data[start:stop]` and OK trailers follow directly.
+        Otherwise it does nothing and returns `stop`.
+        """
         call, success = self._streams.get(stream_id), self._success
         if type(call) is not UnaryCall or call.heard or call.pending or not success or stop - start < 5:
             return stop
@@ -764,7 +782,9 @@ class ClientConnection:
             stream.end(RpcError(status, f"the server reset the call with HTTP/2's code {code}", untouched))
 
     def _goaway(self, payload: bytes) -> None:
-        """No new calls; those the server will not look at have failed, the others go on."""
+        """Handles GOAWAY: stops taking calls and fails those that the server will not process. Others go
+        on.
+        """
         self.takes_calls = False
         last = frames.u32(payload) & frames.STREAM_MASK
         for stream in [stream for stream in self._streams.values() if stream.id > last]:
@@ -787,7 +807,7 @@ class ClientConnection:
             self.settled.exception()  # looked at: whoever dialed may have given up
 
     def _check_silence(self) -> None:
-        """A timer runs while calls are open, and asks the server for a sign of life when it was silent."""
+        """Pings the server if it has been silent too long. A timer calls this while calls are open."""
         self._timer = None
         if not self._streams and not (self._ping_idle and self.takes_calls):
             return

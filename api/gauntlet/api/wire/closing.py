@@ -12,15 +12,21 @@ class Closable(Protocol):
 
 
 def close_once(transport: BaseTransport) -> None:
-    """A second `close` detaches asyncio's TLS transport from its connection. `abort` then does nothing or, in
-    Python 3.11.2 (Debian 12), raises AttributeError."""
+    """Closes `transport` unless it is already closing.
+
+    A second `close` detaches asyncio's TLS transport from its connection. `abort` then does nothing or, in
+    Python 3.11.2 (Debian 12), raises AttributeError.
+    """
     if not transport.is_closing():
         transport.close()
 
 
 async def close_listeners(listeners: Sequence[Closable]) -> None:
-    """asyncio leaks a connection if its server is closed in the turn after accepting it. Here such a
-    connection reaches its protocol in the next turn, and the caller has to close it."""
+    """Stops accepting connections, waits for one turn of the event loop, and closes the listeners.
+
+    asyncio leaks a connection if its server is closed in the turn after accepting it. Here such a connection
+    reaches its protocol in the next turn, and the caller has to close it.
+    """
     servers = [each for each in listeners if isinstance(each, Server)]
     try:
         for server in servers:

@@ -13,18 +13,18 @@ Rules (RFC 9113):
 - When we are done with a stream before the client is, it lingers: what the client still sends is ignored. At
   most LINGERING streams do so; the oldest is then reset. A stream we reset ourselves lingers the same way.
 - A client's window is opened again by what has arrived, once half of it is used up; not while the stream is
-  held, and that of the connection not while too many bytes of requests wait for their answers: a cluster
+  held, and that of the connection not while too many bytes of requests wait for responses: a cluster
   without a quorum answers none for seconds.
 - A graceful end (6.8) is a GOAWAY that names no stream, a ping to learn when the client has read it, and a
   GOAWAY with the last stream that is served.
-- A breach of the protocol costs the stream where the RFC says so, else the connection: GOAWAY, and the owner
-  closes. Nothing is read after that.
+- A protocol violation resets the stream where the RFC says so. Otherwise it ends the connection: we send
+  GOAWAY, and the owner closes the socket. Nothing is read after that.
 
-Against hostile clients: a header block has a bounded number of frames and bytes. Frames that make work for
-nothing (resets, SETTINGS, empty DATA, small CONTINUATION, PRIORITY, unknown types) are paid for, and so are
-pings (allowance.py). SETTINGS that move the windows of all open streams cost more the more there are. While
-answers pile up, input waits (SATURATED), and new streams are refused (Limits.backlog_bytes). What a client
-sends at once is read as far as the turn has time for it (turns.py).
+Against hostile clients: a header block has a bounded number of frames and bytes. Frames that cause useless
+work (resets, SETTINGS, empty DATA, small CONTINUATION, PRIORITY, unknown types) are rate-limited, and so are
+pings (allowance.py). SETTINGS that move the windows of all open streams count more the more streams there
+are. While responses pile up, input waits (SATURATED), and new streams are refused (Limits.backlog_bytes). A
+burst of input is parsed only while the event loop's current turn has time left (turns.py).
 """
 
 from __future__ import annotations
@@ -65,10 +65,11 @@ _unpack = frames.HEAD.unpack_from
 
 
 class Connection:
-    """`accept(connection, stream id, head, ended)` is called for each request; it makes the Stream.
+    """The server side of one HTTP/2 connection, as a state machine without I/O.
 
-    `wake()` is called when there is something to `take` and `scheduled` was not set. `pong(payload)` is
-    called for each answer to a `ping`.
+    `accept(connection, stream id, head, ended)` is called for each request and creates its Stream. `wake()`
+    is called when there is output to `take` and `scheduled` was not set. `pong(payload)` is called for each
+    acknowledgement of a `ping`.
     """
 
     __slots__ = (
@@ -158,7 +159,9 @@ class Connection:
     # For the owner.
 
     def start(self, now: float) -> None:
-        """Send our half of the opening."""
+        """Sends the server's connection preface: SETTINGS, and a WINDOW_UPDATE if the window is larger than
+        default.
+        """
         self.now = now
         values: list[tuple[int, int]] = [
             (Setting.MAX_CONCURRENT_STREAMS, self.max_streams),
@@ -170,17 +173,17 @@ class Connection:
 
     @property
     def unparsed(self) -> bool:
-        """Whether `receive` stopped early: call it again, with nothing, in another turn."""
+        """Whether `receive` left complete frames unparsed. If so, call it again later with empty data."""
         buffer = self._buffer
         if len(buffer) < frames.HEADER_SIZE or self.closing:
             return False
         return len(buffer) >= frames.HEADER_SIZE + int.from_bytes(buffer[:3])
 
     def receive(self, data: bytes, now: float, stop_saturated: bool = True) -> None:
-        """Take in some bytes. Never raises over what they are.
+        """Parses and handles bytes from the client. Invalid input never raises an exception.
 
-        It stops early when the turn's time is spent, and with `stop_saturated` also when too much output
-        waits, see `unparsed`.
+        Parsing stops early when the event loop's current turn has used its time, and with `stop_saturated`
+        also when too much output is waiting. See `unparsed`.
         """
         if self.closing:
             return
@@ -206,7 +209,9 @@ class Connection:
             self.turns.favor()
 
     def fail(self, code: ErrorCode, debug: bytes = b"") -> None:
-        """Send GOAWAY and give up everything. The owner closes once the output is written (`closing`)."""
+        """Sends GOAWAY and aborts all streams. The owner sees `closing`, and closes once the output is
+        written.
+        """
         if self.closing:
             return
         self.write(frames.goaway(self.last_stream_id, code, debug))
@@ -214,7 +219,7 @@ class Connection:
         self.lose_all()
 
     def lose_all(self) -> None:
-        """The connection is gone: so are its streams."""
+        """Marks the connection as closing, drops all its streams and notifies them that they are lost."""
         self.closing = True
         self._buffer = b""
         streams = [stream for stream in self.streams.values() if not stream.over]
@@ -226,7 +231,10 @@ class Connection:
         self.turns.run(self._tell_lost(streams))
 
     def _tell_lost(self, streams: list[Stream]) -> Iterator[None]:
-        """Each in its turn, even if what another makes of it is a defect: there may be very many."""
+        """Calls `lost` on each stream, yielding after each because there may be very many.
+
+        An exception from one stream is reported and does not stop the others from being notified.
+        """
         for stream in streams:
             try:
                 stream.lost()
@@ -235,47 +243,52 @@ class Connection:
             yield
 
     def drain(self) -> None:
-        """Begin a graceful end (6.8): no new streams once the client has heard of it; the open ones go on."""
+        """Begins a graceful shutdown (RFC 9113, 6.8).
+
+        Open streams continue. New streams are refused once the client has acknowledged the shutdown.
+        """
         if self._drain_state or self.closing:
             return
         self._drain_state = ABOUT_TO_DRAIN
         self.write(frames.goaway(frames.LARGEST_WINDOW, ErrorCode.NO_ERROR) + frames.ping(DRAIN_PING))
 
     def _drain_heard(self) -> None:
-        """The client knows that we are about to go: what it opens from now on is refused."""
+        """Sends the final GOAWAY once the client has acknowledged the shutdown. Later streams are refused."""
         if self._drain_state == ABOUT_TO_DRAIN:
             self._drain_state = DRAINING
             self.write(frames.goaway(self.last_stream_id, ErrorCode.NO_ERROR))
 
     @property
     def takes_no_more(self) -> bool:
-        """Whether the client has heard that new streams are refused."""
+        """Whether the client has acknowledged a graceful shutdown, so that new streams are refused."""
         return self._drain_state == DRAINING
 
     @property
     def drained_out(self) -> bool:
-        """Whether a graceful end is complete."""
+        """Whether a graceful shutdown is complete: no streams are open and all output is sent."""
         return self.takes_no_more and not self.streams and not self.sender.backlog
 
     def ping(self, payload: bytes) -> None:
         self.write(frames.ping(payload))
 
     def let_go(self) -> None:
-        """The owner is gone."""
+        """Drops the callbacks to the connection's owner, after the owner has closed."""
         self.sender.let_go()
         self._pong = None
 
     # For streams.
 
     def _sent(self, stream: Stream) -> None:
-        """Our last frame of the stream is out."""
+        """Marks `stream` as over and removes it, after the server's last frame on it has been written."""
         stream.over = True
         self.streams.pop(stream.id, None)
         if not stream.ended:
             self._linger(stream.id, False)
 
     def reset(self, stream: Stream, code: ErrorCode) -> None:
-        """End a stream at once. Its `lost` is not called: the caller is the one who knows."""
+        """Ends a stream at once with RST_STREAM. The stream's `lost` is not called, since the caller
+        knows.
+        """
         if stream.over:
             return
         stream.over = True
@@ -299,7 +312,7 @@ class Connection:
             self._recv_left = window
 
     def consume(self, stream: Stream) -> None:
-        """Open the client's window again by what has arrived, unless the stream is held or about to end."""
+        """Sends a WINDOW_UPDATE for `stream` once half of its window is used, unless it is held or ending."""
         if stream.held or stream.ended or stream.over:
             return
         missing = self.stream_window - stream.recv_left
@@ -308,7 +321,7 @@ class Connection:
             self.write(frames.window_update(stream.id, missing))
 
     def release(self, stream: Stream) -> None:
-        """End `stream.held`."""
+        """Clears `stream.held`, so that the client gets flow-control window for the stream again."""
         stream.held = False
         self.consume(stream)
 
@@ -327,7 +340,7 @@ class Connection:
             stream.lost()
 
     def _reset_for(self, stream_id: int, fault: StreamFault) -> None:
-        """The client's fault ends a stream. It pays, since resets on demand are work for nothing too."""
+        """Resets a stream for a client's protocol error, and charges the reset to the client's rate limit."""
         self._pay(1.0)
         stream = self.streams.pop(stream_id, None)
         self.write(frames.rst_stream(stream_id, fault.code))
@@ -434,7 +447,9 @@ class Connection:
             self.consume(stream)
 
     def _data_for_none(self, stream_id: int, flags: int) -> None:
-        """DATA for a stream that is not open."""
+        """Handles DATA for a stream that is not open: ignores it if the stream lingers, and raises
+        otherwise.
+        """
         was_reset = self.lingering.get(stream_id)
         if was_reset is not None:
             if flags & 1 and not was_reset:
@@ -444,7 +459,7 @@ class Connection:
         raise StreamFault(ErrorCode.STREAM_CLOSED, "DATA for a closed stream")
 
     def _headers(self, stream_id: int, flags: int, payload: bytes) -> None:
-        """A HEADERS frame that has padding or a priority, or is not the whole block."""
+        """Handles a HEADERS frame that has padding or a priority, or is only the start of a header block."""
         if stream_id == 0:
             raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "HEADERS on stream 0")
         fragment = frames.unpad(payload, flags)
@@ -479,7 +494,7 @@ class Connection:
             self._header_block(stream_id, self._block_flags, block)
 
     def _header_block(self, stream_id: int, flags: int, block: bytes) -> None:
-        """A whole header block: a request, or the trailers of one."""
+        """Handles a complete header block, which either starts a request or holds a request's trailers."""
         decoder = self._decoder
         head = decoder.blocks.get(block)
         if head is None:
@@ -517,7 +532,11 @@ class Connection:
         stream.end_received()
 
     def _count_head(self, stream_id: int, size: int) -> None:
-        """A call holds its headers for as long as it is open."""
+        """Counts a new stream's large headers against the limit for all open streams.
+
+        A call keeps its headers in memory while it is open. Raises ConnectionFault if they are too large in
+        sum.
+        """
         most, heads = self.limits.open_header_bytes, self._large_heads
         if self._head_bytes > most or len(heads) > 2 * len(self.streams):
             heads = self._large_heads = {each: heads[each] for each in heads if each in self.streams}
@@ -538,7 +557,7 @@ class Connection:
         raise ConnectionFault(ErrorCode.PROTOCOL_ERROR, "stream numbers must rise")
 
     def _skip(self, stream_id: int) -> None:
-        """Remember which numbers were passed over."""
+        """Records the stream IDs that the client skipped before `stream_id`."""
         self._skipped.append((self.last_stream_id + 1, stream_id - 1))
         if len(self._skipped) > SKIPPED_RANGES:
             del self._skipped[0]

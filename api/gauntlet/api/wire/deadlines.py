@@ -1,4 +1,4 @@
-"""The deadlines of all calls that wait for their answers, behind one timer of the owner's. PURE."""
+"""Tracks the deadlines of all unanswered gRPC calls with one timer, which the caller provides. PURE."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Protocol
 
 
 class Expiring(Protocol):
-    """A call, as far as its deadline goes."""
+    """The interface that `Deadlines` needs of a call in order to time it out."""
 
     answered: bool
 
@@ -16,7 +16,10 @@ class Expiring(Protocol):
 
 
 class Deadlines:
-    """Calls by deadline. `arm(when)` is called when the earliest changes; the owner then calls `expire`."""
+    """A heap of calls, ordered by deadline.
+
+    `arm(when)` is called when the earliest deadline changes. The owner must call `expire` at that time.
+    """
 
     __slots__ = ("_arm", "_heap", "_next", "_serial", "_sweep")
 
@@ -45,7 +48,9 @@ class Deadlines:
             self._arm(deadline)
 
     def expire(self, now: float) -> None:
-        """End the calls whose time has come, and arm for the next."""
+        """Times out the unanswered calls whose deadline has passed, and arms the timer for the next
+        deadline.
+        """
         self._next = now  # so that calls made by what is told of the end do not arm too
         try:
             while self._heap and (self._heap[0][0] <= now or self._heap[0][2].answered):

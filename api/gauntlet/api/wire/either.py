@@ -1,8 +1,8 @@
-"""TLS and plain text on one address.
+"""A listener that serves both TLS and plain text on one address.
 
-Rules: a connection that begins with the byte 22 (a TLS record of the type handshake) is TLS, every other is
-plain; nothing that begins so is HTTP. The byte is looked at and left in the socket, so that whoever reads the
-connection finds it whole. asyncio decides for TLS before it reads, so the connections are accepted here.
+A connection that begins with the byte 22 (a TLS handshake record) is TLS, and every other is plain; no HTTP
+request begins with that byte. The byte is only peeked at, so the protocol still reads the whole input.
+asyncio must choose TLS before it reads, so this module accepts the connections itself.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class EitherListener:
         protocol: Callable[[], asyncio.Protocol],
         patience: float,
     ) -> None:
-        """`patience` is how many seconds a client may take for its first byte; 0 means for ever."""
+        """Starts accepting. `patience` is the timeout in seconds for a client's first byte; 0 means none."""
         listener.setblocking(False)
         self.sockets = (listener,)
         self._tls = tls

@@ -1,8 +1,7 @@
-"""HTTP/2 frames as bytes: constants, builders, and the parsing of whole payloads (RFC 9113, sections 4 and
-6).
+"""Constants, builders and payload parsers for HTTP/2 frames (RFC 9113, sections 4 and 6).
 
-Nothing here keeps state. A payload that breaks a rule raises `ConnectionFault` or `StreamFault`, by what the
-RFC says the rule's breach costs.
+Nothing here keeps state. An invalid payload raises `ConnectionFault` or `StreamFault`, according to whether
+the RFC makes it a connection error or a stream error.
 """
 
 from __future__ import annotations
@@ -66,7 +65,7 @@ class Setting(IntEnum):
 
 
 class ConnectionFault(Exception):
-    """The peer broke a rule that costs it the connection."""
+    """An HTTP/2 connection error: the peer violated the protocol in a way that ends the connection."""
 
     def __init__(self, code: ErrorCode, reason: str) -> None:
         super().__init__(f"{code.name}: {reason}")
@@ -75,7 +74,7 @@ class ConnectionFault(Exception):
 
 
 class StreamFault(Exception):
-    """The peer broke a rule that costs it one stream."""
+    """An HTTP/2 stream error: the peer violated the protocol in a way that resets only one stream."""
 
     def __init__(self, code: ErrorCode, reason: str) -> None:
         super().__init__(f"{code.name}: {reason}")
@@ -111,7 +110,7 @@ def ping(payload: bytes, ack: bool = False) -> bytes:
 
 
 def header_frames(stream_id: int, block: bytes, end_stream: bool, frame_size: int) -> bytes:
-    """A header block as one HEADERS frame and as many CONTINUATION frames as it needs."""
+    """Encodes a header block as one HEADERS frame and as many CONTINUATION frames as it needs."""
     flags = END_STREAM if end_stream else 0
     if len(block) <= frame_size:
         return frame(HEADERS, flags | END_HEADERS, stream_id, block)
@@ -127,7 +126,7 @@ def header_frames(stream_id: int, block: bytes, end_stream: bool, frame_size: in
 
 
 def split_frames(data: bytes) -> Iterator[tuple[int, int, int, bytes]]:
-    """The whole frames in `data` as (type, flags, stream id, payload). For tests and tools."""
+    """Yields the complete frames in `data` as (type, flags, stream id, payload). For tests and tools."""
     position = 0
     while len(data) - position >= HEADER_SIZE:
         word, flags, stream_id = HEAD.unpack_from(data, position)
@@ -151,7 +150,7 @@ def unpad(payload: bytes, flags: int) -> bytes:
 
 
 def depends_on(payload: bytes) -> int:
-    """The stream a priority block depends on."""
+    """Returns the stream dependency (a stream ID) from the priority fields at the start of `payload`."""
     dependency: int = _U32.unpack_from(payload)[0]
     return dependency & STREAM_MASK
 
@@ -162,7 +161,7 @@ def u32(payload: bytes) -> int:
 
 
 def parse_settings(payload: bytes) -> dict[int, int]:
-    """The settings of a SETTINGS payload: the last of each known name, though all are checked."""
+    """Validates a SETTINGS payload, and returns the last value of each known setting by its identifier."""
     if len(payload) % 6:
         raise ConnectionFault(ErrorCode.FRAME_SIZE_ERROR, "SETTINGS length is no multiple of 6")
     values = {}

@@ -1,12 +1,12 @@
-"""Which calls gRPC takes, on top of HTTP/2 streams (the "gRPC over HTTP2" protocol description).
+"""Routes HTTP/2 requests to gRPC methods, following the "gRPC over HTTP2" protocol description.
 
 PURE. A `Dispatcher` makes a stream object for each request of a connection:
 
 - A request whose content type is gRPC's and whose path is known becomes a `UnaryCall` or a `StreamCall`.
-- One that gRPC refuses is answered with trailers only, in grpc-go's order of checks and with its words.
-- Everything else is plain HTTP and goes to `http`, or is refused with 415 where there is none.
+- An invalid gRPC request is answered with trailers only, in grpc-go's order of checks and with its messages.
+- Everything else is plain HTTP and goes to `http`, or is refused with 415 if there is no HTTP handler.
 
-What a head means for gRPC is worked out once per distinct head and kept in `head.route`.
+The route is computed once per distinct header block and cached in `head.route`.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ HttpAccept = Callable[[Connection, int, Head, bool], Stream]
 
 
 class Dispatcher:
-    """What all connections of a server share."""
+    """Routes each HTTP/2 request to a gRPC method or to plain HTTP. A server's connections share one."""
 
     __slots__ = ("_http", "_methods", "_services", "_terms")
 
@@ -57,7 +57,9 @@ class Dispatcher:
         self._terms = Terms(limits, deadlines)
 
     def accept(self, connection: Connection, stream_id: int, head: Head, ended: bool) -> None:
-        """Connection's `accept`."""
+        """Creates the stream for a new request, or refuses it. This is the `accept` callback of
+        `Connection`.
+        """
         route: Route | None = head.route
         if route is None:
             base = head.base or head
@@ -88,7 +90,10 @@ class Dispatcher:
     def _deadline(
         self, connection: Connection, stream_id: int, head: Head, ended: bool, route: Route
     ) -> float | None:
-        """When the call must be over; None if it was refused for its time-out."""
+        """Returns the call's deadline from its `grpc-timeout` header.
+
+        If the timeout is malformed or zero, sends the error response and returns None.
+        """
         assert head.timeout is not None
         try:
             timeout = status.parse_timeout(head.timeout)

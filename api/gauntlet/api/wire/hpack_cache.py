@@ -45,12 +45,12 @@ _BAD_VALUE_BYTES = (b"\0", b"\r", b"\n")
 
 
 class Head:
-    """A decoded header block, and what HTTP/2 itself makes of it.
+    """A decoded HTTP/2 header block, with its pseudo headers parsed and its validity checked.
 
     `malformed` says which rule of RFC 9113, section 8 a request with these fields breaks, or is None.
-    `bad_trailers` says the same of these fields as trailers. `route` is for the layer above: what it worked
-    out for this head, kept as long as the head is; `base` is the head that this one differs from only in its
-    timeout (None when there is none), so that what does not depend on the timeout can be kept there.
+    `bad_trailers` says the same of these fields as trailers. `route` is where the layer above caches its
+    routing decision for this head. `base` is the head that differs from this one only in its timeout (None if
+    there is none), so that results that do not depend on the timeout can be cached there.
     """
 
     __slots__ = (
@@ -79,7 +79,7 @@ class Head:
         self.malformed = self._check(fields)
 
     def with_timeout(self, timeout: str) -> Head:
-        """The same head with the value of its `grpc-timeout`."""
+        """Returns a copy of this header block with `timeout` as the value of its `grpc-timeout`."""
         head = object.__new__(Head)
         head.authority = self.authority
         head.bad_trailers = self.bad_trailers
@@ -166,7 +166,10 @@ class HeaderDecoder:
         """Decoded blocks that are valid in the present state of the table. Look here before `decode`."""
 
     def decode(self, block: bytes) -> Head:
-        """The head in `block`. Raises ConnectionFault, since after an error the table's state is unknown."""
+        """Decodes the HPACK header block `block`, and caches the result where possible.
+
+        Any error raises ConnectionFault, since the state of the dynamic table is unknown afterwards.
+        """
         decoder = self._decoder
         try:
             decoded = decoder.decode(block)
@@ -228,7 +231,10 @@ def _integer(value: int, bits: int, first: int) -> bytes:
 
 
 def encode_headers(fields: Iterable[tuple[bytes, bytes]]) -> bytes:
-    """A header block that leaves the peer's dynamic table alone. Names must be lower case."""
+    """Encodes `fields` as an HPACK block that does not change the peer's dynamic table.
+
+    Names must be lower case.
+    """
     block = bytearray()
     for name, value in fields:
         known = _STATIC_FIELDS.get((name, value))
@@ -245,7 +251,10 @@ def encode_headers(fields: Iterable[tuple[bytes, bytes]]) -> bytes:
 
 
 class HeaderTable:
-    """The peer's dynamic table, of `room` bytes. It is only filled: what finds no room stays a literal."""
+    """An HPACK encoder that tracks the peer's dynamic table of `room` bytes.
+
+    Entries are never evicted: a field that does not fit is sent as a literal.
+    """
 
     def __init__(self, room: int = TABLE_BYTES) -> None:
         self._room = room
@@ -254,7 +263,11 @@ class HeaderTable:
         """By the names given to `encode`, valid in the present state of the table. Look here first."""
 
     def encode(self, name: str, fields: Iterable[Field]) -> bytes:
-        """A block that must be sent, and before the next."""
+        """Encodes `fields` as an HPACK block, adding them to the dynamic table where they fit.
+
+        The block must be sent, and before the next one. If the table did not change, it is cached under
+        `name`.
+        """
         block, before = b"", self._room
         for field in fields:
             size = 32 + sum(map(len, field))

@@ -47,11 +47,13 @@ class HpackFault(Exception):
 
 
 class ListTooLarge(Exception):
-    """The block means more than the limit on header lists."""
+    """Raised when the decoded fields of a header block exceed the size limit for header lists."""
 
 
 class HpackDecoder:
-    """`changed` says whether the last block changed the dynamic table."""
+    """The HPACK decoder of one connection. `changed` says whether the last block changed the dynamic
+    table.
+    """
 
     __slots__ = ("_entries", "_largest", "_limit", "_room", "_size", "changed")
 
@@ -64,7 +66,10 @@ class HpackDecoder:
         self.changed = False
 
     def decode(self, block: bytes) -> list[Field]:
-        """The fields of a whole block. Raises HpackFault or ListTooLarge, after which nothing may follow."""
+        """Returns the fields of a complete header block.
+
+        Raises HpackFault or ListTooLarge, after which the decoder must not be used again.
+        """
         self.changed = False
         try:
             return self._decode(block)
@@ -143,7 +148,10 @@ class HpackDecoder:
 
 
 def _integer(block: bytes, position: int, value: int) -> tuple[int, int]:
-    """The rest of an integer whose prefix was full (5.1); one above 28 bits is a fault."""
+    """Decodes the rest of an HPACK integer whose prefix `value` was all ones (RFC 7541, 5.1).
+
+    Returns the integer and the position after it. Raises HpackFault if it has more than 28 bits.
+    """
     shift = 0
     while True:
         byte = block[position]
@@ -157,7 +165,7 @@ def _integer(block: bytes, position: int, value: int) -> tuple[int, int]:
 
 
 def _string(block: bytes, position: int) -> tuple[bytes, int]:
-    """A string literal (5.2)."""
+    """Decodes an HPACK string literal (RFC 7541, 5.2), and returns it with the position after it."""
     first = block[position]
     position += 1
     length = first & 0x7F

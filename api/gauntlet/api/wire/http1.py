@@ -2,16 +2,16 @@
 
 Rules (RFC 9112, and Go's net/http where etcd's users see its choices):
 
-- One request at a time. What arrives behind it waits as it came, and when too much waits the connection is no
-  longer read. While the client does not take its answers, no further request is looked at.
+- One request is served at a time. Later input is buffered unparsed, and reading pauses when too much is
+  buffered. While the client does not read its responses, no further request is parsed.
 - A handler runs after the body at hand is parsed, so a small one is complete before the handler asks.
 - `Expect: 100-continue` is honoured at the moment the handler asks for the body.
-- An answer that leaves its request's body unread costs the connection, unless little is left to discard.
+- A response that leaves its request's body unread closes the connection, unless little is left to discard.
 - A request that cannot be parsed is answered with 400 and the connection closes; before closing, our half is
   shut and the rest of the input thrown away for a moment, since a reset could destroy the answer on its way.
-- When the client's half ends, an answer that streams is over (nobody reads it); one not begun is still sent,
-  if it comes soon: a client that has gone altogether looks the same, and nothing more is heard of it.
-- A handler that raises costs its connection; the event loop's exception handler gets the error.
+- When the client half-closes, a streaming response ends, since nobody reads it. A response that has not begun
+  is still sent, but only if it is ready soon: a client that has gone altogether looks the same.
+- If a handler raises, its connection is aborted; the event loop's exception handler gets the error.
 
 The states of a connection, and what ends each:
 
@@ -69,7 +69,7 @@ class State(Enum):
 
 
 class Request:
-    """See HttpRequest."""
+    """An HTTP/1.1 request as its handler sees it. Implements `HttpRequest`."""
 
     def __init__(
         self,
@@ -91,7 +91,9 @@ class Request:
         self.pause, self.resume = body.pause, body.resume
 
     def in_line(self, work: Callable[[], None]) -> None:
-        """There is one request at a time."""
+        """Runs `work` at once: an HTTP/1.1 connection has one request at a time, so nothing needs to
+        queue.
+        """
         work()
 
     @property
@@ -102,9 +104,11 @@ class Request:
 
 
 class HttpServerProtocol(asyncio.Protocol):
-    """One connection. Give it to `loop.create_server`, or hand it a connection that another protocol began:
+    """The asyncio protocol for the server side of one HTTP/1.1 connection.
 
-    transport.set_protocol(p); p.connection_made(transport); p.data_received(the bytes read so far)
+    Give it to `loop.create_server`, or hand it a connection that another protocol began:
+
+        transport.set_protocol(p); p.connection_made(transport); p.data_received(the bytes read so far)
     """
 
     transport: asyncio.Transport
@@ -206,7 +210,9 @@ class HttpServerProtocol(asyncio.Protocol):
         return self._state is State.HEAD and not (self._head.size or self._buffer)
 
     def shut_down(self) -> None:
-        """Close when the answer under way is complete; at once when there is none."""
+        """Closes the connection when the current response is complete, or at once if the connection is
+        idle.
+        """
         self._close_after = True
         if self.idle:
             self._close()
@@ -225,7 +231,7 @@ class HttpServerProtocol(asyncio.Protocol):
             self._advance()
 
     def body_held(self, change: int) -> None:
-        """One request at a time, whose handler has said how much it takes."""
+        """Does nothing: HTTP/1.1 buffers one request at a time, and its handler limits the body's size."""
 
     def body_too_large(self) -> None:
         if self._responder is not None and not self._responder.started:
@@ -235,12 +241,12 @@ class HttpServerProtocol(asyncio.Protocol):
     # What the responder calls.
 
     def taken_over(self, socket: Successor) -> None:
-        """The connection speaks no HTTP any more."""
+        """Hands the connection over to `socket` after a protocol upgrade. No more HTTP is parsed."""
         self._state, self._socket = State.SOCKET, socket
         self._disarm()
 
     def keeps_alive(self) -> bool:
-        """Whether the connection outlives the answer whose head is written now."""
+        """Returns whether the connection can stay open after the response whose headers are being written."""
         if self._request is None or self._close_after or self._eof or not self._keep_alive:
             return False
         body = self._request.body
@@ -251,7 +257,9 @@ class HttpServerProtocol(asyncio.Protocol):
         return body.length is None or body.length - body.received <= self.limits.discard_bytes
 
     def answered(self, keep_alive: bool) -> None:
-        """The answer is complete and written."""
+        """Called when a response is completely written. Closes the connection or goes on to the next
+        request.
+        """
         self._responder, self._answered = None, True
         if self._state is State.CLOSED:
             return
@@ -269,7 +277,7 @@ class HttpServerProtocol(asyncio.Protocol):
     # Inside.
 
     def _advance(self) -> None:
-        """Do what can be done with the bytes at hand."""
+        """Parses and serves the buffered input as far as possible within the current turn's time budget."""
         if self._advancing:
             return
         turns = self._turns
@@ -291,7 +299,7 @@ class HttpServerProtocol(asyncio.Protocol):
         self._update_reading()
 
     def _advance_later(self, begun: bool) -> None:
-        """Once, however often more arrives meanwhile: a connection has one place in the queue."""
+        """Schedules `_advance` for a later turn of the event loop, unless it is already scheduled."""
         if not self._queued:
             self._queued = True
             self._turns.later(self._advance_queued, begun=begun)
@@ -301,7 +309,9 @@ class HttpServerProtocol(asyncio.Protocol):
         self._advance()
 
     def _step(self) -> bool:
-        """Whether there may be more to do."""
+        """Parses the next piece of a request's headers or body, and returns whether there may be more to
+        do.
+        """
         if self._state is State.HEAD:
             return not self._choked and self._read_head()
         return self._state is State.BODY and self._read_body()
@@ -328,7 +338,7 @@ class HttpServerProtocol(asyncio.Protocol):
         return self._state is not State.CLOSED
 
     def _serve(self, head: Head) -> None:
-        """Call the handler with a request, and with what is there of its body."""
+        """Calls the handler with the request for `head`, after parsing as much of the body as has arrived."""
         headers = head.headers
         length: int | None = int(headers.get("content-length", "0"))
         if "transfer-encoding" in headers:
@@ -352,7 +362,11 @@ class HttpServerProtocol(asyncio.Protocol):
         request.body.settle()
 
     def _read_body(self) -> bool:
-        """Whether the request has become whole."""
+        """Feeds buffered input to the current request's body, and returns whether parsing should continue.
+
+        That is the case when the request has become complete, or when more of the body may be parsed right
+        away.
+        """
         request, content = self._request, self._content
         assert request is not None
         body = request.body
@@ -387,7 +401,9 @@ class HttpServerProtocol(asyncio.Protocol):
         self._close(at_rest=False)
 
     def _break_off(self, status: str) -> None:
-        """The body of the request under way is no body."""
+        """Ends the connection after a malformed request body, responding with `status` if that is still
+        possible.
+        """
         responder, self._responder = self._responder, None
         if responder is not None and responder.started:
             self.transport.abort()
@@ -417,7 +433,11 @@ class HttpServerProtocol(asyncio.Protocol):
             self._await_answer()
 
     def _close(self, at_rest: bool = True) -> None:
-        """Shut our half, swallow input for a moment, then close. `at_rest`: all may have been sent."""
+        """Half-closes the connection, discards input for a moment, and then closes it.
+
+        `at_rest` means that the client may have sent everything. If no input is outstanding, it then closes
+        at once.
+        """
         at_rest = at_rest and not self._buffer and (self._request is None or self._request.body.complete)
         self._state = State.CLOSED
         self._buffer.clear()
@@ -455,7 +475,10 @@ class HttpServerProtocol(asyncio.Protocol):
             close_once(self.transport)
 
     def _await_answer(self) -> None:
-        """For as long as a client may be waited for that cannot be heard."""
+        """Starts the timeout for a response to a client whose disconnection would go unnoticed.
+
+        That is a client that has half-closed, or whose connection is not being read.
+        """
         if self._patience is not None:
             self._patience.cancel()
         seconds = self.limits.half_closed_timeout if self._eof else self.limits.stall_timeout
@@ -472,7 +495,10 @@ class HttpServerProtocol(asyncio.Protocol):
 
 
 class Head:
-    """The head of one request, as its bytes arrive. `refusal` is the answer to one that cannot be served."""
+    """An incremental parser of the request line and headers of one HTTP/1.1 request.
+
+    `refusal` is the error response to send if the request cannot be served.
+    """
 
     def __init__(self) -> None:
         self.size = 0
@@ -487,7 +513,9 @@ class Head:
         self._last = b""  # two bytes, since the end may be cut in two
 
     def take(self, buffer: bytearray) -> None:
-        """Takes the head's bytes from the front of the buffer. HttpParserError when it is none."""
+        """Removes header bytes from the front of `buffer` and parses them. Raises HttpParserError if
+        invalid.
+        """
         end = min(len(buffer), HEAD_BYTES_A_STEP)
         straddling = _END_OF_HEAD.search(self._last + buffer[:2]) if self._last else None
         if straddling is not None:
@@ -508,7 +536,7 @@ class Head:
             raise error.__context__ or error from None
 
     def forget(self) -> None:
-        """No more of it comes."""
+        """Drops the parser, since no more input will arrive."""
         self._parser = NO_PARSER
 
     # What the parser calls.
@@ -539,8 +567,11 @@ class Head:
 
 
 def readable(data: bytes) -> tuple[str, bytes]:
-    """`data`, which begins a request, so that the parser takes it where Go does, and the method that it would
-    not know: Go takes every token for a method, and bytes above 127 in a path."""
+    """Rewrites the start of a request so that httptools accepts the request lines that Go accepts.
+
+    Go allows any token as a method, and bytes above 127 in a path. Returns the method if httptools would not
+    know it (otherwise ""), and the rewritten data.
+    """
     line, newline, rest = data.partition(b"\n")
     method, space, target = line.partition(b" ")
     known = method in _METHODS
