@@ -1,11 +1,11 @@
 """A small HTTP/1.1 client on asyncio: one request at a time on a connection, and a pool per server.
 
-`HttpClientConnection` is what streams use: `begin` a request and a sink gets the head and every piece of
-the body as it arrives. `fetch` and `upload` wait for a whole answer. `HttpClientPool` keeps one or two
-connections to one server open between requests; who asks once calls `fetch` of this module.
+For streaming, `HttpClientConnection.begin` sends a request, and a sink gets the headers and every piece of
+the body as it arrives. `fetch` and `upload` wait for a whole response. `HttpClientPool` keeps one or two
+connections to one server open between requests; for a single request, use this module's `fetch`.
 
-Every failure below HTTP is an `HttpClientError`: refused, lost, timed out, not understood, too large. A
-status of any kind is an answer, not a failure.
+Every failure below HTTP is an `HttpClientError`: refused, lost, timed out, not understood, too large. Any
+HTTP status counts as a response, not as a failure.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ MAX_IDLE_SECONDS = 3.0
 
 
 class HttpClientError(Exception):
-    """The request has no whole answer. It may have been processed."""
+    """Raised when an HTTP request gets no complete response. The server may still have processed it."""
 
 
 class NotSentError(HttpClientError):
@@ -43,7 +43,9 @@ class HttpResponse:
 
 
 class ResponseSink(Protocol):
-    """Gets an answer as it arrives: the head once, data, then the end or the error, once."""
+    """The callbacks that receive a streamed HTTP response: headers once, then data, then the end or an
+    error.
+    """
 
     def on_head(self, status: int, headers: dict[str, str]) -> None: ...
 
@@ -55,7 +57,7 @@ class ResponseSink(Protocol):
 
 
 class _Collector:
-    """A sink that waits for the whole answer."""
+    """A response sink that collects the whole HTTP response, up to a size limit, into the future `done`."""
 
     __slots__ = ("_headers", "_limit", "_parts", "_size", "_status", "done", "heard")
 
@@ -89,7 +91,7 @@ class _Collector:
 
 
 class HttpClientConnection(asyncio.Protocol):
-    """One connection to one server."""
+    """A client's HTTP/1.1 connection to one server, which carries one request at a time."""
 
     _transport: asyncio.Transport
 
@@ -121,8 +123,11 @@ class HttpClientConnection(asyncio.Protocol):
         local_host: str = "",
         server_name: str = "",
     ) -> HttpClientConnection:
-        """Dial within `timeout` seconds, from the address `local_host` if given; NotSentError when that
-        fails. The certificate must have `server_name`, by default the host."""
+        """Connects to `origin` within `timeout` seconds, or raises NotSentError.
+
+        `local_host`, if given, is the source address. The server's certificate must name `server_name`, by
+        default the host.
+        """
         loop = asyncio.get_running_loop()
         context: ssl.SSLContext | None = None
         if origin.scheme.endswith("s"):
@@ -162,7 +167,7 @@ class HttpClientConnection(asyncio.Protocol):
         *,
         chunked: bool = False,
     ) -> None:
-        """Send a request; the sink hears of the answer. With `chunked` the body follows by `send_piece`."""
+        """Sends a request whose response goes to `sink`. With `chunked`, send the body with `send_piece`."""
         if self._sink is not None:
             raise RuntimeError("a request is under way on this connection")
         if self.closed:
@@ -200,7 +205,7 @@ class HttpClientConnection(asyncio.Protocol):
         timeout: float | None = None,
         max_body: int = MAX_BODY,
     ) -> HttpResponse:
-        """A request and its whole answer, within `timeout` seconds."""
+        """Sends a request and returns the whole response, which must arrive within `timeout` seconds."""
         collector = _Collector(max_body)
         self.begin(method, target, headers or {}, body, collector)
         return await self._wait(collector, timeout)
@@ -215,9 +220,10 @@ class HttpClientConnection(asyncio.Protocol):
         stall_timeout: float = 5.0,
         answer_timeout: float = 5.0,
     ) -> HttpResponse:
-        """A request with a body of unknown length. It stops early when the server answers early.
+        """Sends a request with `pieces` as its chunked body, and returns the response.
 
-        `stall_timeout` is how long the server may take none of it; `answer_timeout` counts from its end.
+        The upload stops early if the server responds early. `stall_timeout` is how long the server may accept
+        no data; `answer_timeout` is the time for the response, counted from the end of the body.
         """
         collector = _Collector(MAX_BODY)
         self.begin(method, target, headers, None, collector, chunked=True)
@@ -248,7 +254,10 @@ class HttpClientConnection(asyncio.Protocol):
         return not (self.closed or collector.heard or collector.done.done())
 
     async def drain(self, stall_timeout: float | None) -> None:
-        """Waits until the server has taken most of what was sent. HttpClientError after so many seconds."""
+        """Waits until the server has accepted most of the data that was sent.
+
+        Raises HttpClientError after `stall_timeout` seconds.
+        """
         try:
             async with asyncio.timeout(stall_timeout):
                 await self._writable.wait()
@@ -396,8 +405,11 @@ async def fetch(
     tls: ssl.SSLContext | None = None,
     timeout: float,
 ) -> HttpResponse:
-    """GET on a connection of its own; `timeout` seconds to dial, and as many for the answer. HttpClientError,
-    ValueError for what is no URL."""
+    """Sends one GET request on a new connection, and returns the response.
+
+    Connecting and the response may each take `timeout` seconds. Raises HttpClientError if the request fails,
+    and ValueError for an invalid URL.
+    """
     origin = Origin.parse(url)
     connection = await HttpClientConnection.open(origin, tls=tls, timeout=timeout)
     try:
@@ -437,9 +449,10 @@ class HttpClientPool:
         timeout: float = 5.0,
         retry: bool = False,
     ) -> HttpResponse:
-        """One request, waiting in line for a connection; `timeout` is for the answer, in seconds.
+        """Waits for a free connection, sends one request and returns the response.
 
-        With `retry` a request is sent again, on a new connection, when the kept one turned out to be dead.
+        `timeout` is for the response, in seconds. With `retry`, a request that fails on a reused connection
+        is sent again on a new one.
         """
         async with self._slots:
             connection = await self._take(fresh=False)

@@ -1,7 +1,7 @@
-"""Where the body of an HTTP/1.1 request ends: by its length, or by its chunks (RFC 9112, 6 and 7). PURE.
+"""Parsers for HTTP/1.1 request bodies, delimited by length or chunked (RFC 9112, 6 and 7). PURE.
 
-Each kind takes what it can from the front of a buffer, and leaves what belongs to the next request. `busy`:
-it has not looked at everything that is there, since a chunk may hold one byte.
+Each parser takes what it can from the front of a buffer, and leaves what belongs to the next request. `busy`
+means that it stopped before the end of the buffer to bound its work, since a chunk may hold a single byte.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ BAD, TOO_LONG = "400 Bad Request", "431 Request Header Fields Too Large"
 
 
 class ContentError(Exception):
-    """The client broke the form; `status` is the answer."""
+    """Raised for a malformed request body. `status` is the HTTP status to respond with."""
 
     def __init__(self, status: str) -> None:
         super().__init__(status)
@@ -27,7 +27,7 @@ class ContentError(Exception):
 
 
 class Length:
-    """So many bytes."""
+    """The parser of a request body whose size is given by Content-Length."""
 
     __slots__ = ("_left", "done")
 
@@ -46,12 +46,12 @@ class Length:
 
 
 class Chunks:
-    """Each with its size in front; after the last one come trailers, which nobody reads."""
+    """The parser of a chunked request body. The trailers after the last chunk are skipped."""
 
     __slots__ = ("_credit", "_left", "_trailer_bytes", "_trailers", "busy", "done")
 
     def __init__(self, trailer_bytes: int) -> None:
-        """`trailer_bytes`: how long the trailers may be together."""
+        """`trailer_bytes` is the maximum total size of the body's trailers."""
         self._left = 0  # of the chunk under way, with the line break behind it
         self._credit = CHUNK_BYTES * SPARE_CHUNKS
         self._trailers = False
@@ -59,7 +59,9 @@ class Chunks:
         self.busy = self.done = False
 
     def take(self, buffer: bytearray) -> bytes:
-        """ContentError where this is no chunk, or no end of one."""
+        """Removes chunks from the front of `buffer` and returns their data. Raises ContentError if
+        malformed.
+        """
         pieces: list[bytes] = []
         at = parts = 0
         self.busy = False
@@ -103,7 +105,10 @@ class Chunks:
         return b"".join(pieces)
 
     def _skip_trailer(self, buffer: bytearray, at: int) -> int:
-        """Where the next line begins; -1, with the buffer cut, when this one is not whole."""
+        """Skips the trailer line at offset `at`, and returns the offset of the next line.
+
+        If the line is incomplete, deletes the buffer's content before it and returns -1.
+        """
         end = buffer.find(b"\n", at)
         size = (len(buffer) if end < 0 else end + 1) - at
         if size > self._trailer_bytes:

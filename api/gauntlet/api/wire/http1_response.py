@@ -1,4 +1,4 @@
-"""How an answer becomes bytes of HTTP/1.1: heads, chunks, and the errors that end a connection."""
+"""Serializes HTTP/1.1 responses: headers, chunks, and the errors that end a connection."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ _LAST_CHUNK = b"0\r\n\r\n"
 
 
 class Date:
-    """The value of the Date header, by a clock in seconds since 1970; made once a second."""
+    """A callable that returns the current value of the HTTP Date header, formatted at most once a second.
+
+    Its clock `wall` returns seconds since 1970.
+    """
 
     __slots__ = ("_now", "_value", "_wall")
 
@@ -33,9 +36,9 @@ class Date:
 
 
 def plain_error(status: str, body: str | None = None) -> bytes:
-    """A whole answer to a request that was not understood; the connection ends with it.
+    """Returns a complete HTTP response to a malformed request, with `Connection: close`.
 
-    `status` is code and reason, perhaps with a detail behind a colon, in the words of Go's net/http.
+    `status` is the code and reason, perhaps with a detail after a colon, worded as in Go's net/http.
     """
     text = status if body is None else body
     head = f"HTTP/1.1 {status}\r\nContent-Type: {TEXT_PLAIN}\r\nConnection: close\r\n\r\n"
@@ -43,7 +46,7 @@ def plain_error(status: str, body: str | None = None) -> bytes:
 
 
 class ServerConnection(Protocol):
-    """What a responder needs of its connection."""
+    """The interface that an HTTP/1.1 `Responder` needs of its connection."""
 
     def keeps_alive(self) -> bool: ...
 
@@ -56,7 +59,7 @@ class ServerConnection(Protocol):
 
 
 class Responder:
-    """See HttpResponder."""
+    """Writes the response to one HTTP/1.1 request. Implements `HttpResponder`."""
 
     __slots__ = (
         "_chunked",
@@ -149,7 +152,10 @@ class Responder:
             self._transport.abort()
 
     def take_over(self, head: bytes, begin: Callable[[asyncio.Transport], Successor]) -> None:
-        """Answer with `head` and make the connection what `begin` says, until it ends."""
+        """Upgrades the connection to another protocol, such as WebSocket.
+
+        Sends the response `head`, then hands the connection to the object that `begin` returns.
+        """
         self.started = True
         self._transport.write(head)
         self._conn.taken_over(begin(self._transport))

@@ -1,9 +1,9 @@
-"""HTTP/2 on asyncio: one protocol object per connection, between a transport and a Connection.
+"""The server side of HTTP/2 on asyncio: a protocol object that links a transport to a `Connection`.
 
-Per loop turn a connection makes one write, whatever was answered in the turn. While the socket does not take
-what was written, nothing more is read and DATA stays in its streams. A connection that is told to go away
-gets its GOAWAY, our half is shut, and what still arrives is thrown away for a moment, because closing on
-unread input would reset the connection and might destroy the GOAWAY on its way.
+A connection makes one write per turn of the event loop, with all responses of that turn. While the socket
+does not accept what was written, nothing more is read and DATA stays queued in its streams. To end a
+connection, the server sends GOAWAY, half-closes, and discards input for a moment, because closing with unread
+input would reset the connection and might destroy the GOAWAY on its way.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ WRITE_LOW = 64 << 10
 
 
 class Http2Protocol(asyncio.Protocol):
-    """One connection. Give it the transport with `connection_made`, then everything that was read."""
+    """The asyncio protocol for the server side of one HTTP/2 connection.
+
+    Give it the transport with `connection_made`, then all bytes that were already read.
+    """
 
     transport: asyncio.Transport
 
@@ -101,7 +104,9 @@ class Http2Protocol(asyncio.Protocol):
         self.connection.drain()
 
     def close(self) -> None:
-        """Close now: what is written still goes out, what is open is cut off."""
+        """Closes the connection now. Output that is already written is still sent; open streams are
+        aborted.
+        """
         if not self.lost:
             self.connection.fail(ErrorCode.NO_ERROR)
             self.flush()
@@ -117,7 +122,9 @@ class Http2Protocol(asyncio.Protocol):
         self._loop.call_soon(self.flush)
 
     def flush(self) -> None:
-        """Write what the connection has; then let it put out more of what waits, for the next turn."""
+        """Writes the connection's output to the transport, then refills it from waiting data for the next
+        turn.
+        """
         connection = self.connection
         connection.sender.scheduled = False
         if self.lost:
@@ -138,10 +145,10 @@ class Http2Protocol(asyncio.Protocol):
                 self._say_goodbye()
 
     def _go_on(self) -> None:
-        """Look at more of what was read, if there is any; read again once all of it was looked at.
+        """Parses more of the buffered input, and resumes reading from the socket once all of it is parsed.
 
-        It does not stop for output that waits: the client's flow control, not its socket, holds that, and
-        what opens it must be read.
+        Waiting output does not stop this: that output is held back by the client's flow control, not by its
+        socket, and the WINDOW_UPDATE that releases it must be read.
         """
         if self._paused or self._lingering or self.transport.is_closing():
             return
@@ -158,7 +165,7 @@ class Http2Protocol(asyncio.Protocol):
             self.transport.resume_reading()
 
     def _go_on_later(self, begun: bool) -> None:
-        """A connection has one place in the queue."""
+        """Schedules more parsing for a later turn of the event loop, unless it is already scheduled."""
         if not self._queued:
             self._queued = True
             self._turns.later(self._go_on_queued, begun=begun)
@@ -168,7 +175,7 @@ class Http2Protocol(asyncio.Protocol):
         self._go_on()
 
     def _say_goodbye(self) -> None:
-        """Shut our half, swallow input for a moment, then close."""
+        """Half-closes the connection, discards input for a moment, and then closes it."""
         transport = self.transport
         if self._lingering or transport.is_closing():
             return
@@ -211,7 +218,7 @@ class Http2Protocol(asyncio.Protocol):
             self._keep_alive()
 
     def _pong(self, payload: bytes) -> None:
-        """The ping was answered: the next silence counts from here."""
+        """Handles the acknowledgement of a keepalive ping by restarting the keepalive timer."""
         if payload == KEEPALIVE_PING and self._pinged_at and not self._lingering:
             self._disarm()
             self._pinged_at = 0.0

@@ -39,7 +39,10 @@ CLOSED = RpcError(Code.CANCELLED, "the client is closed", definite=True)
 
 
 class Http2Channel:
-    """Calls to one endpoint: `http://host:port`, `https://host:port`, `unix://path` or `unixs://path`."""
+    """A gRPC client channel to one endpoint.
+
+    The endpoint is `http://host:port`, `https://host:port`, `unix://path` or `unixs://path`.
+    """
 
     def __init__(
         self,
@@ -51,9 +54,12 @@ class Http2Channel:
         keepalive_seconds: tuple[float, float] = (PING_SECONDS, PONG_SECONDS),
         ping_idle: bool = False,
     ) -> None:
-        """`tls` is for the schemes with an s; `server_name` is expected in the certificate instead of the
-        endpoint's host. `keepalive_seconds` are the silence before a ping, and the wait for its answer.
-        `ping_idle`: whether to ping between calls too."""
+        """Creates the channel without connecting.
+
+        `tls` is used for https and unixs; `server_name` is expected in the certificate instead of the
+        endpoint's host. `keepalive_seconds` are the silence before a ping, and the wait for its
+        acknowledgement. `ping_idle` says whether to ping between calls too.
+        """
         self._connect_seconds = connect_seconds
         self._keepalive_seconds = keepalive_seconds
         self._ping_idle = ping_idle
@@ -72,7 +78,7 @@ class Http2Channel:
         self.token = ""  # If it is set, every call shows it.
 
     async def ready(self) -> None:
-        """Returns once a connection stands."""
+        """Waits until the channel is connected, retrying failed connection attempts."""
         while True:
             try:
                 await self._connected()
@@ -85,13 +91,19 @@ class Http2Channel:
     async def unary(
         self, path: str, request: bytes, timeout: float | None = None, metadata: Metadata = ()
     ) -> bytes:
-        """One attempt at a unary call; `timeout` in seconds. RpcError when it fails."""
+        """Makes a unary call without retries, and returns the serialized response or raises RpcError.
+
+        `timeout` is in seconds.
+        """
         connection, timeout = await self._room(timeout)
         return await connection.unary(path, self._head(path, timeout, metadata), request, timeout)
 
     def call(self, path: str, request: bytes, done: Answered) -> None:
-        """Starts a unary call on the connection that stands, and gives `done` the answer or the error later.
-        For those who make very many: there is no task, and no time-out. RpcError when nothing is sent."""
+        """Starts a unary call on the existing connection, and later passes the response or error to `done`.
+
+        This is meant for high request rates: there is no task and no timeout. Raises RpcError if the request
+        cannot be sent.
+        """
         connection = self._connection
         if connection is None or not connection.takes_calls:
             raise NO_CONNECTION.fresh()
@@ -107,14 +119,14 @@ class Http2Channel:
         connection.begin(UnaryCall(connection, path, None, done), head, request)
 
     async def stream(self, path: str, timeout: float | None = None, metadata: Metadata = ()) -> ClientStream:
-        """Open a call; `timeout` is for the whole of it."""
+        """Opens a streaming call and returns its stream. `timeout` is for the whole call, in seconds."""
         connection, timeout = await self._room(timeout)
         stream = ClientStream(connection, path, timeout)
         connection.begin(stream, self._head(path, timeout, metadata))
         return stream
 
     async def _room(self, timeout: float | None) -> tuple[_Connection, float | None]:
-        """A connection that takes another call, and the time that is left for it."""
+        """Waits for a connection that can take another call, and returns it with the rest of `timeout`."""
         connection = self._connection
         if connection is None or not connection.takes_calls or connection.full:
             begin = asyncio.get_running_loop().time()
@@ -131,7 +143,7 @@ class Http2Channel:
         return connection, timeout
 
     async def close(self, failure: RpcError | None = None) -> None:
-        """Ends what is under way with `failure`, or CANCELLED. Safe to call twice."""
+        """Closes the channel and ends its open calls with `failure`, or CANCELLED. Safe to call twice."""
         self._closed = True
         if self._dialing is not None:
             self._dialing.cancel()
@@ -155,7 +167,7 @@ class Http2Channel:
     # Dialing.
 
     async def _connected(self) -> _Connection:
-        """The connection that takes calls, dialed where there is none. RpcError when there cannot be one."""
+        """Returns a connection that accepts calls, connecting first if needed. Raises RpcError on failure."""
         if self._closed:
             raise CLOSED.fresh()
         if self._connection is not None and self._connection.takes_calls:
@@ -172,7 +184,10 @@ class Http2Channel:
         return dialed
 
     async def _dial(self, dialed: asyncio.Future[_Connection | RpcError]) -> None:
-        """One attempt. Its outcome is a value, for perhaps nobody waits for it any more."""
+        """Makes one connection attempt, and sets the connection or the RpcError as the result of `dialed`.
+
+        An error is a result and not an exception, because the future may have no waiter left.
+        """
         connection = _Connection(*self._keepalive_seconds, self._ping_idle)
         try:
             async with asyncio.timeout(self._connect_seconds):
@@ -206,7 +221,7 @@ class Http2Channel:
 
 
 class _Connection(ClientConnection, asyncio.BufferedProtocol):
-    """A connection that asyncio drives, on which several tasks may wait for room."""
+    """A gRPC client connection as an asyncio protocol, on which several tasks may wait for a free stream."""
 
     def __init__(self, ping_seconds: float, pong_seconds: float, ping_idle: bool) -> None:
         super().__init__(asyncio.get_running_loop(), ping_seconds, pong_seconds, ping_idle)
@@ -220,7 +235,7 @@ class _Connection(ClientConnection, asyncio.BufferedProtocol):
         self.data_received(self._received[:nbytes].tobytes())
 
     async def wait_for_end(self) -> None:
-        """Until a call ends, or all do with the connection."""
+        """Waits until any call on this connection ends, or the connection is lost."""
         if self._ended is None or self._ended.done():
             self._ended = self.loop.create_future()
         await asyncio.shield(self._ended)

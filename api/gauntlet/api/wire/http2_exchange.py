@@ -1,15 +1,15 @@
-"""Plain HTTP over an HTTP/2 stream: one request and its answer, for the same handlers that serve HTTP/1.1.
+"""Plain HTTP over an HTTP/2 stream: one request and its response, for the handlers that also serve HTTP/1.1.
 
 The exchange is both the HttpRequest and the HttpResponder of `http_types`. Rules:
 
 - The handler is called at the first piece of the body, or at the end of a request that has none, so that a
   request which turns out malformed in between is refused and not answered.
-- An answer by a handler that wants no body is kept back until the body has ended, or CORK_SECONDS at most,
-  for the same reason.
+- If the handler does not read the body, its response is held back until the body has ended, or for
+  CORK_SECONDS at most, for the same reason.
 - A paused body is bounded by the stream's window, which is opened again only after `resume`. All bodies that
-  handlers want whole have one bound together, with the connection's unfinished messages.
-- When an answer is complete before its request is, the rest of the body is ignored: the stream lingers, as
-  connection.py says.
+  handlers read whole share one size limit with the connection's incomplete messages.
+- When a response is complete before its request is, the rest of the body is ignored: the stream lingers, as
+  connection.py describes.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ Later = Callable[[float, Callback], object]
 
 
 class Exchange(Stream):
-    """See HttpRequest and HttpResponder."""
+    """One plain HTTP request and its response on an HTTP/2 stream: both HttpRequest and HttpResponder."""
 
     __slots__ = (
         "_corked",
@@ -151,7 +151,7 @@ class Exchange(Stream):
     # What the body calls.
 
     def body_wanted(self) -> None:
-        """HTTP/2 clients do not wait to be asked."""
+        """Does nothing, since HTTP/2 clients send the body without waiting for 100 Continue."""
 
     def body_paused(self, paused: bool) -> None:
         if paused:
@@ -292,7 +292,7 @@ class Exchange(Stream):
         self._emit(partial(self.connection.send_headers, self, encode_headers(fields), end))
 
     def _finish(self) -> None:
-        """The answer is complete, though perhaps not out."""
+        """Marks the response as complete, though perhaps not yet sent, and discards the request's body."""
         self.finishing = True
         self._done()
         self._on_close = []

@@ -24,7 +24,10 @@ TEXT_PLAIN = "text/plain; charset=utf-8"
 
 
 class HttpRequest(Protocol):
-    """One request. Header names are lower case; values of a repeated name are joined by `, `."""
+    """An HTTP request as a handler sees it, whatever the HTTP version.
+
+    Header names are lower case; values of a repeated name are joined by `, `.
+    """
 
     @property
     def method(self) -> str: ...
@@ -49,7 +52,9 @@ class HttpRequest(Protocol):
         """The remote address as `host:port`; empty when unknown (a Unix socket)."""
 
     def transport_info(self, name: str) -> Any:
-        """What `asyncio.BaseTransport.get_extra_info` says: `ssl_object`, `peercert`, `sockname` ..."""
+        """Returns asyncio's `get_extra_info(name)` for the connection: `ssl_object`, `peercert`, `sockname`
+        ...
+        """
 
     def read_body(
         self, callback: Callable[[bytes], None], limit: int, too_large: Callable[[], None] | None = None
@@ -72,11 +77,14 @@ class HttpRequest(Protocol):
     def resume(self) -> None: ...
 
     def in_line(self, work: Callable[[], None]) -> None:
-        """See Context: for work that takes much time or memory."""
+        """Runs `work` now, or queues it if the connection is busy. See `Context.in_line`.
+
+        Use this for work that takes much time or memory.
+        """
 
 
 class HttpResponder(Protocol):
-    """The answer to one request: `send`, or `start`, then any number of `write`, then `end`.
+    """Writes the response to one HTTP request: `send`, or `start`, then any number of `write`, then `end`.
 
     Calls after the connection is lost are ignored, since the handler cannot know it in time.
     """
@@ -94,9 +102,10 @@ class HttpResponder(Protocol):
         """Bytes written here and not yet taken by the kernel."""
 
     def start(self, status: int, headers: HeaderItems = (), content_length: int | None = None) -> None:
-        """Send the head. With `content_length` None the body is of open length (chunked, or h2 data).
+        """Sends the response's status and headers.
 
-        It goes out at once even if no body follows soon: peer streams stay silent for seconds.
+        With `content_length` None the body's length is open (chunked, or HTTP/2 DATA). The headers are sent
+        at once even if no body follows soon: peer streams stay silent for seconds.
         """
 
     def write(self, data: bytes) -> None:
@@ -107,7 +116,7 @@ class HttpResponder(Protocol):
     def send(
         self, status: int, body: bytes = b"", content_type: str = TEXT_PLAIN, headers: HeaderItems = ()
     ) -> None:
-        """A complete answer."""
+        """Sends a complete response: status, headers and body."""
 
     def on_close(self, callback: Callable[[], None]) -> None:
         """Call `callback` once if the connection (or h2 stream) is lost before the answer has ended."""
@@ -116,14 +125,18 @@ class HttpResponder(Protocol):
         """Call `callback` each time the backlog has fallen low again after it had been too high."""
 
     def abort(self) -> None:
-        """Break off so that the client sees an incomplete answer; on HTTP/1.1 the connection goes."""
+        """Aborts the response so that the client sees it as incomplete. On HTTP/1.1 this closes the
+        connection.
+        """
 
 
 HttpHandler = Callable[[HttpRequest, HttpResponder], None]
 
 
 class Successor(Protocol):
-    """Has a connection that speaks no HTTP any more, and is told what asyncio tells of it."""
+    """A protocol, such as WebSocket, that takes over an upgraded HTTP connection and gets its asyncio
+    events.
+    """
 
     def data_received(self, data: bytes) -> None: ...
 
@@ -134,7 +147,7 @@ class Successor(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class HttpLimits:
-    """Bounds on what a client may ask of a connection. Sizes are bytes, times seconds; 0 means no limit."""
+    """Size limits and timeouts of an HTTP connection. Sizes are bytes, times seconds; 0 means no limit."""
 
     header_bytes: int = 1 << 20
     header_timeout: float = 0.0
@@ -158,7 +171,7 @@ NO_SNIFF = ("X-Content-Type-Options", "nosniff")
 def send_error(
     responder: HttpResponder, status: int, text: str, headers: Iterable[tuple[str, str]] = ()
 ) -> None:
-    """An error as Go's http.Error answers it: a line of plain text."""
+    """Sends an error response as Go's http.Error does: `text` as one line of plain text."""
     responder.send(status, f"{text}\n".encode(), headers=[NO_SNIFF, *headers])
 
 

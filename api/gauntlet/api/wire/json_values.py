@@ -1,8 +1,8 @@
-"""Cuts a stream of bytes into JSON values, as they arrive.
+"""Splits a stream of bytes into JSON values, as they arrive.
 
-Only where a value ends is looked at here: brackets are counted outside strings. Whether it is JSON is for who
-reads it. A value that is not an object or an array ends at white space or at the next opening bracket. After
-MARKS quotes and brackets `take` leaves the rest to another call, so that nobody waits for a million of them.
+Only the end of each value is found here, by counting brackets outside strings; the caller validates the JSON.
+A value that is not an object or an array ends at white space or at the next opening bracket. After MARKS
+quotes and brackets `take` leaves the rest to another call, so that a huge value does not block other work.
 """
 
 from __future__ import annotations
@@ -20,9 +20,10 @@ MARKS = 500
 
 
 class JsonValues:
-    """Feed it pieces; `take` gives the values that are complete, `rest` what is left at the end.
+    """An incremental splitter of a byte stream into JSON values.
 
-    `busy`: `take` has not looked at everything that is there.
+    `feed` adds bytes, `take` returns the next complete value, and `rest` returns what is left at the end.
+    `busy` means that `take` stopped before it had scanned the whole buffer.
     """
 
     def __init__(self) -> None:
@@ -37,7 +38,7 @@ class JsonValues:
 
     @property
     def size(self) -> int:
-        """Bytes held."""
+        """The number of bytes in the buffer."""
         return len(self._buffer)
 
     def take(self) -> bytes | None:
@@ -57,7 +58,9 @@ class JsonValues:
         return None if end is None else self._cut(end)
 
     def rest(self) -> bytes:
-        """What has not been taken: empty, a number or a word at the end, or a value that was cut off."""
+        """Returns the unconsumed bytes, stripped: nothing, a final number or word, or a truncated JSON
+        value.
+        """
         return bytes(self._buffer).strip(_WHITE)
 
     def _cut(self, end: int) -> bytes:
@@ -67,7 +70,10 @@ class JsonValues:
         return value
 
     def _scan(self) -> int | None:
-        """Where the value at the front ends; goes on where it stopped for want of bytes."""
+        """Returns the end offset of the first JSON value in the buffer, or None if it has not been found yet.
+
+        Each call continues where the previous one stopped.
+        """
         buffer, at = self._buffer, self._at
         for _ in range(MARKS):
             found = (_STRING_END if self._in_string else _INTERESTING).search(buffer, at)

@@ -1,4 +1,4 @@
-"""Bounds and timings of the wire. Sizes are bytes, times seconds."""
+"""Size limits and timeouts of the gRPC and HTTP server. Sizes are bytes, times seconds."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from gauntlet.api.wire.http_types import HttpLimits
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What a client may ask of the server. The defaults are etcd's where etcd has the option."""
+    """The size limits and timeouts that the server imposes on clients.
+
+    The defaults are etcd's where etcd has the option.
+    """
 
     max_message_bytes: int = (1536 << 10) + (512 << 10)
     """The largest request message: etcd's --max-request-bytes plus 512 KiB for gRPC's own needs."""

@@ -1,7 +1,7 @@
-"""Sockets that listen, apart from the servers that accept on them.
+"""Opens listening sockets separately from the servers that accept on them.
 
-So a process can claim all its addresses before it does anything else, and serve on them when it is ready:
-a client that comes early waits in the queue.
+A process can thus bind all its addresses before it does anything else, and serve on them when it is ready: a
+client that connects early waits in the accept queue.
 """
 
 from __future__ import annotations
@@ -21,16 +21,19 @@ SCHEMES = ("http", "https", "unix", "unixs")
 
 
 class _Reserved(socket.socket):
-    """A listening socket that turns connections away while the process has few descriptors left.
+    """A listening socket that closes new connections while the process has few file descriptors left.
 
-    The system gives every file the lowest number that is free: what is accepted tells how many are in use,
-    handshakes that have not ended and files included.
+    The system gives every file the lowest free number, so an accepted socket's number shows how many
+    descriptors are in use, including files and unfinished handshakes.
     """
 
     most = 0
 
     def listen(self, backlog: int = BACKLOG, /) -> None:
-        """asyncio says here how many connections it accepts in a turn; the queue stays as long as it is."""
+        """Listens with an accept queue of at least BACKLOG.
+
+        asyncio passes the number of connections that it accepts per turn, which must not shorten the queue.
+        """
         super().listen(max(backlog, BACKLOG))
 
     def accept(self) -> tuple[socket.socket, Any]:
@@ -44,12 +47,12 @@ class _Reserved(socket.socket):
 def open_socket(
     url: str, *, reuse_port: bool = False, reserve: int = 0, backlog: int = BACKLOG
 ) -> socket.socket:
-    """A listening socket for `http://host:port`, `https://host:port`, `unix://path` or `unixs://path`.
+    """Opens a listening socket for `http://host:port`, `https://host:port`, `unix://path` or `unixs://path`.
 
     A host that has several addresses gets its first, IPv4 before IPv6; an empty host means all addresses.
-    `reuse_port` lets several sockets listen on the port (SO_REUSEPORT). So many descriptors as `reserve` says
-    are kept for other things than connections to this socket, though never more than half of all. Raises
-    OSError, with the URL in its text, or ValueError for a URL that is none of these.
+    `reuse_port` lets several sockets listen on the port (SO_REUSEPORT). `reserve` file descriptors, but never
+    more than half of all, are kept free of connections to this socket. Raises OSError, with the URL in its
+    text, or ValueError for any other kind of URL.
     """
     import resource  # Windows lacks it, and must be able to import this module.
 

@@ -1,4 +1,4 @@
-"""Where a URL says that a server is."""
+"""Parses a server's URL into scheme, host, port and base path."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Origin(NamedTuple):
 
     @classmethod
     def parse(cls, url: str) -> Origin:
-        """ValueError when the URL is not one of a server that speaks HTTP."""
+        """Parses an http, https, unix or unixs URL. Raises ValueError for any other URL."""
         parts = urlsplit(url)
         if parts.scheme in ("unix", "unixs") and (path := unix_path(url)):
             return cls(parts.scheme, path, 0)
