@@ -1,4 +1,4 @@
-"""What etcd promises, and whether a history kept to it."""
+"""The checks that decide whether a recorded history satisfies etcd's guarantees."""
 
 from typing import TYPE_CHECKING
 

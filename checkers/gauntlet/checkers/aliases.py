@@ -1,6 +1,6 @@
 """The names that packages of `gauntlet.checkers` export, loaded on first use.
 
-New programs use `gauntlet.checkers.__all__`. The others are those of release 00ec67c.
+New programs use `gauntlet.checkers.__all__`. The other names are kept for compatibility with release 00ec67c.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _ROOT: Final = "gauntlet.checkers"
 
 
 def exports(package: str) -> Callable[[str], Any]:
-    """The module-level `__getattr__` of that package."""
+    """Returns the module-level `__getattr__` for `package`, which imports each exported name on first use."""
     table = _EXPORTS[package.removeprefix(_ROOT)]
     modules = {name: module for module, names in table.items() for name in names.split()}
 

@@ -1,4 +1,4 @@
-"""JSON into messages, with the leniency and the error texts of Go's protojson (what grpc-gateway reads with).
+"""Parses JSON into protobuf messages with the leniency and error texts of Go's protojson, as in grpc-gateway.
 
 Rules (encoding/json for the syntax, protojson 1.36 for the meaning):
 
@@ -7,7 +7,7 @@ Rules (encoding/json for the syntax, protojson 1.36 for the meaning):
   over; null leaves a field as it was; a field or a oneof given twice is an error.
 - Integers may be numbers or strings of numbers, and may have an exponent or a fraction of zeros; bytes are
   base64 of either alphabet, padded or not; a bool is true or false and nothing else.
-- A long list is read in steps: others come between.
+- A long list is read in steps, so that other work can run between them.
 - Positions are line and column, counted from 1; columns count characters.
 
 Why not protobuf's json_format: it accepts what Go refuses ("!!!" as empty bytes, "1_0" as 10, a field under
@@ -64,12 +64,17 @@ _scan_string: Callable[[str, int], tuple[str, int]] = json.JSONDecoder().parse_s
 
 
 class JsonError(Exception):
-    """The text is not such a message; the words are what the client is told."""
+    """Raised when a text is not valid JSON for the expected protobuf message. The client gets the error
+    text.
+    """
 
 
 def read_message(data: bytes, message: Message, *, first: bool = False) -> Generator[None, None, None]:
-    """Fills `message` from one JSON value, or from the first of several. JsonError when it cannot be; the
-    message may be half filled."""
+    """Fills `message` from the JSON value in `data`, yielding now and then so that other work can run.
+
+    With `first`, only the first of several values is read. Raises JsonError for invalid input, which may
+    leave the message half filled.
+    """
     if data.count(b",") > MOST_COMMAS:
         raise JsonError(f"more than {MOST_COMMAS} values")
     text = _checked(data, first)
@@ -80,7 +85,10 @@ def read_message(data: bytes, message: Message, *, first: bool = False) -> Gener
 
 
 def _checked(data: bytes, first: bool) -> str:
-    """The text, once it is sure to be one JSON value, or to begin with one."""
+    """Decodes `data` and returns the text if it is one JSON value. Raises JsonError otherwise.
+
+    With `first`, the text only has to begin with a JSON value, and is cut off after it.
+    """
     text = data.decode("utf-8", "surrogateescape")
     try:
         if first:
@@ -104,7 +112,7 @@ def _zero(_: str) -> int:
 
 
 class _ConstantError(Exception):
-    """NaN and the infinities, which Python takes for JSON."""
+    """Raised for NaN and the infinities, which Python's parser would accept although they are not JSON."""
 
 
 def _refuse_constant(name: str) -> None:
@@ -121,7 +129,7 @@ _WORDS = {"t": "true", "f": "false", "n": "null"}
 
 
 def _bad_word(text: str, at: int) -> str:
-    """What is wrong with the value that should begin at `at`."""
+    """Returns Go's error message for the invalid JSON value that begins at offset `at` of `text`."""
     word = _WORDS.get(text[at])
     if word is None and text[at] != "-":
         return f"invalid character {_quoted(text[at])} looking for beginning of value"
@@ -149,7 +157,7 @@ _CONTEXTS = (
 
 
 def _syntax(text: str, error: JSONDecodeError) -> str:
-    """encoding/json's words for what Python's parser found."""
+    """Translates a syntax error of Python's JSON parser into the message that Go's encoding/json gives."""
     at = error.pos
     if error.msg.startswith("Unterminated") or at >= len(text):
         return "unexpected EOF"
@@ -175,7 +183,7 @@ def _quoted(char: str) -> str:
 
 
 class _Reader:
-    """Walks a text that is known to be JSON."""
+    """Reads a text that is known to be valid JSON into a protobuf message, token by token."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -250,7 +258,7 @@ class _Reader:
                 return
 
     def _scalar(self, field: FieldDescriptor) -> Any:
-        """A value for the field, or None for an enum name that is not known."""
+        """Reads the next JSON value as a scalar for `field`. Returns None for an unknown enum name."""
         start = _SPACE.match(self._text, self._at).end()  # type: ignore[union-attr]  # matches everywhere
         if self._text[start] == '"':
             value, self._at = _scan_string(self._text, start + 1)
@@ -269,7 +277,7 @@ class _Reader:
         return converted
 
     def _skip(self) -> None:
-        """Passes over a value, however much is in it."""
+        """Skips the next JSON value, with everything nested in it."""
         start = _SPACE.match(self._text, self._at).end()  # type: ignore[union-attr]  # matches everywhere
         self._at = _scan_value(self._text, start)[1]
 
@@ -346,8 +354,11 @@ def _integer(text: str, low: int, high: int) -> Any:
 
 
 def _bytes(text: str) -> Any:
-    """Base64 as Go decodes it: either alphabet but not both, padding only if the length wants it. Line
-    ends count for that length, and are then passed over."""
+    """Decodes base64 as Go does, and returns the bytes or `_INVALID`.
+
+    Either alphabet is accepted, but not a mix. The text counts as padded only if its length is a multiple of
+    4. Line breaks count towards that length, and are then skipped.
+    """
     padded = len(text) % 4 == 0
     text = text.replace("\r", "").replace("\n", "") if "\n" in text or "\r" in text else text
     url = "-" in text or "_" in text
@@ -369,7 +380,9 @@ _FIELDS: dict[str, dict[str, FieldDescriptor]] = {}
 
 
 def _fields(descriptor: Any) -> dict[str, FieldDescriptor]:
-    """Fields by both of their names; the JSON name wins, as in Go."""
+    """Returns a message type's fields by proto name and by JSON name. The JSON name wins a clash, as in
+    Go.
+    """
     known = _FIELDS.get(descriptor.full_name)
     if known is None:
         known = {field.name: field for field in descriptor.fields}

@@ -14,9 +14,9 @@ Rules:
 - Senders are told that their backlog is low only in `refill`, never from within their own or another's
   `send`.
 - A small answer may pass streams that wait for budget, since it fits into what is left of it.
-- Work that makes answers can be put off (`put_off`) while more than ANSWERS bytes of whole answers wait for
-  a client that does not take them. Work that makes a large one also waits until the one before it is made
-  (`in_line`): a hundred at once would be there in memory, each nearly whole.
+- Work that produces responses can be deferred (`put_off`) while more than ANSWERS bytes of complete responses
+  wait for a client that does not read them. Large responses are also built one at a time (`in_line`), so
+  that a hundred nearly complete ones are not in memory at once.
 """
 
 from __future__ import annotations
@@ -46,12 +46,15 @@ _FRAME = frames.HEADER_SIZE
 
 
 def _nobody(*_: object) -> None:
-    """To be told when the owner is gone."""
+    """Does nothing. This replaces a `Sender`'s callbacks once its connection is closed."""
 
 
 class Sender:
-    """`streams` are those that are open. `wake` is called when there is something to `take` and `scheduled`
-    was not set; `ended` when the last frame of a stream is out."""
+    """The sending half of a server's HTTP/2 connection: queues frames and applies flow control.
+
+    `streams` are the open streams. `wake` is called when there is output to `take` and `scheduled` was not
+    set. `ended` is called when the last frame of a stream has been written.
+    """
 
     __slots__ = (
         "_drained",
@@ -105,7 +108,7 @@ class Sender:
     # For the owner.
 
     def take(self) -> bytes:
-        """What is to be written now."""
+        """Removes and returns the bytes that are ready to be written to the socket."""
         if not self.out:
             return b""
         data = b"".join(self.out)
@@ -113,7 +116,10 @@ class Sender:
         return data
 
     def refill(self) -> None:
-        """The socket took what was taken: put out more of what waits."""
+        """Resets the output budget, and resumes waiting data and deferred work.
+
+        Call this when the socket has accepted the bytes from `take`.
+        """
         self.budget = BUDGET
         if self.waiting:
             self.pump()
@@ -128,12 +134,15 @@ class Sender:
             self._make_large()
 
     def throttle(self) -> None:
-        """The socket is full: keep DATA in the streams until `refill`."""
+        """Keeps further DATA queued in its streams until `refill`. Called when the socket is full."""
         self.budget = 0
 
     def let_go(self) -> None:
-        """Nothing can be sent any more. This, its owner and the connection hold each other: without this what
-        waits to be written would wait for the collector."""
+        """Drops the queued output, deferred work and callbacks once nothing can be sent any more.
+
+        The sender, its owner and the connection form a reference cycle, which would otherwise keep the output
+        in memory until garbage collection.
+        """
         self.out.clear()
         self._put_off.clear()
         self._large.clear()
@@ -143,12 +152,18 @@ class Sender:
     # For streams.
 
     def put_off(self, work: Callable[[], None]) -> None:
-        """Do it once the client has taken the answers it has (or never, if it leaves)."""
+        """Defers `work` until the client has caught up with its responses. It never runs if the client
+        leaves.
+        """
         self._put_off.append(work)
 
     def in_line(self, call: Answered, work: Callable[[], None]) -> None:
-        """Do it when no other large answer is being made, and the client has taken those before; not at all
-        if the call is over by then."""
+        """Queues `work`, which builds a large response to `call`, so that such responses are built one at a
+        time.
+
+        It runs once the client has read most of the earlier responses, and is skipped if the call is over by
+        then.
+        """
         self._large.append((call, work))
         self._make_large()
 
@@ -160,7 +175,9 @@ class Sender:
 
     @property
     def behind(self) -> bool:
-        """Whether work is to be put off."""
+        """Whether new work must be deferred with `put_off`, because the client is behind in reading
+        responses.
+        """
         return self.answers > ANSWERS or bool(self._put_off)
 
     def _catch_up(self) -> None:
@@ -241,7 +258,7 @@ class Sender:
         self._send_header_frames(stream, data, True)
 
     def send_unary(self, stream: Stream, opening: Block, flag: int, body: bytes, closing: Block) -> None:
-        """Headers, one gRPC message and trailers: a whole answer, in one piece where it fits."""
+        """Sends a whole unary response (headers, one gRPC message and trailers), in one piece if it fits."""
         if stream.over:
             return
         size = len(body) + 5
@@ -285,7 +302,7 @@ class Sender:
     # Waiting data.
 
     def pump(self) -> None:
-        """Let the waiting streams take turns while the bounds allow."""
+        """Sends the waiting streams' data, one frame each in turn, while the windows and the budget allow."""
         waiting = self.waiting
         while waiting and self.budget > 0 and self.send_window > 0:
             stream, _ = waiting.popitem(last=False)
@@ -343,7 +360,10 @@ class Sender:
         stream.pending_end = None
 
     def open_window(self, stream: Stream | None, increment: int) -> bool:
-        """A WINDOW_UPDATE arrived, for a stream or the connection. False if the window passes 2^31 - 1."""
+        """Applies a WINDOW_UPDATE to `stream`, or to the connection if it is None, and sends waiting data.
+
+        Returns False if the window would exceed 2^31 - 1.
+        """
         if stream is None:
             self.send_window += increment
             if self.send_window > frames.LARGEST_WINDOW:
@@ -359,9 +379,10 @@ class Sender:
         return True
 
     def change_peer_window(self, window: int) -> bool:
-        """The peer changed its INITIAL_WINDOW_SIZE: every open stream's window moves along, even below 0.
+        """Applies the peer's new INITIAL_WINDOW_SIZE by shifting every open stream's window, even below 0.
 
-        False if a window passes 2^31 - 1. The caller pumps, once the change is acknowledged.
+        Returns False if a window exceeds 2^31 - 1. The caller must call `pump` after acknowledging the
+        change.
         """
         change = window - self.peer_window
         self.peer_window = window
@@ -374,5 +395,8 @@ class Sender:
         return True
 
     def forget_table(self) -> None:
-        """The peer changed the limit of our dynamic table: say in the next block that we use none."""
+        """Makes the next header block announce an HPACK dynamic table of size 0.
+
+        Called when the peer changes the limit on that table's size.
+        """
         self._forget_table = True

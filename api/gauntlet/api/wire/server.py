@@ -1,8 +1,8 @@
-"""The listener: gRPC over HTTP/2 and HTTP/1.1 on the same port, plain, over TLS, and on Unix sockets.
+"""A server for gRPC over HTTP/2 and for HTTP/1.1 on the same port: plain, over TLS, or on Unix sockets.
 
-What a connection speaks is settled by ALPN where TLS says it, else by its first bytes: the HTTP/2 preface, or
-a first line that names HTTP/1. What is neither is closed without an answer, as etcd's multiplexer does. A
-server without an HTTP handler takes everything for HTTP/2.
+A connection's protocol is decided by ALPN if TLS negotiated one, else by its first bytes: the HTTP/2 preface,
+or a first line that names HTTP/1. Any other connection is closed without a response, as etcd's multiplexer
+does. A server without an HTTP handler treats every connection as HTTP/2.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Speech(Enum):
 class Server:
     """Serves `methods` over gRPC and everything else through `http`, on any number of URLs.
 
-    Made inside a running loop, or before it; used only in it.
+    It may be created before the event loop runs, but must be used only inside the loop.
     """
 
     def __init__(
@@ -67,9 +67,11 @@ class Server:
         wall: Callable[[], float] = time.time,
         turns: Turns | None = None,
     ) -> None:
-        """`header_log` gets a line per header field received over HTTP/2, as Go prints under http2debug=2.
-        `wall`: seconds since 1970, for the Date header. `turns`: the budget that this server shares with
-        others; else it has its own.
+        """Creates a server that does not listen yet.
+
+        `header_log` gets a line per header field received over HTTP/2, as Go prints under http2debug=2.
+        `wall` returns seconds since 1970, for the Date header. `turns` is an event-loop time budget to share
+        with other servers; by default the server has its own.
         """
         self._turns = turns
         self.limits = limits or Limits()
@@ -90,7 +92,7 @@ class Server:
 
     @property
     def connections(self) -> int:
-        """Connections that are open now."""
+        """The number of open connections."""
         return len(self._connections) + len(self._sniffers)
 
     @property
@@ -169,7 +171,7 @@ class Server:
             self._timer = None
 
     async def _wait_empty(self, seconds: float) -> None:
-        """Until no connection is left, or so many seconds."""
+        """Waits until all connections are closed, for at most `seconds`."""
         if not self._connections:
             await asyncio.sleep(0)
             return
@@ -192,7 +194,11 @@ class Server:
         return _Sniffer(self)
 
     def adopt(self, sniffer: _Sniffer, http2: bool, data: bytes) -> None:
-        """The sniffer knows what its connection speaks."""
+        """Hands a connection whose protocol `sniffer` has detected to a new HTTP/2 or HTTP/1.1 protocol
+        object.
+
+        `data` holds the bytes that were already read.
+        """
         self._sniffers.pop(sniffer, None)
         transport = sniffer.transport
         protocol: Http2Protocol | _Http1
@@ -224,7 +230,9 @@ class Server:
             self._sniffers.pop(sniffer, None)
 
     def speaks(self, data: bytes) -> Speech:
-        """What a connection that begins with `data` speaks."""
+        """Returns the protocol of a connection whose first bytes are `data`; OPEN if more bytes are
+        needed.
+        """
         if self._http is None or data.startswith(PREFACE):
             return Speech.HTTP2
         if PREFACE.startswith(data):
@@ -262,7 +270,10 @@ class Server:
 
 
 def turns_of(loop: asyncio.AbstractEventLoop) -> Turns:
-    """A budget for the turns of this loop. Defects go where the loop sends what nobody has caught."""
+    """Returns a `Turns`, which limits the time spent on clients in each iteration of `loop`.
+
+    Unexpected exceptions go to the loop's exception handler.
+    """
 
     def report(error: Exception) -> None:
         loop.call_exception_handler({"message": "a request could not be handled", "exception": error})
@@ -271,7 +282,7 @@ def turns_of(loop: asyncio.AbstractEventLoop) -> Turns:
 
 
 class _Http1(HttpServerProtocol):
-    """An HTTP/1.1 connection that its server knows of."""
+    """An HTTP/1.1 connection that notifies its `Server` when it is lost."""
 
     def __init__(self, server: Server, handler: HttpHandler) -> None:
         super().__init__(handler, server.limits.http, server.date, server.turns)
@@ -286,7 +297,10 @@ class _Http1(HttpServerProtocol):
 
 
 class _Sniffer(asyncio.Protocol):
-    """A connection that has not yet said what it speaks. Holds no more than a first line."""
+    """The protocol of a new connection until ALPN or its first bytes show whether it is HTTP/1.1 or HTTP/2.
+
+    It buffers no more than a first line.
+    """
 
     transport: asyncio.Transport
 

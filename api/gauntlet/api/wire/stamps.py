@@ -1,7 +1,7 @@
-"""Lets a channel tell the caller of a unary call when that leaves, and when its response is in.
+"""Lets a channel report to the caller of a unary call when the request was sent and the response arrived.
 
 A channel that hands a call to another task adds turns of the event loop at both ends, and on a busy loop each
-takes milliseconds. A caller that records times can leave those out. A channel need not tell anything.
+takes milliseconds. A caller that records times can leave those out. Reporting is optional for a channel.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final
 
 
 class Stamps:
-    """The times of one call, by the caller's clock. A time is None until the channel has told it.
+    """The send and receive times of one call, by the caller's clock. Each is None until the channel sets it.
 
     No byte of the request has left before `sent`, and the whole response has arrived by `received`.
     """
@@ -25,7 +25,7 @@ class Stamps:
         self.received: int | None = None
 
     def note_sending(self) -> None:
-        """If a connection makes several attempts, the first one counts."""
+        """Records the current time as the request's send time. Of several attempts, the first one counts."""
         if self.sent is None:
             self.sent = self._now()
 

@@ -76,7 +76,7 @@ def undecodable(detail: str) -> RpcError:
 
 
 def unknown_method(path: str, services: frozenset[str]) -> RpcError:
-    """What grpc-go says of a path it does not serve."""
+    """Returns the UNIMPLEMENTED error that grpc-go gives for a method path that it does not serve."""
     if not path.startswith("/") or "/" not in path[1:]:
         return RpcError(Code.UNIMPLEMENTED, f"malformed method name: {go_quote(path)}")
     service, _, method = path[1:].rpartition("/")
@@ -86,7 +86,10 @@ def unknown_method(path: str, services: frozenset[str]) -> RpcError:
 
 
 def content_subtype(content_type: str) -> str | None:
-    """`proto` of `application/grpc+proto`, empty for the bare type, None for anything that is not gRPC."""
+    """Returns the subtype of a gRPC content type, such as `proto` for `application/grpc+proto`.
+
+    The result is empty for the bare type, and None for a type that is not gRPC.
+    """
     if content_type == CONTENT_TYPE:
         return ""
     if content_type.startswith((CONTENT_TYPE + "+", CONTENT_TYPE + ";")):
@@ -96,7 +99,9 @@ def content_subtype(content_type: str) -> str | None:
 
 @lru_cache(1024)
 def parse_timeout(text: str) -> float:
-    """Seconds of a grpc-timeout value. Raises RpcError as grpc-go words it."""
+    """Converts a `grpc-timeout` value to seconds. Raises RpcError, with grpc-go's message, if it is
+    malformed.
+    """
     problem = ""
     if len(text) < 2:
         problem = f"transport: timeout string is too short: {go_quote(text)}"
@@ -138,14 +143,14 @@ def trailers(code: int, message: str) -> Block:
 
 @lru_cache(256)
 def trailers_only(code: int, message: str, subtype: str = "", http_status: int = 200) -> Block:
-    """The whole answer to a call that failed before anything was sent."""
+    """Returns the header block of a gRPC trailers-only response, for a call that ends before any message."""
     fields = [(b":status", b"%d" % http_status), (b"content-type", _content_type(subtype))]
     return Block(encode_headers(fields + _status_fields(code, message)), True)
 
 
 @lru_cache(64)
 def opening(subtype: str, gzip: bool) -> Block:
-    """The headers in front of a call's first message."""
+    """Returns the response headers that precede the first message of a gRPC call."""
     fields = [(b":status", b"200"), (b"content-type", _content_type(subtype))]
     if gzip:
         fields.append((b"grpc-encoding", b"gzip"))
@@ -158,7 +163,10 @@ def compress(data: bytes) -> bytes:
 
 
 def decompress(data: bytes, limit: int) -> bytes:
-    """The content of a gzip stream, of several members too. Raises RpcError; makes no more than limit + 1."""
+    """Decompresses a gzip stream, which may have several members.
+
+    Raises RpcError if it is invalid or its content exceeds `limit`; at most `limit` + 1 bytes are produced.
+    """
     if data[:2] != b"\x1f\x8b":
         raise RpcError(Code.INTERNAL, "grpc: failed to decompress the message: gzip: invalid header")
     parts: list[bytes] = []

@@ -1,4 +1,4 @@
-"""One stream of an HTTP/2 connection, and what a stream asks of its connection. PURE."""
+"""The base class of a server's HTTP/2 streams, and the interface they need of their connection. PURE."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from gauntlet.api.wire.types import Output
 
 
 class Block:
-    """A header block that is sent often: its HEADERS frame around the stream id, ready made.
+    """A frequently sent header block, with its HEADERS frame prebuilt except for the stream ID.
 
     `block` may not exceed the smallest frame size (16,384 bytes); other blocks go through `send_headers`.
     """
@@ -32,7 +32,7 @@ class Block:
 
 
 class Answered(Protocol):
-    """A call, as far as it matters to those behind it."""
+    """A call that reports whether it has been answered, so that the work queued behind it can start."""
 
     @property
     def answered(self) -> bool: ...
@@ -44,7 +44,7 @@ class Sending(Output, Protocol):
 
 
 class Link(Protocol):
-    """A connection, as its streams know it."""
+    """The interface that a `Stream` needs of its HTTP/2 connection."""
 
     streams: dict[int, Stream]
     limits: Limits
@@ -56,10 +56,12 @@ class Link(Protocol):
     """Of requests that are not whole, on all streams: whoever holds some adds them."""
 
     def begun(self, size: int, /) -> None:
-        """A request of so many bytes is under way."""
+        """Records that a request of `size` bytes is waiting for its response."""
 
     def done(self, size: int, /) -> None:
-        """It has its answer."""
+        """Records that a request of `size` bytes, registered with `begun`, no longer waits for its
+        response.
+        """
 
     @property
     def sender(self) -> Sending: ...
@@ -90,10 +92,11 @@ class Link(Protocol):
 
 
 class Stream:
-    """One stream of a connection. Subclasses give it meaning through the five methods at the end.
+    """The server side of one HTTP/2 stream. Subclasses override the callbacks at the end of the class.
 
-    `ended`: the client has sent its last byte. `over`: our end is done, or the stream was reset or lost; then
-    nothing is sent or received any more. `held`: the client's window is not opened again until `release`.
+    `ended`: the client has sent its last byte. `over`: the server has finished, or the stream was reset or
+    lost; then nothing is sent or received any more. `held`: the client's window is not opened again until
+    `release`.
     """
 
     __slots__ = (
@@ -130,13 +133,15 @@ class Stream:
     # What a subclass answers to. None of them is called once the stream is over.
 
     def data_received(self, data: bytes) -> None:
-        """Some of the body. `ended` is True already if it is the last of it."""
+        """Called with each piece of the request body. For the last piece, `ended` is already True."""
 
     def end_received(self) -> None:
-        """The client's last byte was before this; not called when it came along with data."""
+        """Called when the client ends the stream, unless the end arrives together with data."""
 
     def lost(self) -> None:
-        """The stream was reset by either side, or its connection lost. `over` is True already."""
+        """Called when either side resets the stream or its connection is lost. `over` is already True."""
 
     def drained(self) -> None:
-        """The backlog has fallen to LOW_WATER or less after having been above it."""
+        """Called when the stream's unsent data falls to LOW_WATER bytes or less after having been above
+        it.
+        """

@@ -1,22 +1,21 @@
-"""What one turn of the event loop may do for clients, and what waits for the next. PURE.
+"""Limits the time that each turn (iteration) of the event loop spends on clients' requests. PURE.
 
 Rules:
+- All work for clients draws on one budget: SHARE seconds a turn. So peers, the disk and timers are served
+  every few hundredths of a second, whatever the client load.
+- The budget is given out in slices of SLICE seconds. Long work calls `begin`, checks now and then whether the
+  slice is `spent`, and queues the remainder with `later`, first in, first out.
+- Small requests do not wait behind large ones: work that waits for its first slice has its own queue, apart
+  from that of work which continues.
+- Queued work comes first in the next turn, but each queue gets no more than LEFT_OVER seconds: the rest is
+  for new input. This keeps turns short for a put, which takes several from the socket to the disk, the other
+  members and back.
+- Long slices make large batches, which cost least. But a client that sends one request at a time waits for
+  every one of those turns. For FAVOR seconds after such a request (`favor`), all durations but SHARE are
+  multiplied by BRIEF.
+- An exception ends only the work that raised it, and is reported.
 
-- Everything that clients make the server do draws on one budget: SHARE seconds a turn. So peers, the disk and
-  the clock are heard every few hundredths of a second, whatever clients ask for.
-- It is given out in pieces of SLICE seconds. Who has much to do asks `begin`, then now and then whether the
-  piece is `spent`, and leaves what remains for `later`, in the order of asking.
-- Who asks for little does not stand behind those who ask for much: what waits for its first piece has a queue
-  of its own, apart from that of work which goes on.
-- What waited comes first in the next turn, but each queue gets no more than LEFT_OVER seconds: the rest is
-  for what has just arrived. A put takes several turns from the socket to the disk, the other members and
-  back, and all are as short as that.
-- Long pieces make large batches, which cost least. But a client that asks for one thing at a time waits for
-  every one of those turns. For FAVOR seconds after it has asked (`favor`), all but SHARE is BRIEF times as
-  long.
-- A piece that raises ends only itself, and is reported.
-
-In simulated time work takes no time: a piece does all there is to do.
+In simulated time work takes no time, so one slice does all there is to do.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ Work = Callable[[], None]
 
 
 def _nothing_later(_: Work) -> None:
-    """Where no time passes, nothing is left for later."""
+    """Does nothing. This is the default `call_soon`: without a clock, no work is left for a later turn."""
 
 
 def _raise(error: Exception) -> None:
@@ -44,7 +43,11 @@ def _raise(error: Exception) -> None:
 
 
 class Turns:
-    """`clock` in seconds; `call_soon` calls something in the loop's next turn; `report` hears of defects."""
+    """The time budget for client work in each turn of the event loop, with queues for deferred work.
+
+    `clock` returns seconds, `call_soon` schedules a callback for the loop's next turn, and `report` gets
+    unexpected exceptions.
+    """
 
     __slots__ = ("_begun", "_call_soon", "_clock", "_end", "_favor_until", "_until", "_waiting", "report")
 
@@ -54,7 +57,7 @@ class Turns:
         call_soon: Callable[[Work], object] = _nothing_later,
         report: Callable[[Exception], None] = _raise,
     ) -> None:
-        """Without a clock there is one turn, and time for everything."""
+        """Creates the budget. With the default clock no time passes, so all work runs at once."""
         self._clock = clock
         self._call_soon = call_soon
         self._end: float | None = None  # of this turn's budget; None before anybody has asked
@@ -65,7 +68,7 @@ class Turns:
         self.report = report
 
     def begin(self) -> bool:
-        """Whether there is time for another piece in this turn."""
+        """Starts a time slice and returns True, or returns False if this turn's time budget is used up."""
         now = self._clock()
         end = self._end
         if end is None:
@@ -77,22 +80,28 @@ class Turns:
         return True
 
     def favor(self) -> None:
-        """Somebody has asked for little, and waits for it."""
+        """Shortens the time slices for FAVOR seconds, because a client is waiting for a single small
+        request.
+        """
         self._favor_until = self._clock() + FAVOR
 
     def spent(self) -> bool:
-        """Whether the piece under way has had its time."""
+        """Returns whether the current time slice is used up."""
         return self._clock() >= self._until
 
     def later(self, work: Work, *, begun: bool = False) -> None:
-        """Calls `work` as a piece of another turn, after everything of its kind that waits already. `begun`:
-        it goes on with what has had a piece."""
+        """Queues `work` to run in a time slice of a later turn of the event loop.
+
+        `begun` means that it continues work which has already had a slice. Such work has a separate queue.
+        """
         (self._begun if begun else self._waiting).append(work)
         if self._end is None:
             self.begin()
 
     def run(self, steps: Iterator[object]) -> None:
-        """Goes through `steps`: at once as far as there is time, and then in later turns."""
+        """Iterates over `steps`: at once as far as the time budget allows, and the rest in later turns of the
+        loop.
+        """
         until = self._until
         if self.begin():
             self._advance(steps)
@@ -110,7 +119,7 @@ class Turns:
             self.report(error)
 
     def _next(self) -> None:
-        """A turn begins."""
+        """Starts a new turn of the event loop: resets the time budget and runs queued work."""
         self._end = None
         for waiting in (self._waiting, self._begun):
             if waiting:

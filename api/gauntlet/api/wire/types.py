@@ -1,12 +1,12 @@
-"""What a service sees of the wire: contexts, methods, replies and streams. No HTTP/2 and no asyncio here.
+"""The types that a gRPC service works with: contexts, methods, replies and streams. No HTTP/2 or asyncio.
 
 A service offers `Method` values. The wire decodes a request, calls the method's handler from the event loop's
 thread, and encodes what the handler answers. Nothing here creates a task or a coroutine:
 
 - A *unary* handler gets the call's context, the request and a `reply`. It calls `reply` exactly once, at once
   or from a later callback, with the response or an `RpcError`. It may also raise an `RpcError` before it
-  returns, which counts as the reply. A reply may so come before the handler has returned, or long after: who
-  does one thing after the other must not do the next from within the reply to the last, see KeepAliveStream.
+  returns, which counts as the reply. A reply may thus come before the handler has returned, or long after.
+  Code that makes calls in sequence must not start the next from within the last reply, see KeepAliveStream.
 - A *stream* handler gets a `ServerStream` and returns the `StreamReceiver` that will be told what the client
   sends, or raises the `RpcError` that ends the call. Server-streaming methods are streams whose receiver gets
   one message and a half-close.
@@ -34,7 +34,7 @@ LOW_WATER = 64 << 10
 
 
 def nothing_known(name: str) -> Any:
-    """`transport_info` where there is no transport."""
+    """Returns None for any `name`. This is the default `transport_info`, for calls without a transport."""
 
 
 def _at_once(work: Callable[[], None]) -> None:
@@ -42,30 +42,32 @@ def _at_once(work: Callable[[], None]) -> None:
 
 
 class Output(Protocol):
-    """The answers of a connection that its client has not taken yet."""
+    """A connection's queue of responses that the client has not read yet, for applying backpressure."""
 
     @property
     def behind(self) -> bool:
-        """Whether they are so many that no more should be made."""
+        """Whether so many responses are waiting for the client that no more should be produced."""
 
     def put_off(self, work: Callable[[], None], /) -> None:
-        """Does `work` once the client has taken them, or never if it leaves."""
+        """Defers `work` until the client has read the waiting responses. It never runs if the client
+        leaves.
+        """
 
 
 class Context:
-    """One incoming call, as its handler sees it.
+    """One incoming gRPC call, as its handler sees it.
 
     `metadata` is the request's custom metadata: lower-case names, without HTTP/2's pseudo headers and without
     what gRPC itself uses; of a repeated name the first value counts, as it does for etcd. `:authority` is
     there under that name. Values of `-bin` names are base64 text. It is shared between calls: do not change
     it. `peer` is the remote `host:port`, empty for a Unix socket. `deadline` is in the event loop's time,
     None when the client set none. `cancelled` is True once the call is over without having been answered.
-    `request_bytes`: the size of a unary call's request. `output`: of its connection, where that carries
-    several calls at once.
+    `request_bytes` is the size of a unary call's request. `output` is the connection's queue of unread
+    responses, if the connection carries several calls at once.
 
-    `in_line(work)` is for work that takes much time or memory: a connection has one of them at a time. It is
-    done once the answer before it is made and the client has taken most of what it was sent, or never if the
-    call is over by then.
+    `in_line(work)` queues work that takes much time or memory, so that a connection does one such job at a
+    time. The work runs once the previous response is built and the client has read most of what it was sent,
+    or never if the call is over by then.
     """
 
     __slots__ = (
@@ -98,7 +100,9 @@ class Context:
         self._callbacks: list[Callable[[], None]] | None = None
 
     def transport_info(self, name: str) -> Any:
-        """What `asyncio.BaseTransport.get_extra_info` says: `ssl_object`, `peercert`, `sockname` ..."""
+        """Returns asyncio's `get_extra_info(name)` for the connection: `ssl_object`, `peercert`, `sockname`
+        ...
+        """
         return self._transport_info(name)
 
     def on_cancel(self, callback: Callable[[], None]) -> None:
@@ -114,7 +118,7 @@ class Context:
             self._callbacks.append(callback)
 
     def cancel(self) -> None:
-        """Tell everyone that the call is over. Called by the wire (and by tests of services)."""
+        """Marks the call as cancelled and runs its `on_cancel` callbacks. The server and tests call this."""
         if self.cancelled:
             return
         self.cancelled = True
@@ -137,15 +141,19 @@ UnaryHandler = Callable[[Context, Any, Reply], None]
 
 
 class Rest(Protocol):
-    """The last field of a message, a repeated one: encoded once for all who are sent it, and not copied for
-    those who are slow."""
+    """A message's last, repeated field, encoded once and shared by all streams that send it.
+
+    It is not copied for slow receivers.
+    """
 
     @property
     def encoded(self) -> bytes: ...
 
     @property
     def texts(self) -> dict[str, bytes]:
-        """Other forms of it, by their names: whoever makes one keeps it here for the others."""
+        """A cache of the field's other encodings by name. Code that makes one stores it here for other
+        streams.
+        """
 
     def __len__(self) -> int: ...
 
@@ -161,9 +169,10 @@ class ServerStream(Protocol):
         """Bytes given to `send` and not yet taken by the peer (its flow control, its socket)."""
 
     def send(self, message: Message | bytes, rest: Rest | None = None) -> None:
-        """Send one message; `bytes` are a message already encoded. `rest` goes behind it.
+        """Sends one message; `bytes` are a message already encoded. `rest` is an encoded field to append to
+        it.
 
-        Nothing is dropped and nothing blocks: who sends without an eye on `backlog` uses memory instead.
+        Nothing is dropped and nothing blocks, so a sender that ignores `backlog` uses more and more memory.
         """
 
     def finish(self, error: RpcError | None = None) -> None:
@@ -177,19 +186,19 @@ class ServerStream(Protocol):
 
 
 class StreamReceiver(Protocol):
-    """What a streaming service wants to know about the client's end.
+    """The callbacks through which a streaming service gets the client's messages, half-close and
+    cancellation.
 
-    After `on_cancel` nothing more is called. It is not called after the service itself has finished the
-    call, and neither are the others.
+    No callback is called after `on_cancel`, or after the service itself has finished the call.
     """
 
     def on_message(self, message: Any) -> None: ...
 
     def on_half_close(self) -> None:
-        """The client has sent its last message; it still listens."""
+        """Called when the client has sent its last message. The client can still receive."""
 
     def on_cancel(self) -> None:
-        """The call is over before the service finished it: cancelled, past its deadline, connection lost."""
+        """Called if the call ends before the service finishes it: cancelled, timed out or disconnected."""
 
 
 StreamHandler = Callable[[ServerStream], StreamReceiver]

@@ -1,14 +1,13 @@
-"""The server's end of a WebSocket (RFC 6455): wsproto's frames, and the limits that it leaves to its users.
+"""The server side of a WebSocket (RFC 6455), on top of wsproto, with the limits that wsproto lacks.
 
 Rules:
+- A protocol violation closes the connection with code 1002, and a message longer than the limit with 1009.
+- A ping is answered by a pong; a client that pings and does not read the pongs is disconnected. A close frame
+  is answered by one with the same code. Text and binary messages are both delivered as bytes.
+- Frames are parsed as long as the event loop's current turn has time (turns.py). Meanwhile nothing more is
+  read.
 
-- A client that breaks the protocol is told with 1002 and the connection closes. A message longer than the
-  limit ends it with 1009.
-- A ping is answered by a pong; a client that pings and does not take the pongs is cut off. A close frame is
-  answered by one with the same code. Whatever the kind of a message, its bytes are what counts.
-- Frames are looked at as far as the turn has time for them (turns.py). Meanwhile nothing more is read.
-
-Imported for the first socket: few members ever have one.
+The module is imported when the first WebSocket opens, since few members ever have one.
 """
 
 from __future__ import annotations
@@ -28,19 +27,19 @@ MOST_PONGS = 4 << 20
 
 
 class Owner(Protocol):
-    """Who uses a WebSocket."""
+    """The callbacks through which a `WebSocket` delivers messages and events to its user."""
 
     def on_message(self, payload: bytes) -> None: ...
 
     def on_close(self) -> None:
-        """The client closes, or has gone. Not called after `close`."""
+        """Called when the client closes the WebSocket or disconnects. Not called after `WebSocket.close`."""
 
     def on_drain(self) -> None:
-        """What was sent has been taken, after it had not been."""
+        """Called when the write buffer, having been full, has drained."""
 
 
 class WebSocket:
-    """Takes over a connection of HTTP/1.1 (`http_types.Successor`)."""
+    """The server side of a WebSocket, which takes over an HTTP/1.1 connection (`http_types.Successor`)."""
 
     def __init__(self, transport: asyncio.Transport, owner: Owner, max_message: int, turns: Turns) -> None:
         self._transport = transport
@@ -58,12 +57,12 @@ class WebSocket:
         return self._transport.get_write_buffer_size()
 
     def send(self, text: bytes) -> None:
-        """One text message."""
+        """Sends `text` as one text message, unless the WebSocket is closed."""
         if not self._over:
             self._write(TextMessage(text.decode()))
 
     def close(self) -> None:
-        """Closes the connection; the client is not asked."""
+        """Closes the connection without WebSocket's closing handshake."""
         if not self._over:
             self._over = True
             close_once(self._transport)
@@ -111,7 +110,10 @@ class WebSocket:
         self._update_reading()
 
     def _update_reading(self) -> None:
-        """Both calls may come twice: transports take that."""
+        """Pauses reading while frames are being parsed or the owner has paused, and resumes it otherwise.
+
+        Transports tolerate repeated calls of either kind.
+        """
         if self._over:
             return
         if self._busy or self._paused:

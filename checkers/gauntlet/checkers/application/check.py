@@ -1,4 +1,7 @@
-"""The check `application`. It blames the application only on complete evidence from a correct store."""
+"""The check `application`, which judges how a recorded application uses etcd.
+
+It blames the application only if the evidence is complete and the store behaved correctly.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,10 @@ HOLDERS: Final = "holders"  # in the details of an epoch: `Run.holders` of the n
     recovered="after a fault a service again watches, keeps its leased keys, uses its lock and is ready",
 )
 def check_application(run: Run, tally: Tally) -> CheckResult:
-    """Notes are the result's `remarks`; they do not change the verdict."""
+    """Checks that a recorded application watches without gaps, fences its writes and recovers from faults.
+
+    Questionable behavior is noted in the result's `remarks`, which do not change the verdict.
+    """
     guards = [Guard(_bytes(name), _bytes(prefix)) for name, prefix in dict.fromkeys(run.locks)]
     if not run.processes:
         idle: dict[str, Any] = {HOLDERS: list(run.holders)} if run.holders else {}
@@ -92,7 +98,10 @@ def _not_judged(guard: Guard) -> str:
 
 
 def _lapses(run: Run, tally: Tally) -> Iterator[Finding]:
-    """The run has judged these as it waited for them."""
+    """Yields a violation for each failure of the application to recover from a fault.
+
+    The run detected these while it waited for recovery. Those marked `by_choice` only become remarks.
+    """
     labels = {code.id: code for code in Code}
     for record in run.recovered:
         tally.saw(RECOVERED, bool(record["habits"]))
@@ -110,7 +119,10 @@ def _bytes(value: str | bytes) -> bytes:
 
 
 def _store_violation(run: Run) -> str:
-    """A store that breaks its guarantees can mislead a correct application."""
+    """Returns a clause that names a check which the store itself failed, or "" if it failed none.
+
+    A store that breaks its guarantees can mislead a correct application.
+    """
     for check in (check_etcd, check_watch, check_leases):
         if check(run).verdict is Verdict.INVALID:
             return f"the store failed the check {check.name}, which may be the cause"
@@ -118,7 +130,10 @@ def _store_violation(run: Run) -> str:
 
 
 def _result(run: Run, tally: Tally, declared: bool, has_unnamed_writers: bool) -> CheckResult:
-    """Unlike a workload, an application need not exercise any rule to be valid."""
+    """Builds the result of the check `application`, with its verdict and summary, from `tally`.
+
+    Unlike a workload, an application need not exercise any rule to be valid.
+    """
     counts = [
         f"watches: {tally.checked.get(staleness.GUARANTEE, 0)}",
         f"guarded writes: {tally.checked.get(fencing.GUARANTEE, 0)}" if declared else "no lock declared",
