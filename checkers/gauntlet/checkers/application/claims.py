@@ -1,4 +1,4 @@
-"""Who held a lock or led an election at each revision.
+"""Reconstructs which process held a lock or led an election at each revision.
 
 A *claim* is a key of the lock, for as long as it exists with the same lease. There are two layouts:
 
@@ -31,7 +31,10 @@ RELEASE: Final = ("Lock/Unlock", "Election/Resign")
 
 @dataclass(eq=False, slots=True)
 class Claim:
-    """It held the lock from revision `held` up to but excluding `ended`."""
+    """One contender's key for a lock, for as long as the key exists with the same lease.
+
+    The claim held the lock from revision `held` up to but excluding `ended`.
+    """
 
     key: bytes
     lease: int
@@ -45,12 +48,19 @@ class Claim:
     due_ns: int = NEVER  # until when that time to live was to last
 
     def belongs_to(self, process: Process) -> bool:
-        """A restarted copy may carry on with the lock that it had."""
+        """Returns whether `process` owns this claim on a lock.
+
+        Only names are compared, since a restarted process may carry on with the lock that it had.
+        """
         return any(owner.name == process.name for owner in self.owners)
 
 
 class Lock:
-    """`claims`: oldest first. `holders`: those that came to hold the lock, in that order."""
+    """The history of one lock or election, reconstructed from the store's revisions.
+
+    `claims` are the contenders' keys, oldest first. `holders` are the claims that got the lock, in that
+    order.
+    """
 
     def __init__(self, name: bytes, locks: Locks) -> None:
         self.name = name
@@ -77,7 +87,10 @@ class Lock:
         self.holders[:0] = lost
 
     def handed_on(self, revision: int) -> Iterator[Fields]:
-        """To the next epoch: who holds it at that revision, and who has lost it without letting go."""
+        """Yields the lock's state at `revision` as records for the next epoch of a long run.
+
+        There is a record for each process that holds the lock, or that lost it without releasing it.
+        """
         for process in sorted({owner for claim in self.holders for owner in claim.owners}):
             claim = self.last_held(process, revision)
             if claim is not None and not (claim.ended <= revision and claim.releases):
@@ -92,7 +105,7 @@ class Lock:
                 }
 
     def holder(self, revision: int) -> Claim | None:
-        """None while the lock is free."""
+        """Returns the claim that holds the lock at `revision`, or None if the lock is free."""
         place = bisect_right(self.holders, revision, key=attrgetter("held"))
         return self.holders[place - 1] if place and revision < self.holders[place - 1].ended else None
 
@@ -131,7 +144,10 @@ class Lock:
                 self.holders.append(first)
 
     def _attribute(self, locks: Locks) -> None:
-        """A claim belongs to whoever requested it, and to whoever obtained or renewed its lease."""
+        """Sets each claim's requests, releases, lease deadline and owners.
+
+        The owners are the processes that requested the claim, or obtained or renewed its lease.
+        """
         traffic, requests, releases = locks.traffic, locks.requests, locks.releases
         for claim in self.claims:
             # A session uses the same key each time that it takes the lock.
@@ -147,7 +163,10 @@ class Lock:
 
 
 class Locks(dict[bytes, Lock]):
-    """By name: each declared lock that had a key, now or in an earlier epoch; others when asked for."""
+    """The history of each lock that the application declared, by the lock's name.
+
+    Locks that had a key in this or an earlier epoch of the run are built at once, and others on first access.
+    """
 
     def __init__(self, traffic: Traffic, guards: Sequence[Guard]) -> None:
         self.traffic, store = traffic, traffic.store
@@ -187,7 +206,7 @@ class Locks(dict[bytes, Lock]):
 
 
 def _key(message: Any) -> bytes:
-    """The key in a message of the Lock or Election service."""
+    """Returns the lock key or leader key in a message of the Lock or Election service."""
     return c.data(message.get("leader", message).get("key", ""))
 
 

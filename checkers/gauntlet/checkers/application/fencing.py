@@ -1,4 +1,4 @@
-"""Writes under a guarded prefix by a process that does not hold the lock.
+"""Finds writes under a lock's key prefix by a process that does not hold the lock.
 
 Revisions decide, not clocks: the writer must hold the lock in the revision before its write, or take it in
 the same transaction. Otherwise the write is
@@ -39,7 +39,10 @@ FIX: Final = (
 def unfenced_writes(
     traffic: Traffic, locks: Locks, guards: Sequence[Guard], tally: Tally
 ) -> Iterator[Finding]:
-    """The violations. Counts, notes and doubts go to the tally."""
+    """Yields a violation for each unprotected write under a lock's prefix by a process without that lock.
+
+    Counts, notes and undecidable cases are recorded in `tally`.
+    """
     lock_keys = {key for lock in locks.values() for key in lock.keys}
     for guard in guards:
         changes = list(_guarded_changes(traffic, guard, lock_keys))
@@ -77,8 +80,10 @@ def unfenced_writes(
 
 
 def has_unnamed_writers(traffic: Traffic, locks: Locks, guard: Guard) -> bool:
-    """Returns whether a test's process has written under the guard. One of its clients may then have written
-    while another held the lock, and that does not show."""
+    """Returns whether a test's unnamed clients wrote under the prefix that `guard`'s lock protects.
+
+    They cannot be told apart, so one of them may have written unnoticed while another held the lock.
+    """
     if (scenario := traffic.run.scenario) is None:
         return False
     lock_keys = {key for lock in locks.values() for key in lock.keys}
@@ -92,7 +97,11 @@ def has_unnamed_writers(traffic: Traffic, locks: Locks, guard: Guard) -> bool:
 def _guarded_changes(
     traffic: Traffic, guard: Guard, lock_keys: Container[bytes]
 ) -> Iterator[tuple[int, bytes, list[bytes]]]:
-    """A revision, the name of a lock, and the keys of that lock which it changed."""
+    """Yields (revision, lock name, keys) for each revision that changed keys which a lock of `guard`
+    protects.
+
+    The locks' own keys, `lock_keys`, are left out.
+    """
     for revision, changes in traffic.store.changes.items():
         by_lock: dict[bytes, list[bytes]] = {}
         for key, _ in changes:
@@ -102,12 +111,14 @@ def _guarded_changes(
 
 
 def is_idle(doubt: str) -> bool:
-    """Is it only that the application did not use a lock?"""
+    """Returns whether the message `doubt` only says that the application never held a lock or wrote under
+    it.
+    """
     return doubt.startswith((_NEVER_HELD, _NEVER_WROTE))
 
 
 def _leased_keys(traffic: Traffic) -> str:
-    """A hint for a misspelled name."""
+    """Returns a clause that lists the application's leased keys, as a hint for a misspelled lock name."""
     leases = {
         each.response.id
         for calls in traffic.calls.values()
@@ -121,7 +132,7 @@ def _leased_keys(traffic: Traffic) -> str:
 
 @dataclass
 class _Write:
-    """A change of `key` at `revision`, by a process that did not hold the lock then."""
+    """A write of `key` at `revision` by a process that did not hold the protecting lock at that time."""
 
     traffic: Traffic
     lock: Lock
@@ -136,7 +147,7 @@ class _Write:
         self.own = self.lock.last_held(self.process, self.revision)
 
     def excuse(self) -> str:
-        """Why the application may be correct anyway; empty if it is not."""
+        """Returns why this write without the lock may be correct anyway, or "" if it is a violation."""
         if self._granted_out_of_turn():
             return "The store had granted it the lock."
         if self.own is not None and self.own.cut_short and self.operation.call_time_ns < self.own.due_ns:
@@ -163,8 +174,12 @@ class _Write:
         return ""
 
     def _granted_out_of_turn(self) -> bool:
-        """Returns whether the Lock or Election service last granted it a claim that has not reached the
-        queue's head, and that it has neither released nor let expire since."""
+        """Returns whether the Lock or Election service wrongly told the writing process that it held the
+        lock.
+
+        That is so if the process's last granted claim had not reached the head of the queue, and the process
+        has neither released it nor let it expire since.
+        """
         grants = [
             (claim, request.return_time_ns or 0)
             for claim in self.lock.claims
@@ -193,7 +208,10 @@ class _Write:
         return other.is_ok and (other.return_time_ns or 0) <= self.operation.call_time_ns
 
     def _may_protect(self, compare: c.Compare) -> bool:
-        """A comparison is proven useless only when a takeover has not changed its result."""
+        """Returns whether the txn comparison `compare` may fence this write, which was made without the lock.
+
+        A comparison is proven useless only if a takeover of the lock has not changed its result.
+        """
         if self.own is None or (compare.result == "=" and within(self.key, compare.key, compare.end)):
             return True
         if self.own.ended <= self.traffic.store.first:  # in an earlier epoch
@@ -211,7 +229,7 @@ class _Write:
         return compare.result == "=" and changed > self.own.ended
 
     def _overwritten(self) -> list[Operation]:
-        """The write of a later holder that this one replaces, if there is one."""
+        """Returns a list with the later lock holder's write that this write replaces, or an empty list."""
         last = self.traffic.store.changed(self.key, self.revision - 1) or 0
         holder = self.lock.holder(last)
         if holder is None or self.own is None or last < self.own.ended:
@@ -220,7 +238,10 @@ class _Write:
         return [each for each in authors if self.traffic.process(each.client) in holder.owners][-1:]
 
     def finding(self, advice: str) -> Finding:
-        """The write, with the operations by which the lock changed hands."""
+        """Returns the `Finding` for this write without the lock, with `advice` at the end of its text.
+
+        It includes the operations by which the lock changed hands.
+        """
         own, holder, name = self.own, self.holder, text(self.lock.name)
         others = sorted({each.name for each in holder.owners}) if holder else ["nobody"]
         how = "after losing" if own else "without holding"
@@ -254,7 +275,7 @@ class _Write:
 
 
 def _conditions(state: State, call: object, key: bytes) -> Iterator[c.Compare]:
-    """The comparisons that led the call to write this key."""
+    """Yields the comparisons of a txn, and of its executed nested txns, that guard its write of `key`."""
     if isinstance(call, c.Txn) and key in written_by(call, (key,)):
         yield from call.compare
         for each in call.success if succeeds(state, call) else call.failure:

@@ -1,7 +1,7 @@
-"""`--lock NAME=PREFIX`: which lock guards a key.
+"""Matches keys against a `--lock NAME=PREFIX` declaration, to find which lock protects a key.
 
-Where both have equally many `*`, each stands for the same text without a slash: `/locks/*=/shards/*/`
-declares one lock for each shard. Any other `*` is an ordinary character.
+If NAME and PREFIX have equally many `*`, corresponding stars match the same text without a slash:
+`/locks/*=/shards/*/` declares one lock for each shard. Any other `*` is an ordinary character.
 """
 
 from __future__ import annotations
@@ -24,16 +24,20 @@ class Guard:
         return re.sub(rb"\*", lambda _: next(rest), self.name) if self.stars else self.name
 
     def lock_of(self, key: bytes) -> bytes | None:
-        """The name of the lock that a writer of this key has to hold."""
+        """Returns the name of the lock that a writer of `key` must hold, or None if the key is not
+        guarded.
+        """
         found = self._guarded.match(key)
         return found and self._named(found.groups())
 
     def prefix_of(self, key: bytes) -> bytes:
-        """What that lock guards."""
+        """Returns the guarded prefix that `key` falls under, with `*` filled in, or else the declared
+        prefix.
+        """
         found = self._guarded.match(key)
         return found[0] if found else self.prefix
 
     def claimed_by(self, key: bytes) -> bytes | None:
-        """The name of the lock of which this key, if it has a lease, is a claim."""
+        """Returns the name of the lock for which `key`, if leased, would be a contender's key, or None."""
         found = self._claim.fullmatch(key)
         return found and self._named(found.groups()[1:-1])

@@ -1,4 +1,4 @@
-"""When one process of the application learned of each change: by an event, or by reading the key."""
+"""Tracks when an application process learned of each key change, by a watch event or by reading the key."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ class Change(NamedTuple):
 
 
 class Watch(NamedTuple):
-    """A watch that delivered the revisions from `start` to `reached`, or claimed to by its progress.
+    """A watch that delivered the revisions from `start` to `reached`, going by its events and progress
+    reports.
 
     `created_ns` is NEVER unless the store accepted it, and `start` is 0 if it never got a revision.
     """
@@ -58,7 +59,7 @@ class Watch(NamedTuple):
 
     @property
     def is_broken(self) -> bool:
-        """Whether the store or the connection ended it, and not the process."""
+        """Whether the store or a connection failure ended the watch, rather than the watching process."""
         return self.end is not None and self.end.kind != "closed" and self.end.at_ns == self.ended_ns
 
     def wants(self, change: Change) -> bool:
@@ -68,11 +69,11 @@ class Watch(NamedTuple):
 
 
 class Read(NamedTuple):
-    """A process learned the state of these keys at `revision`, which is 0 if it only tried to.
+    """A read by which a process learned the state of a key range at `revision` (0 if it got no response).
 
     `is_list` is false for a comparison, a count or a query, from which no copy of the keys can be built.
-    `has_values` is false if it was given only a count, names, or a few keys in another order than by name.
-    `more` is true for a page that is not the last.
+    `has_values` is false if the read returned only a count, names, or a few keys in another order than by
+    name. `more` is true for a page that is not the last.
     """
 
     call_ns: int
@@ -105,7 +106,10 @@ class _ReadsOfRange:
 
 
 class Knowledge:
-    """`watches` and `calls` are those of the process, in the order in which it sent them."""
+    """What one application process has learned about the store from its watches and reads, and when.
+
+    `watches` and `calls` are those of the process, in the order in which it sent them.
+    """
 
     def __init__(self, traffic: Traffic, process: Process, watchers: Sequence[Watcher]) -> None:
         self.traffic, self.process = traffic, process
@@ -119,18 +123,20 @@ class Knowledge:
                 self._events[change] = min(delivery.at_ns, self._events.get(change, NEVER))
 
     def event_ns(self, change: Change) -> int:
-        """Returns when any of its watches first delivered the change, or NEVER."""
+        """Returns the time at which any watch of the process first delivered `change`, or NEVER."""
         return self._events.get((change.revision, change.key), NEVER)
 
     def first_read(self, change: Change, with_values: bool = False) -> Read | None:
-        """Returns its first read of the key at the change's revision or a later one."""
+        """Returns the process's first read of the changed key at the change's revision or later, or None."""
         reads = (
             of_range.first_at(change.revision) for of_range in self._ranges_with(change.key, with_values)
         )
         return min(filter(None, reads), default=None)
 
     def last_list(self, key: bytes, moment: int, with_values: bool = False) -> Read | None:
-        """Returns the last list with the key that it had received before that moment."""
+        """Returns the last list response covering `key` that the process received before `moment`, or
+        None.
+        """
         reads = (of_range.last_list(moment) for of_range in self._ranges_with(key, with_values))
         return max(filter(None, reads), default=None)
 
@@ -138,7 +144,9 @@ class Knowledge:
         return (read for of_range in self._ranges_with(key) for read in of_range.reads)
 
     def is_continued(self, page: Read) -> bool:
-        """Returns whether it asked for the keys behind this page."""
+        """Returns whether the process went on to request the keys after `page`, one page of a paginated
+        list.
+        """
         return any(read.call_ns >= page.return_ns for read in self.reads_of(page.end))
 
     def wrote(self, revision: int) -> bool:
@@ -150,8 +158,11 @@ class Knowledge:
 
     @cached_property
     def unreachable(self) -> Windows:
-        """The times in which no quorum could have told it anything. After each it may back off for as long
-        again, which is over when it asks for a watch."""
+        """The time windows in which the process could not reach a quorum, extended to allow for its back-off.
+
+        Each outage is extended by its own length, or until the process next requests a watch if that is
+        sooner.
+        """
         outages = without_quorum(self.traffic.run, self.process.name)
         asked = [*(watch.call_ns for watch in self.watches), NEVER]
         return Windows(
@@ -181,7 +192,9 @@ class Knowledge:
 
 
 def _reads(operation: Operation, call: object, response: Any) -> Iterator[Read]:
-    """Yields the reads of a call, or of a request within its transaction."""
+    """Yields the key ranges that `call` reads, where `call` is the operation's request or a part of its
+    txn.
+    """
     revision = getattr(operation.response, "revision", None) or 0
     times = operation.call_time_ns, operation.return_time_ns or NEVER
     if isinstance(call, c.Txn):

@@ -1,4 +1,4 @@
-"""A process read a key, another wrote it, and the first overwrote that without a comparison.
+"""Finds lost updates: a process read a key, another wrote it, and the first overwrote it unconditionally.
 
 The last writer may be meant to win, so these are only notes.
 """
@@ -28,7 +28,10 @@ _Lost = tuple[bytes, Operation, Operation, int, Operation]
 
 
 def lost_updates(traffic: Traffic) -> Iterator[Finding]:
-    """One note for each copy."""
+    """Yields a note on the first lost update of each copy of the service under test that had any.
+
+    A lost update is an unconditional write of a key that another client changed after the writer read it.
+    """
     lost: dict[str, list[_Lost]] = defaultdict(list)
     for process in traffic.calls:
         lost[process.name] += _overwritten(traffic, process)

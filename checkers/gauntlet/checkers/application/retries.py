@@ -1,4 +1,4 @@
-"""Writes that took effect without a response, and again when the process repeated them.
+"""Finds writes that took effect without a response, and took effect again when the process retried them.
 
 A harmless retry and a harmful one are the same requests, so these are only notes.
 """
@@ -23,7 +23,10 @@ FIX: Final = (
 
 
 def repeated_writes(traffic: Traffic) -> Iterator[Finding]:
-    """Of the series of attempts that took effect more than once, the first of each copy at the same keys."""
+    """Yields notes on writes that were retried after an unknown outcome and took effect more than once.
+
+    Only the first is reported for each copy of the service and each set of keys.
+    """
     noted = set()
     revisions: dict[int, set[int]] = defaultdict(set)  # by operation: those that it may have made
     for revision, authors in traffic.authors.items():
@@ -51,7 +54,9 @@ def repeated_writes(traffic: Traffic) -> Iterator[Finding]:
 
 
 def _attempts(operations: list[Operation]) -> Iterator[list[Operation]]:
-    """Series of identical writes, from one with an unknown outcome to the first that got a response."""
+    """Yields each series of identical writes, from one with an unknown outcome to the first that
+    succeeded.
+    """
     pending: dict[object, list[Operation]] = {}
     for operation in operations:
         call = operation.call

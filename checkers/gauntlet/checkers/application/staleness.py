@@ -1,17 +1,17 @@
-"""For each change in a range that a process follows: when did it learn of it?
+"""Finds changes in watched key ranges that an application process missed or learned of late.
 
 A *view* is what one process watches with the same range and filters. It begins with the list before its first
 watch, or else with that watch. A restarted process starts afresh.
 
 Rules:
 1. A process learns of a change by its event on any watch, or by reading the key. What the store claimed to
-   have delivered, by a later event or a progress notification, counts too: lost events are the store's.
+   have delivered, by a later event or a progress notification, counts too: a lost event is the store's fault.
 2. A change is skipped once a watch of the view starts after it, and no other still waits for it. Never to
    learn of it is a violation, or a note where a correct application could have sent the same requests.
 3. To learn of a skipped change only by luck, from the list before a later watch, is a note. The list that
    the fault `hold-watch` forces at the end of a run does not count, or it would excuse every earlier gap.
-4. To be without a change for long is a note. Time counts while a quorum could have told the process, and it
-   has not ended its watch.
+4. To learn of a change only after a long delay is a note. Time counts while the process could reach a quorum
+   and has not ended its watch.
 """
 
 from __future__ import annotations
@@ -60,11 +60,14 @@ _WHY_LATE: Final = {
 
 
 class UnnamedClients:
-    """The evidence of a gap that is a violation only if a test's clients without names are one client."""
+    """Marks a watch gap that is a violation only if the test's unnamed clients are all the same client."""
 
 
 class _Delay(NamedTuple):
-    """A process lacked a change from `since_ns` to `until_ns`, and `counted_ns` of that was its own doing."""
+    """The time from `since_ns` to `until_ns` during which a process had not yet learned of `change`.
+
+    `counted_ns` is the part for which the process itself is responsible.
+    """
 
     counted_ns: int
     since_ns: int
@@ -73,7 +76,11 @@ class _Delay(NamedTuple):
 
 
 def stale_views(traffic: Traffic, tally: Tally) -> Iterator[Finding]:
-    """Yields the violations. The tally gets the rest, with a note on the longest delay of each cause."""
+    """Yields a violation for each watch of the application that skipped changes.
+
+    Counts, notes and undecidable cases are recorded in `tally`, with a note on the longest delay of each
+    cause.
+    """
     delays: list[Finding] = []
     for view in _views(traffic):
         yield from view.gaps(tally)
@@ -106,7 +113,10 @@ def _views(traffic: Traffic) -> Iterator[_View]:
 
 
 def _kept_connections(traffic: Traffic) -> Iterator[Finding]:
-    """Yields a note for each silent connection that was kept, even if no watched key changed meanwhile."""
+    """Yields a note for each connection that went silent without the application noticing.
+
+    This applies even if no watched key changed meanwhile.
+    """
     code = Code.SILENT_CONNECTION_KEPT
     for name in sorted({process.name for process in traffic.run.processes.values()}):
         for start, end, _ in unnoticed_silences(traffic.run, name):
@@ -115,7 +125,10 @@ def _kept_connections(traffic: Traffic) -> Iterator[Finding]:
 
 
 class _View:
-    """`attempts` are all its watches in order, and `watches` those that the store accepted."""
+    """One process's successive watches of the same range and filters, analyzed for missed and late changes.
+
+    `attempts` are all those watches in order, and `watches` the ones that the store accepted.
+    """
 
     def __init__(
         self, knowledge: Knowledge, attempts: Sequence[Watch], changes: Mapping[bytes, Sequence[Change]]
@@ -141,7 +154,9 @@ class _View:
             yield from filter(first.wants, of_key[since:])
 
     def _keeps_values(self, key: bytes) -> bool:
-        """Returns whether it listed a range with the key, and with values, before its first watch."""
+        """Returns whether the process listed a range containing `key`, with values, before its first
+        watch.
+        """
         read = self.knowledge.last_list(key, self.watches[0].call_ns, with_values=True)
         return bool(read and read.end)
 
@@ -152,7 +167,11 @@ class _View:
         return self.knowledge.first_read(change, self._keeps_values(change.key))
 
     def _forced_from_ns(self, watch: Watch) -> int:
-        """Returns from when its reads close no gap of this watch, by rule 3; or NEVER."""
+        """Returns the start time of the first `hold-watch` fault after `watch` was established, or NEVER.
+
+        That fault forces the process to list again, so reads from then on do not excuse changes that `watch`
+        skipped (rule 3). For a process that polls, the result is always NEVER.
+        """
         if self._polls:
             return NEVER
         starts = (fault["start_ns"] for fault in self.traffic.run.faults if fault.get("name") == HOLD_WATCH)
@@ -199,7 +218,11 @@ class _View:
         )
 
     def _is_own(self, change: Change) -> bool:
-        """Returns whether the process made the change, replaced it before it watched, or ended its lease."""
+        """Returns whether the process itself made `change`, overwrote it before watching, or wrote the leased
+        key.
+
+        The last case applies if the change deletes that key, as the end of its lease does.
+        """
         store, wrote = self.traffic.store, self.knowledge.wrote
         if wrote(change.revision) or wrote(store.changed(change.key, self.watches[0].start - 1) or 0):
             return True
@@ -208,7 +231,10 @@ class _View:
 
     @cached_property
     def _end_ns(self) -> int:
-        """When its last watch, or the run, ended. To watch again after that is a matter of its recovery."""
+        """The time at which the view's last watch, or the run, ended.
+
+        Whether the process watches again after that is left to the check of its recovery.
+        """
         last_call = self.traffic.known.shown.last_without(NEVER)
         responses = (delivery.at_ns for watch in self.attempts for delivery in watch.watcher.deliveries[-1:])
         return min(self._open.ends[-1], max(last_call, *responses))
@@ -219,7 +245,9 @@ class _View:
 
     @cached_property
     def _excused(self) -> Windows:
-        """The times in which it could reach no quorum, or had no watch by its own choice."""
+        """The time windows in which the process could not reach a quorum, or had no watch by its own
+        choice.
+        """
         broken = {watch.ended_ns for watch in self.attempts if watch.is_broken}
         pauses = map(Span, self._open.ends, self._open.starts[1:])
         chosen = (pause for pause in pauses if pause.start not in broken)
@@ -227,12 +255,16 @@ class _View:
 
     @cached_property
     def _polls(self) -> bool:
-        """Whether it keeps listing the range while it watches, as when an event is only a signal to it."""
+        """Whether the process keeps listing the range while it watches, as when it uses events only as a
+        signal.
+        """
         reads = self.knowledge.reads_of(order(self.watches[0].watcher.request.key))
         return sum(read.is_list and self._open.touches(read.call_ns, read.call_ns) for read in reads) > 1
 
     def delays(self) -> Iterator[Finding]:
-        """Yields a note on the longest delay of each cause."""
+        """Yields a note on the longest delay with which the process learned of a change, for each cause of
+        delay.
+        """
         name = self.knowledge.process.name
         for code, delay in {self._cause(delay): delay for delay in sorted(self._delays)}.items():
             counted, since, until, (revision, key, _) = delay
@@ -247,7 +279,7 @@ class _View:
             )
 
     def _cause(self, delay: _Delay) -> Code:
-        """Returns what accounts for most of the delay."""
+        """Returns the code of the cause, such as a silent connection, that explains most of `delay`."""
         for code, windows in self._causes.items():
             if 2 * windows.within(delay.since_ns, delay.until_ns) > delay.counted_ns:
                 return code
@@ -289,7 +321,10 @@ class _View:
 
     @cached_property
     def _skips_by_choice(self) -> bool:
-        """Whether it left a watch with no fault in force, and took the range up again from then on."""
+        """Whether the process skipped changes even with no fault active.
+
+        That is, it ended a watch itself and then watched the range again without a start revision.
+        """
         return any(
             not (old.is_broken or new.watcher.request.start_revision)
             and not active(self.traffic.run.faults, old.ended_ns, new.created_ns)
@@ -298,7 +333,11 @@ class _View:
         )
 
     def _excuse(self, old: Watch | None, new: Watch, never: Sequence[Change]) -> str:
-        """Returns why the application may be correct anyway, or nothing."""
+        """Returns why the application may be correct although its watch `new` skipped changes, or "" if it is
+        not.
+
+        `old` is the preceding watch, and `never` are the skipped changes that the process never learned of.
+        """
         if self._skips_by_choice:
             return "It skips changes of these keys without any fault too."
         if old and not old.is_broken:
@@ -330,7 +369,9 @@ class _View:
         return ""
 
     def _carried_on(self, old: Watch | None, new: Watch, key: bytes) -> bool:
-        """Returns whether the process used the new watch, and did not just stop on its way to a list."""
+        """Returns whether the process kept running with the watch `new`, and did not stop before it could
+        list.
+        """
         if self._polls and self._end_ns < new.created_ns + LATE_NS:
             return False
         deadline = new.created_ns + LIST_NS

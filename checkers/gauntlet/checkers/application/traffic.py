@@ -1,4 +1,4 @@
-"""Which process of the application made each call, and each revision of the store."""
+"""Attributes each recorded call, and each revision of the store, to a process of the application."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ VERIFIER: Final = "verify"
 
 
 class Traffic:
-    """`calls`: the operations of each process, in the order in which it sent them."""
+    """A run's recorded application traffic, attributed to the processes that sent it.
+
+    `calls` has the operations of each process, in the order in which it sent them.
+    """
 
     def __init__(self, run: Run) -> None:
         self.run = run
@@ -31,27 +34,33 @@ class Traffic:
                 self.calls[process].append(operation)
 
     def process(self, client: Hashable) -> Process | None:
-        """None for Gauntlet's own clients, and the run's other commands."""
+        """Returns the application process that `client` belongs to.
+
+        Returns None for Gauntlet's own clients and for the commands of --writer and --verify.
+        """
         process = self.run.processes.get(client)
         is_a_helper = process is not None and process.name in (WRITER, VERIFIER) and not self.run.scenario
         return None if is_a_helper else process
 
     def is_unnamed(self, process: Process | None) -> bool:
-        """Returns whether this stands for those clients of a test that cannot be told apart."""
+        """Returns whether `process` stands for a test's unnamed clients, which cannot be told apart."""
         return self.run.scenario is not None and (
             process is None or process.name == self.run.scenario.unnamed
         )
 
     def seen_ns(self, revision: int) -> int:
-        """When any client first saw the store at this revision or a later one."""
+        """Returns the time at which any client first saw the store at `revision` or later, or 0 if none
+        did.
+        """
         seen = self.known.shown.first(revision)
         return 0 if seen is None else seen[0]
 
     @cached_property
     def authors(self) -> dict[int, list[Operation]]:
-        """By revision: the acknowledged write that made it, or else every unanswered one that may have.
+        """Maps each revision to the acknowledged write that made it, or else to all unanswered writes that
+        may have.
 
-        Empty where a lease may have ended, and for the writes of the Lock and Election services.
+        The list is empty where a lease may have ended, and for the writes of the Lock and Election services.
         """
         acknowledged = {}
         unanswered: dict[bytes, list[Operation]] = defaultdict(list)

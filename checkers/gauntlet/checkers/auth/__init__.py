@@ -1,1 +1,1 @@
-"""The check `auth`."""
+"""The check `auth`, which judges authentication and permissions."""

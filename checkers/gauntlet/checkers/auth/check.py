@@ -1,21 +1,23 @@
-"""The auth check: every grant and every refusal has an explanation.
+"""The check `auth`: every request that was served or denied must agree with the caller's rights.
 
 Users have roles, and roles have permissions on ranges of keys. At any time a right is certain, possible or
 impossible (`rights.py`).
 
-1. denied: nobody is answered whose rights could not have allowed it: a read needs READ on all of its range, a
-   write needs WRITE, and READ too where it returns what was there; of a txn every comparison and every
-   operation of both branches counts, those of inner txns as well. A watch needs READ on its range. Who is
-   told the keys of a lease needs READ on them, and who revokes it WRITE. Who is not logged in has no rights.
-2. granted: nobody whose rights certainly allowed it is refused.
-3. administration: only who has the role root changes users, roles and members, or asks for what only root may
-   know. A request succeeds only if none of its errors was due (`refusals.py`). A permission is for at least
-   one key.
-4. told: who asks for users, roles and permissions, or whether authentication is on, is told of all that was
-   certainly there, and of nothing that certainly was not.
+1. denied: no request is served unless the caller's rights may have allowed it. A read needs READ on all of
+   its range; a write needs WRITE, and READ too if it returns the previous value. In a txn every comparison
+   and every operation of both branches counts, also in nested txns. A watch needs READ on its range. Listing
+   the keys of a lease needs READ on them, and revoking it needs WRITE. A caller who is not logged in has no
+   rights.
+2. granted: no request that the caller's rights certainly allowed is refused.
+3. administration: only a user with the role root changes users, roles and members, or reads what only root
+   may know. A request succeeds only if none of its errors was required (`refusals.py`). A permission covers
+   at least one key.
+4. told: a response about users, roles and permissions, or about whether authentication is on, includes
+   everything that certainly existed, and nothing that certainly did not.
 5. passwords: a user logs in with the password of that time, and with no other.
-6. tokens: a token counts at every member from the moment it was given, and no key is served for one that has
-   ended (`tokens.py`). A member may lose one, but none that it calls invalid is taken by it later.
+6. tokens: a token is valid at every member from the moment it was issued, and no key is served for a token
+   that has been invalidated (`tokens.py`). A member may lose a token, but never accepts one that it has
+   called invalid.
 
 Serializable reads, watches and questions about a lease are allowed by one member alone, which may be as far
 behind as it has last shown. The check `responses` judges all other errors, by the same facts.
@@ -67,7 +69,10 @@ NAME: Final = "auth"
 
 
 class Unpermitted(NamedTuple):
-    """Evidence: an operation was served without these permissions. `since`: from when on they counted."""
+    """Evidence that `operation` was served although its user lacked the permissions in `missing`.
+
+    `since` is the start of the time window in which the user's rights were evaluated.
+    """
 
     run: Run
     rights: Rights
@@ -77,7 +82,9 @@ class Unpermitted(NamedTuple):
 
 
 class UnpermittedWatch(NamedTuple):
-    """Evidence: a watcher got an event at that time without this permission, from `since` on."""
+    """Evidence that a watcher got an event at `at_ns`, although it lacked the permission `needed` from
+    `since`.
+    """
 
     rights: Rights
     watcher: Watcher
@@ -87,7 +94,9 @@ class UnpermittedWatch(NamedTuple):
 
 
 class Unreplaced(NamedTuple):
-    """A permission as it would be if no grant replaced an earlier one."""
+    """The history of a permission, under the assumption that no grant replaces an earlier one on its
+    range.
+    """
 
     fact: Fact
 
@@ -96,7 +105,9 @@ class Unreplaced(NamedTuple):
 
 
 class Listed(NamedTuple):
-    """Evidence: something that had been removed was listed by a call of these times."""
+    """Evidence that a call, sent at `call` and answered at `back`, listed a removed user, role or
+    permission.
+    """
 
     presence: Unreplaced
     call: int
@@ -117,7 +128,10 @@ class Listed(NamedTuple):
     "its user is deleted or authentication is turned off; a member never accepts one that it has rejected",
 )
 def check_auth(run: Run, tally: Tally) -> CheckResult:
-    """Whoever was logged in stands in the history as `user`."""
+    """Checks that the run's requests were served or denied as its users, roles, passwords and tokens require.
+
+    The history records the logged-in user of each operation as `user`.
+    """
     rights, leases = rights_of(run), _Leases(run)
     of_users = []
     for operation in run.history:
@@ -150,7 +164,9 @@ def check_auth(run: Run, tally: Tally) -> CheckResult:
 
 
 def is_judged_here(attempt: Attempt, error: str) -> bool:
-    """Returns whether this check reports the error if it has no cause, under a code of its own."""
+    """Returns whether the check `auth` is the one that reports `error` if it is unjustified, under its own
+    code.
+    """
     is_unary = (
         attempt.rpc.startswith(("Auth/", "Cluster/", "Maintenance/", "KV/"))
         and attempt.rpc != "KV/RangeStream"
@@ -160,7 +176,9 @@ def is_judged_here(attempt: Attempt, error: str) -> bool:
 
 
 def _judge_user(run: Run, operation: Operation, user: str, leases: _Leases, tally: Tally) -> None:
-    """Rules 1 to 3."""
+    """Checks that a non-root user's operation was served or denied as the user's rights require (rules 1 to
+    3).
+    """
     rights, attempt = rights_of(run), Attempt.of(operation)
     window = deciding_window(run, attempt)
     only_root = needs_root(rights, attempt, user, window).is_certain
@@ -186,19 +204,21 @@ def _judge_user(run: Run, operation: Operation, user: str, leases: _Leases, tall
 
 
 def _may_be_certified(run: Run, attempt: Attempt) -> bool:
-    """Returns whether the member may have ignored the token, and taken the user of a certificate."""
+    """Returns whether the member may have ignored the token and taken the user from a TLS client
+    certificate.
+    """
     return environment(run).settings.certificates and not rights_of(run).is_enforced(
         attempt.local_window(run)
     )
 
 
 def _reached_its_rights(operation: Operation) -> bool:
-    """etcd rejects a malformed request before it looks at the caller."""
+    """Returns whether the operation got as far as etcd's permission check. Malformed requests do not."""
     return not isinstance(operation.response, c.Refused) or operation.response in STATE_ERRORS
 
 
 def _judge_watch(run: Run, watcher: Watcher, rights: Rights, tally: Tally) -> None:
-    """One that was told events was allowed."""
+    """Checks that a watcher that received events had READ permission on its range."""
     told = next((each for each in watcher.deliveries if each.events), None)
     if told is None:
         return
@@ -219,7 +239,10 @@ def _judge_watch(run: Run, watcher: Watcher, rights: Rights, tally: Tally) -> No
 
 
 def _judge_stranger(run: Run, operation: Operation, tally: Tally) -> None:
-    """Rules 1 and 3 for a call without a token. In another's cluster its certificate may name a user."""
+    """Checks that a call without a token was not served while authentication was on (rules 1 and 3).
+
+    This does not hold on an external cluster, where the client's TLS certificate may name a user.
+    """
     rights, attempt = rights_of(run), Attempt.of(operation)
     is_served = operation.is_ok and _reached_its_rights(operation)
     if not (is_served or _was_refused(operation) or _was_refused(operation, NO_USER_NAME)):
@@ -239,8 +262,11 @@ def _judge_stranger(run: Run, operation: Operation, tally: Tally) -> None:
 
 
 def _judge_tokens(run: Run, tally: Tally) -> None:
-    """Rule 6. Behind the others, or when the call's time is up, a member may give up waiting for the entry
-    that made the token."""
+    """Checks that no member accepts a token that was invalidated, or that it has rejected before (rule 6).
+
+    A rejection does not count if the member was lagging or the call's time was up: a member may then give up
+    waiting for the log entry that created the token.
+    """
     rights, tokens = rights_of(run), tokens_of(run)
     refused: dict[tuple[Any, Any], Operation] = {}
     for operation in run.history:
@@ -283,7 +309,11 @@ def _judge_tokens(run: Run, tally: Tally) -> None:
 def _judge_end_of_token(
     run: Run, operation: Operation, attempt: Attempt, window: Window, tally: Tally
 ) -> None:
-    """A snapshot cannot tell a member that authentication was off in between, so it keeps its tokens."""
+    """Reports a violation if `operation` was served with a token that had been invalidated.
+
+    A lagging member is excused if only AuthDisable invalidated the token: a snapshot does not show that
+    authentication was off in between, so the member keeps its tokens.
+    """
     ends = tokens_of(run).ended_by(attempt, window)
     if not ends:
         return
@@ -301,7 +331,7 @@ def _judge_end_of_token(
 
 
 def _judge_login(rights: Rights, operation: Operation, tally: Tally) -> None:
-    """Rule 5."""
+    """Checks that a login was accepted or refused as the user's password at that time requires (rule 5)."""
     attempt = Attempt.of(operation)
     user, password = attempt.request.get("name", ""), attempt.request.get("password", "")
     is_right = rights.is_password(user, password, attempt.window)
@@ -326,7 +356,9 @@ def _judge_login(rights: Rights, operation: Operation, tally: Tally) -> None:
 
 
 def _judge_success(run: Run, operation: Operation, tally: Tally) -> None:
-    """Rule 3 for the state that a request needs."""
+    """Checks that a successful Auth request should not have failed, as for a missing user or role (rule
+    3).
+    """
     attempt = Attempt.of(operation)
     if is_for_no_key(attempt):
         text = f"{_words(operation)} was accepted, although there is no key in that range"
@@ -339,7 +371,9 @@ def _judge_success(run: Run, operation: Operation, tally: Tally) -> None:
 
 
 def _judge_list(run: Run, operation: Operation, call: c.Other, tally: Tally) -> None:
-    """Rule 4."""
+    """Checks a response that lists users, roles, permissions or the auth status against the history (rule
+    4).
+    """
     if not (found := list_in(call, cast(Fields, operation.response))):
         return
     (group, listed), rights, window = found, rights_of(run), Attempt.of(operation).window
@@ -382,7 +416,10 @@ def _fail(tally: Tally, guarantee: str, label: str, text: str, operation: Operat
 
 
 def _needs_of(operation: Operation, leases: _Leases) -> Iterator[Needed]:
-    """By the request; about a lease, by the keys that the answer told or took."""
+    """Yields the permissions that `operation` needed.
+
+    They follow from the request, or for TimeToLive and Revoke from the keys that were listed or deleted.
+    """
     answer = operation.response
     if isinstance(answer, c.TimeToLiveAnswer):
         yield from (Needed(READ, span_of(key, b"")) for key in answer.keys or ())
@@ -395,21 +432,26 @@ def _needs_of(operation: Operation, leases: _Leases) -> Iterator[Needed]:
 
 
 class _Leases:
-    """What the store tells of the keys of leases."""
+    """Works out from the store's reconstructed revisions which keys a lease revocation deleted."""
 
     def __init__(self, run: Run) -> None:
         self.run = run
 
     @cached_property
     def _deletes(self) -> tuple[set[int | None], list[Operation]]:
-        """The revisions that answered writes took, and the writes without an answer."""
+        """The revisions that acknowledged deletes and txns created, and the deletes and txns with unknown
+        outcome.
+        """
         writes = [each for each in self.run.history if isinstance(each.call, (c.Delete, c.Txn))]
         answers = (c.answer_of(each) for each in writes if each.is_ok)
         taken = {answer.revision for answer in answers if c.effective(answer)}
         return taken, [each for each in writes if each.is_unknown]
 
     def revoked(self, operation: Operation, revision: int) -> list[bytes]:
-        """The keys that went with the lease, where no delete can have taken them at that revision."""
+        """Returns the keys that the lease revocation `operation` certainly deleted at `revision`.
+
+        Keys that a delete request may have removed at that revision are left out.
+        """
         known, lease = known_store(self.run), cast(c.Revoke, operation.call).id
         taken, unanswered = self._deletes
         if revision in taken or not (known.tells(revision - 1) and known.tells(revision)):

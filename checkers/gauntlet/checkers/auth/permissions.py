@@ -65,13 +65,17 @@ def is_empty(span: Span) -> bool:
 
 
 def kinds_of(permission: Fields) -> set[str]:
-    """Returns READ, WRITE, both, or none for a type without a name."""
+    """Returns the kinds of access that `permission` grants: READ, WRITE, both, or none for an unknown
+    type.
+    """
     return {kind for kind in (READ, WRITE) if permission.get("permType", READ) in (kind, "READWRITE")}
 
 
 def is_covered(wanted: Span, spans: Iterable[Span]) -> bool:
-    """Returns whether these ranges together hold all of that one. Of a range that ends at or before its
-    start, etcd asks for the first key (`intervalTree.Contains`)."""
+    """Returns whether the key ranges `spans` together cover all of `wanted`.
+
+    If `wanted` ends at or before its start, etcd only requires its first key (`intervalTree.Contains`).
+    """
     reached, end = span_of(wanted[0], b"") if is_empty(wanted) else wanted
     for start, stop in sorted(spans, key=lambda span: span[0]):
         if start > reached:
@@ -85,10 +89,10 @@ def is_covered(wanted: Span, spans: Iterable[Span]) -> bool:
 
 
 def may_be_overlooked(wanted: Span, spans: Iterable[Span]) -> bool:
-    """Returns whether etcd may deny an inverted range although these ranges cover it.
+    """Returns whether etcd may deny access to the inverted range `wanted` although `spans` cover it.
 
-    Its search of the permissions (`intervalNode.visit`) does not descend below one that lies between the two
-    ends of such a range. Whether that hides the covering one depends on the shape of the tree.
+    etcd's search of the permissions (`intervalNode.visit`) does not descend below one that lies between the
+    two ends of such a range. Whether that hides the covering one depends on the shape of the tree.
     """
     start, end = wanted
     if not is_empty(wanted):
@@ -97,7 +101,7 @@ def may_be_overlooked(wanted: Span, spans: Iterable[Span]) -> bool:
 
 
 def permission_words(needed: Iterable[Needed | None]) -> str:
-    """None stands for the role root."""
+    """Describes the `needed` permissions in words for a message. None stands for the role root."""
     words = []
     for permission in needed:
         if permission is None:
