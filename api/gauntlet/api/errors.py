@@ -1,10 +1,10 @@
 """Every error an etcd client can see, and what it says about the operation that failed.
 
 An error is definite when the operation certainly did not take effect, and indefinite when it may have. A
-checker drops operations that failed definitely and must try both ways for the others. Wrongly calling an error
-definite makes the checker reject a correct cluster; wrongly calling it indefinite only weakens the check.
-So an error is definite only where etcd's own code (read at 3.7.1 and 3.5.33) rules out any effect, and
-indefinite when in doubt. D is definite, I is indefinite:
+checker drops operations that failed definitely and must try both ways for the others. Wrongly calling an
+error definite makes the checker reject a correct cluster; wrongly calling it indefinite only weakens the
+check. So an error is definite only where etcd's own code (read at 3.7.1 and 3.5.33) rules out any effect,
+and indefinite when in doubt. D is definite, I is indefinite:
 
 | | what the client sees                        | why                                                       |
 |-|---------------------------------------------|-----------------------------------------------------------|
@@ -224,7 +224,7 @@ DEADLINE_EXCEEDED = _open(Code.DEADLINE_EXCEEDED, "etcdserver: context deadline 
 PROPOSAL_DROPPED = _refused(Code.UNKNOWN, "raft proposal dropped")
 
 KNOWN: tuple[RpcError, ...] = tuple(_KNOWN.values())
-"""Every constant of this module."""
+"""All `RpcError` constants of this module."""
 
 # How the library we call through (grpcio) says "there is no connection". It says so only of a call that
 # never got a connection; one that breaks under a call is reported in other words.

@@ -1,4 +1,4 @@
-"""Sorts what the checks have found by property."""
+"""Groups the checks' violations by the property that they break, such as linearizability or durability."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from gauntlet.checkers.verdict import CheckResult
 from porcupine.search import Verdict
 
 OF_THE_RUN: Final = ("stats", "faults", "guard")
-"""These checks say whether the run proves anything. They judge no property of the store."""
+"""The checks that say whether the run proves anything, and that judge no property of the store."""
 
 _BY_CODE: Final[Mapping[str, str]] = {
     **{code.id: code.violates for code in Code},
@@ -49,8 +49,10 @@ def is_users_own(check: str) -> bool:
 
 
 def violations(check: CheckResult) -> Counter[str]:
-    """Returns how often the check has found each code, without what known bugs or `--known` explain. A check
-    that failed without a finding has the empty code."""
+    """Counts a check's violations by code, leaving out those that known bugs or `--known` explain.
+
+    A check that failed without a finding has the empty code.
+    """
     if check.verdict is not Verdict.INVALID:
         return Counter()
     if is_users_own(check.name):

@@ -1,8 +1,8 @@
-"""The check that gives a run's values to porcupine (`gauntlet.checkers.values`).
+"""Checks with porcupine that a run's written and read values are linearizable (`gauntlet.checkers.values`).
 
-The search knows no bugs, and its contradictions are always reported. This module only decides whom each is
-put down to. The check by revisions names the responses that a known bug or `--known` explains. If the values
-fit an order without those responses, then they are the cause. So are failed transactions, if the
+The search does not know about bugs, and its contradictions are always reported. This module only decides what
+each is attributed to. The check by revisions names the responses that a known bug or `--known` explains. If
+the values fit an order without those responses, then they are the cause. So are failed transactions, if the
 store's profile allows them to compare and read at different moments. Anything else is a violation of its own.
 """
 
@@ -35,7 +35,10 @@ _OF_THE_CONTENT: Final = (
     *(Code.REVISION_REUSED, Code.TWO_WRITES_WITH_ONE_REVISION, Code.REVISION_WITHOUT_WRITE),
     *(Code.WRITE_APPLIED_TWICE, Code.UNREQUESTED_WRITE),
 )
-"""After one of these the store holds other values than clients wrote, so even right responses contradict."""
+"""The codes of violations that leave the store with other values than clients wrote.
+
+After such a violation, even correct responses contradict the history.
+"""
 
 Suppressed = Mapping[str, Sequence[Finding]]  # by the known bug or the accepted code
 
@@ -50,7 +53,10 @@ Suppressed = Mapping[str, Sequence[Finding]]  # by the known bug or the accepted
     ),
 )
 def check_by_values(run: Run, tally: Tally) -> CheckResult:
-    """A search that gives up counts as not exercised, so that it changes no verdict."""
+    """Checks that the values that clients wrote and read are linearizable, ignoring revisions.
+
+    A search that gives up counts as not exercised, so that it changes no verdict.
+    """
     searched = search(run)
     tally.saw("order", searched.reads)
     if searched.contradictions:
@@ -100,7 +106,9 @@ def _report(searched: Searched, run: Run, tally: Tally) -> None:
 
 
 def _is_a_conflict(operation: Operation) -> bool:
-    """Returns whether it is a transaction that failed its comparison, and only read."""
+    """Returns whether `operation` is a transaction whose comparison failed and whose failure branch only
+    reads.
+    """
     call, response = operation.call, operation.response
     if not (isinstance(call, Txn) and isinstance(response, TxnAnswer)):
         return False
@@ -108,8 +116,12 @@ def _is_a_conflict(operation: Operation) -> bool:
 
 
 def _suppressed_by_revisions(run: Run) -> tuple[Suppressed, bool]:
-    """Returns the wrong data that known bugs or `--known` explain, and whether there is any besides. The
-    result of a check keeps only a few findings, so the check runs again."""
+    """Returns the `etcd` check's suppressed findings of wrong data by cause, and whether it has unsuppressed
+    ones.
+
+    A finding is suppressed if a known bug or `--known` explains it. The check runs again, because its result
+    keeps only a few findings.
+    """
     if run.known is None:
         return {}, False
     tally = Tally(tuple(check_etcd.guarantees), run.known, refine=run.refine)
@@ -123,7 +135,10 @@ def _suppressed_by_revisions(run: Run) -> tuple[Suppressed, bool]:
 
 
 def _cause(contradiction: Contradiction, suppressed: Suppressed) -> str:
-    """Returns the cause that explains one of its responses, or else the first."""
+    """Returns the known bug or accepted code that explains a response in `contradiction`.
+
+    If there is none, returns the first key of `suppressed`.
+    """
     named = {operation.id for operation in contradiction.operations}
     for cause, found in suppressed.items():
         if any(named.intersection(finding.operations[-1:]) for finding in found):
@@ -132,8 +147,10 @@ def _cause(contradiction: Contradiction, suppressed: Suppressed) -> str:
 
 
 def _damaging(suppressed: Suppressed) -> str:
-    """Returns a cause that has made the store's content wrong, or an empty text. Such a finding may be dated
-    long after the damage, so its time does not count."""
+    """Returns a known bug or accepted code in `suppressed` that has corrupted the store's content, or "".
+
+    Such a finding may be dated long after the damage, so its time is ignored.
+    """
     for cause, found in suppressed.items():
         if any(finding.has(*_OF_THE_CONTENT) for finding in found):
             return cause

@@ -1,4 +1,4 @@
-"""How a check is declared: a built-in one by `checker`, anybody's own as a class.
+"""Declares checks: built-in ones with the decorator `checker`, and a user's own as subclasses of `Check`.
 
     class Small(Check):
         "No value that is read is longer than a kilobyte."
@@ -12,9 +12,9 @@
                     if len(kv.value) > 1024:
                         tally.accuse("size", "long value", f"{kv.key!r} is too long.", operation)
 
-`gauntlet run --check module:Small` judges a run by it, `gauntlet check DIR --model module:Small` one that is
-over. `gauntlet.checkers.history` says what a run holds, `gauntlet.checkers.guarantees` what follows from
-what a check saw.
+`gauntlet run --check module:Small` applies this check to a new run, and
+`gauntlet check DIR --model module:Small` to a finished one. `gauntlet.checkers.history` describes what a run
+holds, and `gauntlet.checkers.guarantees` how a check's observations become a verdict.
 """
 
 from __future__ import annotations
@@ -38,8 +38,11 @@ Judge = Callable[Concatenate[Run, Tally, ...], CheckResult]
 
 @dataclass(frozen=True, slots=True)
 class Checker:
-    """`about`: what a valid verdict means, in a sentence; `quote`: etcd's words for that. `module`: where a
-    user's check is written."""
+    """A check with its name and guarantees. Call it with a run to get the check's result.
+
+    `about` says in a sentence what a valid verdict means, and `quote` gives etcd's own words for that.
+    `module` is the module that defines a user's check.
+    """
 
     name: str
     about: str
@@ -50,18 +53,22 @@ class Checker:
     by_epochs: bool = False
 
     def __call__(self, run: Run, *options: object, **named: object) -> CheckResult:
-        """Every check gets a tally that knows the bugs of the run's cluster."""
+        """Runs the check on `run` and returns its result, taking the known bugs of the run's cluster into
+        account.
+        """
         tally = Tally(tuple(self.guarantees), run.known, refine=run.refine)
         return tally.with_known_bugs(self.body(run, tally, *options, **named), run.faults)
 
     judge = __call__
 
     def given(self, *options: object) -> Checker:
-        """The check with the arguments that it takes beside the run."""
+        """Returns a copy of the check with `options` bound as its extra arguments."""
         return replace(self, body=wraps(self.body)(lambda run, tally: self.body(run, tally, *options)))
 
     def guarantee(self, name: str) -> Guarantee:
-        """That of the whole check where the name has none of its own."""
+        """Returns the guarantee called `name`, or the whole check's guarantee if there is none of that
+        name.
+        """
         return self.guarantees.get(name) or Guarantee(self.about, self.quote)
 
 
@@ -76,23 +83,30 @@ def checker(
 class Check(ABC):
     """The base class of your own checks.
 
-    Subclasses have a sentence for a docstring: what a valid verdict means.
+    A subclass's docstring should say in one sentence what a valid verdict means.
     """
 
     promises: ClassVar[tuple[str, ...]]
-    """Their names; each is reported by itself."""
+    """The names of the guarantees that the check judges. Each is reported separately."""
     by_epochs: ClassVar[bool] = False
-    """Can it judge each epoch of a long run by itself? Else the run is checked as a whole, as far as memory
-    allows."""
+    """Whether the check can judge each epoch of a long run by itself.
+
+    If not, the run is checked as a whole, as far as memory allows.
+    """
 
     @abstractmethod
     def judge(self, run: Run, tally: Tally) -> None:
-        """Tells the tally what it saw (`saw`), what broke a promise (`accuse`), and what nothing proves
-        (`doubt`). It changes nothing of the run."""
+        """Examines `run`, without changing it, and records the outcome in `tally`.
+
+        Call `tally.saw` for each observation, `tally.accuse` for a violated promise, and `tally.doubt` for
+        what the run cannot prove.
+        """
 
     @classmethod
     def about(cls) -> str:
-        """The first sentence of its docstring."""
+        """Returns the first paragraph of the check's docstring on one line, or the class's name if it has
+        none.
+        """
         return " ".join((cls.__doc__ or cls.__name__).split("\n\n")[0].split())
 
 

@@ -33,13 +33,13 @@ _prefix_of = _PREFIX.unpack_from
 _OK = status.trailers(0, "")
 
 HOLD_BACKLOG = 1 << 20
-"""A streaming call whose client has taken so much less than we sent is not read from until it caught up."""
+"""Unsent bytes of a streaming call above which its input is paused until the client catches up."""
 
 WAITING_CALL = 1024
-"""What a call that waits to be made costs beside its message."""
+"""The bytes that a deferred unary call counts against the buffer limit, in addition to its message."""
 
 MESSAGES_A_LOOK = 4
-"""Messages between two looks at the time."""
+"""The number of messages that are handled between two checks of the event loop's time budget."""
 
 
 class Terms(NamedTuple):
@@ -227,9 +227,7 @@ class Call(Stream):
             self.connection.done(size)
 
     def fail(self, error: RpcError) -> None:
-        """Ends an unanswered call with an error that did not come from its handler, and cancels the
-        handler.
-        """
+        """Ends an unanswered call with an error that is not its handler's, and cancels the handler."""
         if not self.answered:
             self.close(error)
             self._cancelled()

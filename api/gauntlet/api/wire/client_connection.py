@@ -194,9 +194,7 @@ class _Call:
         self.reset(RpcError(Code.DEADLINE_EXCEEDED, "Deadline Exceeded"))
 
     def _joined(self, data: bytes) -> bytes:
-        """Appends `data` to a partial message and returns all its bytes, or b"" while some are still
-        missing.
-        """
+        """Appends `data` to a partial message and returns all its bytes, or b"" if some are missing."""
         self._partial.append(data)
         self._missing -= len(data)
         if self._missing > 0:
@@ -310,7 +308,7 @@ class ClientStream(_Call):
         self._writer: Future[None] | None = None
 
     async def send(self, message: bytes) -> None:
-        """Returns when the message has been handed to the transport. RpcError when the call has ended."""
+        """Sends a message and waits until the transport has it. Raises RpcError if the call has ended."""
         self.post(message)
         while self.pending:
             if self._ended:
@@ -331,7 +329,7 @@ class ClientStream(_Call):
             self._connection.send(self, b"", True)
 
     async def receive(self) -> bytes | None:
-        """The next message, or None when the server has ended the call with OK. RpcError when it failed."""
+        """Returns the next message, or None if the call ended with OK. Raises RpcError if it failed."""
         while not self._messages:
             if self._ended:
                 if self._failure is not None:
@@ -559,9 +557,7 @@ class ClientConnection:
             self._hang_up()
 
     def _pump(self) -> None:
-        """Sends the waiting streams' data, one frame each in turn, while flow control and the socket
-        allow.
-        """
+        """Sends waiting data, one frame per stream in turn, while flow control and the socket allow."""
         waiting = self._waiting
         while waiting and not self._blocked:
             stream = next(iter(waiting))
@@ -782,9 +778,7 @@ class ClientConnection:
             stream.end(RpcError(status, f"the server reset the call with HTTP/2's code {code}", untouched))
 
     def _goaway(self, payload: bytes) -> None:
-        """Handles GOAWAY: stops taking calls and fails those that the server will not process. Others go
-        on.
-        """
+        """Handles GOAWAY: stops taking calls, and fails only those that the server will not process."""
         self.takes_calls = False
         last = frames.u32(payload) & frames.STREAM_MASK
         for stream in [stream for stream in self._streams.values() if stream.id > last]:

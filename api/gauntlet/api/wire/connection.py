@@ -50,14 +50,20 @@ DRAIN_PING = b"gauntlet"
 NOT_DRAINING, ABOUT_TO_DRAIN, DRAINING = range(3)
 SATURATED = 4 << 20
 WINDOWS_A_FRAME = 1000
-"""So many windows are moved in the time that a frame is paid for."""
+"""How many stream windows a SETTINGS frame may adjust for the rate-limit cost of one frame."""
 FRAMES_A_LOOK = 4
-"""Frames between two looks at the time."""
+"""The number of frames that are parsed between two checks of the event loop's time budget."""
 LITTLE, FEW_FRAMES = 1000, 12
-"""So many bytes, or frames of them, are read whatever the time: it takes as long to let them wait."""
+"""Input of fewer than LITTLE bytes is parsed for FEW_FRAMES frames without checking the time budget.
+
+Deferring so little would take as long as parsing it.
+"""
 LARGE_HEAD = 1024
 FEW_STREAMS, BUSY_SECONDS = 8, 0.25
-"""A client that has had no more for so long, and makes one new call, asks for little."""
+"""The thresholds for a lightly loaded client, whose single new call is favored (`Turns.favor`).
+
+Such a client has had at most FEW_STREAMS open streams for the last BUSY_SECONDS.
+"""
 
 Accept = Callable[["Connection", int, Head, bool], object]
 
@@ -159,9 +165,7 @@ class Connection:
     # For the owner.
 
     def start(self, now: float) -> None:
-        """Sends the server's connection preface: SETTINGS, and a WINDOW_UPDATE if the window is larger than
-        default.
-        """
+        """Sends the server's preface: SETTINGS, and a WINDOW_UPDATE if the window exceeds the default."""
         self.now = now
         values: list[tuple[int, int]] = [
             (Setting.MAX_CONCURRENT_STREAMS, self.max_streams),
@@ -209,8 +213,9 @@ class Connection:
             self.turns.favor()
 
     def fail(self, code: ErrorCode, debug: bytes = b"") -> None:
-        """Sends GOAWAY and aborts all streams. The owner sees `closing`, and closes once the output is
-        written.
+        """Sends GOAWAY, aborts all streams and sets `closing`.
+
+        The owner must close the socket once the output is written.
         """
         if self.closing:
             return

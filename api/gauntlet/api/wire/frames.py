@@ -20,7 +20,7 @@ LARGEST_WINDOW = (1 << 31) - 1
 STREAM_MASK = 0x7FFFFFFF
 
 HEAD = Struct(">IBI")
-"""A frame's header as (length << 8 | type, flags, stream id with its reserved bit)."""
+"""The layout of an HTTP/2 frame header: (length << 8 | type, flags, stream id with its reserved bit)."""
 
 _SETTING = Struct(">HI")
 _U32 = Struct(">I")

@@ -163,7 +163,9 @@ class HeaderDecoder:
         self._decoder = HpackDecoder(header_list_bytes)
         self._heads: dict[Fields, Head] = {}
         self.blocks: dict[bytes, Head] = {}
-        """Decoded blocks that are valid in the present state of the table. Look here before `decode`."""
+        """The cache of decoded header blocks for the HPACK table's current state. Check it before
+        `decode`.
+        """
 
     def decode(self, block: bytes) -> Head:
         """Decodes the HPACK header block `block`, and caches the result where possible.
@@ -217,7 +219,7 @@ _STATIC_NAMES = {b":status": 8, b"content-length": 28, b"content-type": 31, b"da
 
 
 def _integer(value: int, bits: int, first: int) -> bytes:
-    """An HPACK integer with a prefix of `bits` bits, `first` being the bits before it (RFC 7541, 5.1)."""
+    """Encodes an HPACK integer with a prefix of `bits` bits, after the bits in `first` (RFC 7541, 5.1)."""
     limit = (1 << bits) - 1
     if value < limit:
         return bytes((first | value,))
@@ -260,7 +262,10 @@ class HeaderTable:
         self._room = room
         self._entries: list[Field] = []  # newest first
         self.blocks: dict[str, bytes] = {}
-        """By the names given to `encode`, valid in the present state of the table. Look here first."""
+        """The cache of encoded header blocks, by the name given to `encode`. Check it before encoding.
+
+        Its entries are valid for the current state of the HPACK table.
+        """
 
     def encode(self, name: str, fields: Iterable[Field]) -> bytes:
         """Encodes `fields` as an HPACK block, adding them to the dynamic table where they fit.
@@ -287,5 +292,8 @@ class HeaderTable:
 
 
 FORGET_TABLE = b"\x20"
-"""A resize of the sending table to nothing. It opens the first block after the peer has changed the limit,
-as RFC 7541, section 4.2 wants, and keeps every later change of the limit satisfied."""
+"""The HPACK instruction that resizes the sender's dynamic table to 0.
+
+It opens the first block after the peer has changed the limit, as RFC 7541, section 4.2 requires, and
+satisfies every later change of the limit.
+"""

@@ -22,7 +22,7 @@ from hpack.exceptions import HPACKDecodingError
 from hpack.huffman_table import decode_huffman
 
 TABLE_BYTES = 4096
-"""What every HTTP/2 connection starts with; we never announce another size."""
+"""The initial size of HPACK's dynamic table on every HTTP/2 connection. We never announce another."""
 
 _OVERHEAD = 32
 # Appendix A, from index 1. The library's copy would load `logging`, a sixth of the time of a `ctl get`.
@@ -43,7 +43,7 @@ Field = tuple[bytes, bytes]
 
 
 class HpackFault(Exception):
-    """The block breaks RFC 7541: the table's state is unknown from here on."""
+    """Raised for a header block that violates RFC 7541. The dynamic table's state is unknown afterwards."""
 
 
 class ListTooLarge(Exception):

@@ -257,9 +257,7 @@ class HttpServerProtocol(asyncio.Protocol):
         return body.length is None or body.length - body.received <= self.limits.discard_bytes
 
     def answered(self, keep_alive: bool) -> None:
-        """Called when a response is completely written. Closes the connection or goes on to the next
-        request.
-        """
+        """Closes the connection or starts on the next request, once a response is completely written."""
         self._responder, self._answered = None, True
         if self._state is State.CLOSED:
             return
@@ -309,9 +307,7 @@ class HttpServerProtocol(asyncio.Protocol):
         self._advance()
 
     def _step(self) -> bool:
-        """Parses the next piece of a request's headers or body, and returns whether there may be more to
-        do.
-        """
+        """Parses the next piece of a request's headers or body. Returns whether more may be ready."""
         if self._state is State.HEAD:
             return not self._choked and self._read_head()
         return self._state is State.BODY and self._read_body()

@@ -11,10 +11,12 @@ import re
 _SIZE = re.compile(rb"([0-9a-fA-F]{1,15})[ \t]*(?:;[^\r\n]*)?\r\n")
 LONGEST_SIZE_LINE = 4096
 PARTS_A_LOOK = 300
-"""Chunks take three parts each: a size, data, a line break."""
+"""The most parts of a chunked body that one call parses. A chunk has three: size, data and line break."""
 CHUNK_BYTES, SPARE_CHUNKS = 8, 20_000
-"""A body may have a chunk for every so many bytes, and so many more. Else a client leaves seconds of work in
-the socket's buffer within a moment, and comes again."""
+"""A chunked body may have one chunk per CHUNK_BYTES of data, plus SPARE_CHUNKS more.
+
+Without this limit, a client could repeatedly fill the socket's buffer with seconds of parsing work.
+"""
 BAD, TOO_LONG = "400 Bad Request", "431 Request Header Fields Too Large"
 
 

@@ -52,9 +52,7 @@ class HttpRequest(Protocol):
         """The remote address as `host:port`; empty when unknown (a Unix socket)."""
 
     def transport_info(self, name: str) -> Any:
-        """Returns asyncio's `get_extra_info(name)` for the connection: `ssl_object`, `peercert`, `sockname`
-        ...
-        """
+        """Returns the transport's `get_extra_info(name)`, such as `ssl_object`, `peercert` or `sockname`."""
 
     def read_body(
         self, callback: Callable[[bytes], None], limit: int, too_large: Callable[[], None] | None = None
@@ -99,7 +97,7 @@ class HttpResponder(Protocol):
 
     @property
     def backlog(self) -> int:
-        """Bytes written here and not yet taken by the kernel."""
+        """The number of response bytes that were written but not yet accepted by the kernel."""
 
     def start(self, status: int, headers: HeaderItems = (), content_length: int | None = None) -> None:
         """Sends the response's status and headers.
@@ -151,18 +149,26 @@ class HttpLimits:
 
     header_bytes: int = 1 << 20
     header_timeout: float = 0.0
-    """How long the head of a request may take, from its first byte (the first one: from the accept)."""
+    """The time allowed for a request's headers, from their first byte.
+
+    For a connection's first request, it counts from the accept.
+    """
     idle_timeout: float = 0.0
     """How long a kept-alive connection may wait for its next request."""
     discard_bytes: int = 256 << 10
-    """How much of a body that nobody reads is thrown away to keep the connection; beyond it is closed."""
+    """The most bytes of an unread request body that are discarded to keep the connection open."""
     ahead_bytes: int = 64 << 10
-    """How much may arrive behind a request that is being answered before the connection is no longer read."""
+    """The most input bytes that are buffered behind the current request before reading pauses."""
     stall_timeout: float = 20.0
-    """How long one answer may take while so much waits behind it that the client cannot be heard."""
+    """The time allowed for a response while reading is paused because too much input is buffered.
+
+    A disconnection of the client would go unnoticed in that state.
+    """
     half_closed_timeout: float = 1.0
-    """How long it may take once the client's half has ended, which mostly means that the client has gone; Go
-    cancels the request at once. Then the connection is cut."""
+    """The time allowed for a response after the client has half-closed; then the connection is aborted.
+
+    A half-close mostly means that the client has gone. Go cancels the request at once.
+    """
 
 
 NO_SNIFF = ("X-Content-Type-Options", "nosniff")

@@ -18,32 +18,38 @@ class Limits:
     max_message_bytes: int = (1536 << 10) + (512 << 10)
     """The largest request message: etcd's --max-request-bytes plus 512 KiB for gRPC's own needs."""
     max_concurrent_streams: int = (1 << 32) - 1
-    """Streams of one connection, --max-concurrent-streams. Never more than `stream_ceiling`."""
+    """The most open streams per connection (--max-concurrent-streams), capped by `stream_ceiling`."""
     stream_ceiling: int = 100_000
     header_list_bytes: int = 64 << 10
-    """A request's header list, counted as HTTP/2 counts (32 bytes more per field)."""
+    """The maximum size of a request's headers, counted as in HTTP/2 (32 bytes extra per field)."""
     open_header_bytes: int = 32 << 20
-    """Large header lists of one connection's open calls; from half of it on the connection may be ended."""
+    """The limit on the total size of the large header lists of one connection's open calls.
+
+    The connection may be closed once half of it is reached.
+    """
     connection_window: int = 16 << 20
     stream_window: int = 1 << 20
     partial_bytes: int = 64 << 20
-    """Incomplete request messages of one connection; beyond it they are refused."""
+    """The most bytes of incomplete request messages per connection. Beyond that they are refused."""
     under_way_bytes: int = 16 << 20
-    """Requests of one connection that wait for their answers; beyond it the client may send no more."""
+    """The most bytes of unanswered requests per connection. Beyond that flow control stops the client."""
     backlog_bytes: int = 64 << 20
-    """Answers of one connection that its flow control holds back; beyond it new calls are refused."""
+    """The most response bytes that may wait for a connection's flow control before new calls are refused."""
     keepalive_min_time: float = 5.0
-    """Pings closer than this earn strikes, --grpc-keepalive-min-time."""
+    """The minimum interval between a client's pings (--grpc-keepalive-min-time).
+
+    Each earlier ping counts as a strike towards disconnecting the client.
+    """
     keepalive_without_stream: bool = False
     """Whether a client may ping while it has no stream."""
     keepalive_interval: float = 7200.0
     """The server pings a connection that was silent this long, --grpc-keepalive-interval; 0 never."""
     keepalive_timeout: float = 20.0
-    """How long such a ping may stay unanswered, --grpc-keepalive-timeout."""
+    """How long the server's keepalive ping may stay unanswered (--grpc-keepalive-timeout)."""
     preface_timeout: float = 120.0
-    """How long a new connection may take to say what it speaks; 0 means no limit."""
+    """How long a new connection may take to send the bytes that identify its protocol; 0 means no limit."""
     gzip: bool = True
-    """Whether compressed requests are taken, and answered compressed."""
+    """Whether gzip-compressed requests are accepted, and get compressed responses."""
     http: HttpLimits = field(default_factory=HttpLimits)
 
     def __post_init__(self) -> None:

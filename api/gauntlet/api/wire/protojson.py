@@ -33,7 +33,10 @@ from google.protobuf.message import Message
 MAX_DEPTH = 10_000
 ITEMS_A_STEP = 64
 MOST_COMMAS = 200_000
-"""In one message. Whether a text is JSON is found out in one go, up to 0.1 s for so many values."""
+"""The most commas, and so roughly the most values, that one JSON message may contain.
+
+The syntax is validated without a pause, which takes up to 0.1 s for that many values.
+"""
 _SURROGATE = re.compile("[\\udc80-\\udcff]")
 _LONE = re.compile("[\\ud800-\\udfff]")
 _SPACE = re.compile(r"[ \t\n\r]*")
@@ -380,9 +383,7 @@ _FIELDS: dict[str, dict[str, FieldDescriptor]] = {}
 
 
 def _fields(descriptor: Any) -> dict[str, FieldDescriptor]:
-    """Returns a message type's fields by proto name and by JSON name. The JSON name wins a clash, as in
-    Go.
-    """
+    """Returns a message type's fields by proto name and by JSON name. As in Go, the JSON name wins."""
     known = _FIELDS.get(descriptor.full_name)
     if known is None:
         known = {field.name: field for field in descriptor.fields}

@@ -32,13 +32,16 @@ from gauntlet.api.wire.turns import Turns
 from gauntlet.api.wire.types import LOW_WATER
 
 BUDGET = 256 << 10
-"""DATA bytes put out between two refills, so that one connection cannot fill the memory with its backlog."""
+"""The most DATA bytes output between two `refill` calls, so that one connection cannot fill the memory."""
 
 FRAME_COST = 4096
-"""What a frame that has waited takes of the budget at least: thousands of windows may open by a byte each."""
+"""The minimum charge to the output budget, in bytes, for a DATA frame that had to wait.
+
+This bounds the work when thousands of flow-control windows open by one byte each.
+"""
 
 ANSWERS = 4 << 20
-"""Bytes of answers that wait; above it `put_off` is called for."""
+"""The bytes of unsent complete responses above which a connection defers new work (`put_off`)."""
 
 _UNARY = Struct(">BI")
 _HEAD = frames.HEAD
@@ -158,8 +161,7 @@ class Sender:
         self._put_off.append(work)
 
     def in_line(self, call: Answered, work: Callable[[], None]) -> None:
-        """Queues `work`, which builds a large response to `call`, so that such responses are built one at a
-        time.
+        """Queues `work`, which builds a large response to `call`, so that only one is built at a time.
 
         It runs once the client has read most of the earlier responses, and is skipped if the call is over by
         then.

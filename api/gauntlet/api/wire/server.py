@@ -39,7 +39,7 @@ from gauntlet.api.wire.types import Method
 ALPN = ["h2", "http/1.1"]
 LONGEST_FIRST_LINE = 4096
 ACCEPTS = 100
-"""What asyncio calls the backlog: so many connections it accepts, or tries to, in one turn of the loop."""
+"""The most connections that asyncio tries to accept in one turn of the loop; it calls this `backlog`."""
 
 __all__ = ["Limits", "Server", "turns_of"]
 

@@ -34,4 +34,4 @@ class Stamps:
 
 
 STAMPS: Final[ContextVar[Stamps | None]] = ContextVar("stamps", default=None)
-"""Belongs to the call that the current task is making."""
+"""The `Stamps` that get the send and receive times of the current task's call, or None."""

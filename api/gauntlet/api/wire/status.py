@@ -16,7 +16,10 @@ from gauntlet.api.wire.stream import Block
 CONTENT_TYPE = "application/grpc"
 LARGEST_MESSAGE_TEXT = 8 << 10
 MOST_MEMBERS = 1024
-"""Parts of one gzip stream. Writers make one; an empty one costs 20 bytes to send and much more to read."""
+"""The most members (concatenated parts) that one gzip stream may have.
+
+Normal writers produce one. An empty member costs 20 bytes to send and much more to read.
+"""
 
 _PLAIN = frozenset(range(0x20, 0x7F)) - {0x25}
 TIMEOUT_UNITS = {"H": 3600.0, "M": 60.0, "S": 1.0, "m": 1e-3, "u": 1e-6, "n": 1e-9}

@@ -40,7 +40,7 @@ class Answered(Protocol):
 
 class Sending(Output, Protocol):
     peer_window: int
-    """What the client lets a new stream send."""
+    """The initial flow-control window, in bytes, that the client grants each new stream."""
 
 
 class Link(Protocol):
@@ -53,7 +53,7 @@ class Link(Protocol):
     transport_info: Callable[[str], Any]
     stream_window: int
     partial_bytes: int
-    """Of requests that are not whole, on all streams: whoever holds some adds them."""
+    """The total bytes of incomplete requests on all streams. Each stream adds what it buffers."""
 
     def begun(self, size: int, /) -> None:
         """Records that a request of `size` bytes is waiting for its response."""
@@ -142,6 +142,4 @@ class Stream:
         """Called when either side resets the stream or its connection is lost. `over` is already True."""
 
     def drained(self) -> None:
-        """Called when the stream's unsent data falls to LOW_WATER bytes or less after having been above
-        it.
-        """
+        """Called when the stream's unsent data falls from above LOW_WATER bytes to that level or less."""

@@ -100,9 +100,7 @@ class Context:
         self._callbacks: list[Callable[[], None]] | None = None
 
     def transport_info(self, name: str) -> Any:
-        """Returns asyncio's `get_extra_info(name)` for the connection: `ssl_object`, `peercert`, `sockname`
-        ...
-        """
+        """Returns the transport's `get_extra_info(name)`, such as `ssl_object`, `peercert` or `sockname`."""
         return self._transport_info(name)
 
     def on_cancel(self, callback: Callable[[], None]) -> None:
@@ -128,16 +126,16 @@ class Context:
 
 
 DEFECT = RpcError(Code.INTERNAL, "the server failed to handle the request")
-"""What a call is told whose handler raised what it should not."""
+"""The error that a client gets when its call's handler raises an unexpected exception."""
 
 Answer = Message | bytes | RpcError
 """A response message, the bytes of one already encoded, or an error."""
 
 Reply = Callable[[Answer], None]
-"""Takes the answer to a unary call, exactly once."""
+"""The callback that sends the response or error of a unary call. It must be called exactly once."""
 
 UnaryHandler = Callable[[Context, Any, Reply], None]
-"""Called with the context, the decoded request (of the method's request type) and the reply."""
+"""The handler of a unary gRPC method, called with the context, the decoded request and the `Reply`."""
 
 
 class Rest(Protocol):
@@ -166,11 +164,10 @@ class ServerStream(Protocol):
 
     @property
     def backlog(self) -> int:
-        """Bytes given to `send` and not yet taken by the peer (its flow control, its socket)."""
+        """The number of bytes given to `send` that still wait for the peer's flow control or socket."""
 
     def send(self, message: Message | bytes, rest: Rest | None = None) -> None:
-        """Sends one message; `bytes` are a message already encoded. `rest` is an encoded field to append to
-        it.
+        """Sends one message, followed by the encoded field `rest` if given. `bytes` are an encoded message.
 
         Nothing is dropped and nothing blocks, so a sender that ignores `backlog` uses more and more memory.
         """

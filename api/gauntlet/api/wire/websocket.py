@@ -23,7 +23,7 @@ from wsproto.events import BytesMessage, CloseConnection, Event, Ping, TextMessa
 from wsproto.frame_protocol import CloseReason
 
 MOST_PONGS = 4 << 20
-"""Bytes that may wait for a client which still pings; as many as a watch may have."""
+"""The unsent bytes above which a client that still pings is disconnected. A watch has the same limit."""
 
 
 class Owner(Protocol):
@@ -68,7 +68,7 @@ class WebSocket:
             close_once(self._transport)
 
     def pause(self) -> None:
-        """Nothing more is read until `resume`."""
+        """Stops reading from the connection until `resume`."""
         self._paused = True
         self._update_reading()
 

@@ -111,9 +111,7 @@ def _guarded_changes(
 
 
 def is_idle(doubt: str) -> bool:
-    """Returns whether the message `doubt` only says that the application never held a lock or wrote under
-    it.
-    """
+    """Returns whether the message `doubt` only says that the application did not use a declared lock."""
     return doubt.startswith((_NEVER_HELD, _NEVER_WROTE))
 
 

@@ -24,7 +24,7 @@ FIX: Final = (
 )
 
 _Lost = tuple[bytes, Operation, Operation, int, Operation]
-"""The key, the read, the other's write with its revision, and the write that replaced it."""
+"""A lost update: the key, the read, another client's write, its revision, and the overwriting write."""
 
 
 def lost_updates(traffic: Traffic) -> Iterator[Finding]:

@@ -218,10 +218,10 @@ class _View:
         )
 
     def _is_own(self, change: Change) -> bool:
-        """Returns whether the process itself made `change`, overwrote it before watching, or wrote the leased
-        key.
+        """Returns whether the process itself is responsible for `change`.
 
-        The last case applies if the change deletes that key, as the end of its lease does.
+        That is so if it made the change, overwrote it before watching, or wrote the leased key that the
+        change deletes.
         """
         store, wrote = self.traffic.store, self.knowledge.wrote
         if wrote(change.revision) or wrote(store.changed(change.key, self.watches[0].start - 1) or 0):
@@ -333,8 +333,7 @@ class _View:
         )
 
     def _excuse(self, old: Watch | None, new: Watch, never: Sequence[Change]) -> str:
-        """Returns why the application may be correct although its watch `new` skipped changes, or "" if it is
-        not.
+        """Returns why the application may be correct although its watch `new` skipped changes, or "".
 
         `old` is the preceding watch, and `never` are the skipped changes that the process never learned of.
         """

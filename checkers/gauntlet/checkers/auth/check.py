@@ -176,9 +176,7 @@ def is_judged_here(attempt: Attempt, error: str) -> bool:
 
 
 def _judge_user(run: Run, operation: Operation, user: str, leases: _Leases, tally: Tally) -> None:
-    """Checks that a non-root user's operation was served or denied as the user's rights require (rules 1 to
-    3).
-    """
+    """Checks that a non-root user's operation was served or denied as its rights require (rules 1 to 3)."""
     rights, attempt = rights_of(run), Attempt.of(operation)
     window = deciding_window(run, attempt)
     only_root = needs_root(rights, attempt, user, window).is_certain
@@ -356,9 +354,7 @@ def _judge_login(rights: Rights, operation: Operation, tally: Tally) -> None:
 
 
 def _judge_success(run: Run, operation: Operation, tally: Tally) -> None:
-    """Checks that a successful Auth request should not have failed, as for a missing user or role (rule
-    3).
-    """
+    """Checks that a successful Auth request had no reason to fail, such as a missing role (rule 3)."""
     attempt = Attempt.of(operation)
     if is_for_no_key(attempt):
         text = f"{_words(operation)} was accepted, although there is no key in that range"
@@ -371,9 +367,7 @@ def _judge_success(run: Run, operation: Operation, tally: Tally) -> None:
 
 
 def _judge_list(run: Run, operation: Operation, call: c.Other, tally: Tally) -> None:
-    """Checks a response that lists users, roles, permissions or the auth status against the history (rule
-    4).
-    """
+    """Checks a response that lists users, roles, permissions or the auth status for correctness (rule 4)."""
     if not (found := list_in(call, cast(Fields, operation.response))):
         return
     (group, listed), rights, window = found, rights_of(run), Attempt.of(operation).window

@@ -22,9 +22,12 @@ ONLY_ROOT: Final = frozenset(
 )
 
 Span = tuple[bytes, bytes]
-"""[start, end); an end of FROM_KEY has none."""
+"""A half-open key range [start, end). An end of FROM_KEY means that it has no upper bound."""
 Range = tuple[bytes, bytes]
-"""As it was written: a key without an end, and the range that holds only that key, are two permissions."""
+"""A permission's key and range end, exactly as the request gave them.
+
+A key without an end, and the range that holds only that key, are two different permissions.
+"""
 
 
 class Needed(NamedTuple):

@@ -1,8 +1,8 @@
-"""The errors that users, roles and tokens give a request, as in etcd's auth store and `authApplierV3`.
+"""Works out which auth errors a request may or must get, as in etcd's auth store and `authApplierV3`.
 
-The member that gets a request turns its token into a user, by what it has applied. It takes everybody for
-anonymous while it believes that authentication is off. Rights are tested where the log orders the request, or
-else by that member alone.
+The member that receives a request maps its token to a user, according to the state that it has applied. It
+treats every caller as anonymous while authentication is off in that state. Rights are checked at the
+request's position in the Raft log or, for a request that bypasses the log, by that member alone.
 """
 
 from __future__ import annotations
@@ -40,13 +40,13 @@ PERMISSION_NOT_GRANTED: Final = "permission is not granted to the role"
 
 
 def deciding_window(run: Run, attempt: Attempt) -> Window:
-    """Returns the window in which the caller's rights were tested."""
+    """Returns the time window within which etcd checked the caller's rights for this request."""
     is_ordered = attempt.rpc.startswith("Auth/") or is_ordered_by_the_log(attempt.call)
     return attempt.window if is_ordered else attempt.local_window(run)
 
 
 def needs_root(rights: Rights, attempt: Attempt, user: str, window: Window) -> Truth:
-    """Returns whether only root may send the request. Users may ask for themselves and their own roles."""
+    """Returns whether only root may send the request. Users may query themselves and their own roles."""
     if attempt.rpc == "Auth/UserGet":
         return Truth.of(attempt.request.get("name", "") != user)
     if attempt.rpc == "Auth/RoleGet":
@@ -55,8 +55,11 @@ def needs_root(rights: Rights, attempt: Attempt, user: str, window: Window) -> T
 
 
 def lacks_rights(rights: Rights, attempt: Attempt, user: str, window: Window) -> Truth:
-    """Returns whether the user lacked a right for the request. Releases differ in what only root may ask for,
-    and a request with a lease also needs rights on the keys of that lease."""
+    """Returns whether the user certainly, possibly or certainly not lacked a right for the request.
+
+    etcd's releases differ in which requests are reserved for root, and a request with a lease also needs
+    rights on the keys of that lease.
+    """
     is_other = ~rights.has_role(user, ROOT, window)
     if attempt.rpc in (*ONLY_ROOT, "Auth/UserGet", "Auth/RoleGet"):
         return is_other & needs_root(rights, attempt, user, window)
@@ -71,7 +74,10 @@ def _has_a_lease(call: Any) -> bool:
 
 
 def caller_refusals(run: Run, attempt: Attempt) -> Refusals:
-    """Yields the errors that any request can get for who sent it."""
+    """Yields the errors that any request can get because of its caller's token or rights.
+
+    Each comes with a `Truth` that says whether the error was required, possible or impossible.
+    """
     if attempt.rpc == LOGIN:  # some releases look at a token that comes with it
         yield INVALID_TOKEN, Truth.at_most(tokens_of(run).may_be_rejected(attempt))
         return
@@ -101,8 +107,10 @@ def caller_refusals(run: Run, attempt: Attempt) -> Refusals:
 
 
 def _may_be_outdated(run: Run, attempt: Attempt, local: Window) -> bool:
-    """Returns whether anything may have changed since the caller's identity was taken. For a signed token
-    that is its login. A certificate names a user even while authentication is off."""
+    """Returns whether the auth store may have changed since the caller's identity was established.
+
+    For a signed token, that moment is its login. A certificate names a user even while authentication is off.
+    """
     rights, start = rights_of(run), local.start
     if not (rights.is_enabled(local).is_possible or environment(run).settings.certificates):
         return False
@@ -113,7 +121,10 @@ def _may_be_outdated(run: Run, attempt: Attempt, local: Window) -> bool:
 
 
 def store_refusals(run: Run, attempt: Attempt) -> Refusals:
-    """Yields the errors of a request of the service Auth, for a caller who may send it."""
+    """Yields the errors that an authorized Auth request can get, such as for a missing user or role.
+
+    Each comes with a `Truth` that says whether the error was required, possible or impossible.
+    """
     rights, request, window = rights_of(run), attempt.request, attempt.window
     name, role = request.get("name", ""), request.get("role", "")
     is_enabled = rights.is_enabled(window)
@@ -160,6 +171,8 @@ def store_refusals(run: Run, attempt: Attempt) -> Refusals:
 
 
 def is_for_no_key(attempt: Attempt) -> bool:
-    """Returns whether the request grants a permission that `isValidPermissionRange` rejects."""
+    """Returns whether the request grants a permission on no key, which etcd's `isValidPermissionRange`
+    rejects.
+    """
     key, end = range_of(attempt.request.get("perm", {}))
     return attempt.rpc == "Auth/RoleGrantPermission" and (not key or is_empty(span_of(key, end)))

@@ -1,7 +1,8 @@
-"""Users, roles, permissions and passwords over time, and whether authentication is on.
+"""Reconstructs users, roles, permissions and passwords over time, and whether authentication is on.
 
-Each is a `Fact`. A new or deleted user has no roles; a new or deleted role has no permissions, and nobody has
-it. Where the history begins on a cluster in use, a fact is unknown until it is set or listed.
+Each is a `Fact`. A new or deleted user has no roles; a new or deleted role has no permissions, and no user
+has it. If the history begins on a cluster that was already in use, a fact is unknown until it is set or
+listed.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ class Rights:
         self._replaced: dict[tuple[_Group, Hashable], list[Moment]] = defaultdict(list)
         self._facts: dict[tuple[_Group, Hashable, bool], Fact] = {}
         self.grants: set[tuple[str, str]] = set()
-        """Each user and role of a UserGrantRole that may have taken effect."""
+        """The (user, role) pairs of all UserGrantRole requests that may have taken effect."""
         changes = []
         for operation in run.history:
             call = operation.call
@@ -64,7 +65,7 @@ class Rights:
             elif (operation.is_ok or operation.is_unknown) and self._note_change(call.rpc, call.request, at):
                 changes.append(Span(at.call, at.back))
         self.changes = Windows(changes)
-        """When a request may have changed anything."""
+        """The time windows in which a request may have changed users, roles or the auth status."""
         self.is_switched = bool(self._changes[_ENABLED][ENABLED])
         """Whether any request may have turned authentication on or off."""
 
@@ -75,7 +76,9 @@ class Rights:
             self._lists[group].append((at, items))
 
     def _note_change(self, rpc: str, request: Fields, at: Moment) -> bool:
-        """Returns whether the request changes anything."""
+        """Records how an Auth request changes users, roles or the auth status. Returns False if it only
+        reads.
+        """
         name, role = request.get("name", ""), request.get("role", "")
         match rpc.removeprefix("Auth/"):
             case "AuthEnable" | "AuthDisable":
@@ -116,7 +119,7 @@ class Rights:
         return True
 
     def _note_grant(self, group: _Group, permission: Fields, at: Moment) -> None:
-        """A grant on the same range replaces what was there."""
+        """Records that a role was granted `permission`, which replaces any earlier one on the same range."""
         for kind in (READ, WRITE, ANY_TYPE):
             item = kind, range_of(permission)
             if kind in (ANY_TYPE, *kinds_of(permission)):
@@ -126,7 +129,10 @@ class Rights:
                 self._replaced[group, item].append(at)
 
     def fact(self, group: _Group, item: Hashable, *, kept: bool = False) -> Fact:
-        """Returns whether the group has the item. `kept`: as if no grant replaced an earlier one."""
+        """Returns the `Fact` that tracks over time whether `group` (such as a user's roles) contains `item`.
+
+        With `kept`, it is computed as if no grant of a permission replaced an earlier one.
+        """
         if (key := (group, item, kept)) not in self._facts:
             ends = [*self._emptied[group], *(self._withdrawn[item] if group[0] == _ROLES else ())]
             shown = [(at, item in items) for at, items in self._lists[group]]
@@ -139,36 +145,51 @@ class Rights:
         return self._facts[key]
 
     def _begins_empty(self, group: _Group) -> bool:
-        """A history without facts of its cluster is taken to have every grant, except root's."""
+        """Returns whether `group`, such as a user's roles, is known to be empty at the start of the history.
+
+        That holds on a new cluster. A history with no information about its cluster is assumed to contain
+        every grant, except root's.
+        """
         if began_new(self._run):
             return True
         is_of_grants = group[0] in (_ROLES, _PERMISSIONS) and group[1] != ROOT
         return is_of_grants and self._run.facts is None and not self._run.continued
 
     def items(self, group: _Group) -> Iterable[Hashable]:
-        """Returns all that a request or a list names for the group."""
+        """Returns every item of `group` (such as a user's roles) that any request or list response
+        mentions.
+        """
         return self._changes[group].keys()
 
     def is_enabled(self, window: Window) -> Truth:
         return self.fact(_ENABLED, ENABLED).holds(window)
 
     def is_enforced(self, window: Window) -> bool:
-        """Returns whether authentication was on all the time, for a client that has logged in."""
+        """Returns whether a logged-in client's permissions were enforced throughout `window`.
+
+        That is so if authentication was certainly on, or if no request may have turned it on or off.
+        """
         return not self.is_switched or self.is_enabled(window).is_certain
 
     def exists(self, kind: str, name: str, window: Window) -> Truth:
-        """`kind` is USER or ROLE."""
+        """Returns whether the user or role `name` existed during `window`. `kind` is USER or ROLE."""
         return self.fact((_NAMES, kind), name).holds(window)
 
     def has_role(self, user: str, role: str, window: Window) -> Truth:
         return self.fact((_ROLES, user), role).holds(window)
 
     def has_permission(self, role: str, keys: Range, window: Window) -> Truth:
-        """Returns whether the role had one of any type for just that range."""
+        """Returns whether `role` had a permission of any type for exactly the range `keys` during
+        `window`.
+        """
         return self.fact((_PERMISSIONS, role), (ANY_TYPE, keys)).holds(window)
 
     def is_password(self, user: str, password: str, window: Window) -> Truth:
-        """etcd stores no hash for a change to an empty password, so that one may never be accepted."""
+        """Returns whether `password` was a valid password of `user` during `window`.
+
+        An empty password is never certain to be accepted, because etcd stores no hash for a change to an
+        empty one.
+        """
         read = password[:BCRYPT_READS]
         is_right = self.fact((_LOGINS, user), "password").holds(window, lambda value: value == read)
         is_right &= self.fact((_LOGINS, user), "allowed").holds(window)
@@ -178,7 +199,9 @@ class Rights:
         return self.fact((_LOGINS, user), "password").was_ever_set(password[:BCRYPT_READS])
 
     def permits(self, user: str, needed: Needed | None, window: Window, *, kept: bool = False) -> Truth:
-        """Returns whether the user had the permission. None stands for what only root may do."""
+        """Returns whether `user` had the permission `needed` during `window`. None stands for the role
+        root.
+        """
         is_root = self.has_role(user, ROOT, window)
         if needed is None or is_root.is_certain:
             return is_root
@@ -209,7 +232,10 @@ def rights_of(run: Run) -> Rights:
 
 
 def list_in(call: c.Other, response: Fields) -> tuple[_Group, set[Hashable]] | None:
-    """Returns the group that the response lists, and its items; None if it is no list."""
+    """Returns the group (such as a user's roles) that an Auth response lists, and the listed items.
+
+    Returns None if the response is not a list.
+    """
     match call.rpc:
         case "Auth/AuthStatus":
             return _ENABLED, {ENABLED} if response.get("enabled") else set()
@@ -229,11 +255,14 @@ def list_in(call: c.Other, response: Fields) -> tuple[_Group, set[Hashable]] | N
 
 
 def _is_roots_fixed_permission(request: Fields, response: Fields) -> bool:
-    """Newer releases list this for the role root, whatever it was granted. Older ones list its grants."""
+    """Returns whether a RoleGet response is the fixed READWRITE permission on all keys of the role root.
+
+    Newer releases of etcd list that whatever root was granted. Older ones list its grants.
+    """
     listed = [(permission.get("permType"), range_of(permission)) for permission in response.get("perm", ())]
     return request.get("role") == ROOT and listed == [("READWRITE", (b"", b"\0"))]
 
 
 def _password_of(request: Fields) -> Hashable:
-    """Any password may be the one that came hashed."""
+    """Returns the password that a request sets, cut to the length that bcrypt reads, or UNKNOWN if hashed."""
     return UNKNOWN if request.get("hashedPassword") else request.get("password", "")[:BCRYPT_READS]

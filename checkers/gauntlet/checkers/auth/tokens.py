@@ -1,4 +1,4 @@
-"""Who a caller was, and whether its token still counted.
+"""Works out which user made a call, and whether the call's auth token was still valid.
 
 A simple token lives in the memory of the members that applied its login. It ends with its TTL, a change of
 its user's password, the user's deletion and AuthDisable. A signed token is also outdated by other changes.
@@ -29,7 +29,10 @@ SHORTEST_DEADLINE: Final = 10_000_000  # ns; a call with a shorter one is record
 
 
 class Caller(NamedTuple):
-    """`user` is empty if it is unknown or there is none. The history lacks the token of a stream."""
+    """The user who made a call, and whether the call carried an auth token.
+
+    `user` is empty if it is unknown or there is none. The history does not record the token of a stream.
+    """
 
     user: str
     has_token: Truth
@@ -43,14 +46,19 @@ class Caller(NamedTuple):
 
 
 class Token(NamedTuple):
-    """`member` gave it; that is empty where logins at several members overlapped."""
+    """An auth token, described by the time of its login and the member that issued it.
+
+    `member` is empty if logins at several members overlapped.
+    """
 
     issued: Moment
     member: str
 
 
 class _User:
-    """The logins of a user by their IDs, and the requests that may have ended its tokens by their calls."""
+    """One user's logins, sorted by ID, and the requests that may have invalidated its tokens, by call
+    time.
+    """
 
     def __init__(self, logins: Iterable[Operation], ends: Iterable[Operation]) -> None:
         self.logins = sorted(logins, key=attrgetter("id"))
@@ -78,7 +86,7 @@ class Tokens:
         self._tokens: dict[tuple[str, int], Token | None] = {}
 
     def of(self, attempt: Attempt) -> Token | None:
-        """Returns the token of the call, or None if the history does not have its login."""
+        """Returns the auth token that the call used, or None if its login is not in the history."""
         user, number = attempt.tags.get("user", ""), attempt.tags.get("token")
         if not (user in self._users and number and applied(self._run).is_one_process):
             return None
@@ -87,8 +95,13 @@ class Tokens:
         return self._tokens[user, number]
 
     def _find(self, user: str, number: int) -> Token | None:
-        """Lines and tokens draw their numbers from one counter, and a token gets its own when its login
-        returns. So that login has a lower number, and was still open when the call before the token began."""
+        """Finds the login that issued `user`'s token `number`, and returns the Token, or None if there is
+        none.
+
+        History lines and tokens draw their numbers from one counter, and a token gets its number when its
+        login returns. So that login has a lower number, and was still open when the call before the token
+        began.
+        """
         ids, calls = self._numbering
         place, own = bisect_left(ids, number), self._users[user]
         if not place:
@@ -104,14 +117,16 @@ class Tokens:
 
     @cached_property
     def _numbering(self) -> tuple[list[int], list[int]]:
-        """The IDs of the calls in order, and the latest time of a call up to each."""
+        """The sorted IDs of the history's unary calls, and for each the latest call time up to that ID."""
         calls = sorted((call.id, call.call_time_ns) for call in self._run.history if _is_unary(call))
         return [number for number, _ in calls], list(accumulate((time for _, time in calls), max))
 
     def may_be_rejected(self, attempt: Attempt) -> bool:
-        """Returns whether the member may have called the token invalid. Another member than the one that gave
-        it may have got the login inside a snapshot, which has no tokens. A member waits for the login's entry
-        until the call's deadline (`isValidSimpleToken`)."""
+        """Returns whether the member could legitimately have rejected the call's token as invalid.
+
+        A member other than the issuer may have received the login inside a snapshot, which has no tokens. A
+        member waits for the login's log entry only until the call's deadline (`isValidSimpleToken`).
+        """
         if not Caller.of(attempt.tags).has_token.is_possible:
             return False
         token, run, (start, end, _) = self.of(attempt), self._run, attempt.window
@@ -128,7 +143,7 @@ class Tokens:
         )
 
     def ended_by(self, attempt: Attempt, window: Window) -> list[Operation]:
-        """Returns the acknowledged requests that had ended the call's token before the window."""
+        """Returns the acknowledged requests that had invalidated the call's token before `window` began."""
         if (token := self.of(attempt)) is None:
             return []
         ends, called = self._users[attempt.tags["user"]].ends, attrgetter("call_time_ns")
@@ -143,7 +158,10 @@ def _returned(operation: Operation) -> int:
 
 
 def _is_unary(operation: Operation) -> bool:
-    """The calls that are made of a stream's messages have the number of a later line."""
+    """Returns whether `operation` is a unary call, and not one derived from a stream's messages.
+
+    The latter have the number of a later history line as their ID.
+    """
     return not isinstance(operation.call, c.KeepAlive) and "pieces" not in operation.tags
 
 

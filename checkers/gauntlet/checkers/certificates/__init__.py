@@ -1,16 +1,17 @@
-"""The evidence of a run's checks as one file of JSON lines, and its judge.
+"""Writes and verifies certificates: the evidence for a run's verdicts, as one file of JSON lines.
 
 Each check begins with ``{"check": NAME, "verdict": ...}``, and a line with ``certificate`` follows:
 
-- of `linearizable` those of `porcupine.certificate`, for a valid history one for each of its two models;
-- of `etcd` and `txn` an order or a contradiction, as in the modules of these names, or the next;
-- ``{"certificate": "rules", "label": ..., "operations": [ids]}`` of checks that hold a history against rules
-  in one pass: there is no shorter way to judge them again than that pass, and the judge takes it. Its
-  ``known_bugs`` has the wrong responses that the verdict does not count, by the bug or the accepted code;
-- ``{"certificate": "none"}`` of an unknown verdict, behind which nothing stands.
+- for `linearizable`, the lines of `porcupine.certificate`; a valid history has one for each of its two
+  models;
+- for `etcd` and `txn`, an order or a contradiction, as in the modules of these names, or else the next form;
+- ``{"certificate": "rules", "label": ..., "operations": [ids]}`` for checks that test a history against rules
+  in one pass. The verifier repeats that pass, since there is no shorter way. ``known_bugs`` has the wrong
+  responses that the verdict does not count, by the bug or the accepted code;
+- ``{"certificate": "none"}`` for an unknown verdict, which has no evidence.
 
-The judge believes nothing in the file but what it can see in the history. A file that leaves out a check, or
-that proves another verdict than it says, is refused.
+The verifier trusts nothing in the file that it cannot confirm in the history. It rejects a file that leaves
+out a check, or that proves a different verdict than it states.
 """
 
 from __future__ import annotations
@@ -43,7 +44,10 @@ class Rechecked(NamedTuple):
 
 
 def lines(results: Iterable[CheckResult], run: Run | None = None) -> Iterator[Line]:
-    """The file's lines. With the run, valid transactions get their order, which is computed again."""
+    """Yields the JSON lines of the certificate file for the check `results`.
+
+    If `run` is given, a valid `txn` check gets its order of transactions, which is computed again.
+    """
     for result in results:
         yield {"check": result.name, "verdict": result.verdict.value, VERSION_FIELD: FORMAT}
         if result.verdict is Verdict.UNKNOWN:
@@ -61,7 +65,10 @@ def lines(results: Iterable[CheckResult], run: Run | None = None) -> Iterator[Li
 
 
 def _suppressed(result: CheckResult) -> Line:
-    """Returns the field that says which rules did not hold, although the verdict does not count that."""
+    """Returns a certificate's `known_bugs` field, with the violations that the verdict does not count.
+
+    The result is empty if there are none.
+    """
     met = {
         bug: {
             "codes": about.get("codes", {}),
@@ -89,8 +96,11 @@ def recheck(
     names: Iterable[str],
     results: list[CheckResult] | None = None,
 ) -> list[Rechecked]:
-    """What the file proves of each of these checks. CertificateError where it does not prove what it says.
-    `results` receives those of the checks that had to run again."""
+    """Verifies the certificate lines `given` against `run`, and returns what they prove for each named check.
+
+    Raises CertificateError if they do not prove the stated verdicts. The results of checks that had to run
+    again are appended to `results`.
+    """
     proven = []
     wanted = list(dict.fromkeys(names))
     for name, verdict, section in _sections(given):
@@ -109,7 +119,7 @@ def recheck(
 
 
 def _sections(given: Iterable[Mapping[str, Any]]) -> Iterator[tuple[str, Verdict, list[Line]]]:
-    """(check, verdict, its lines)."""
+    """Splits a certificate file's lines by check, and yields (check name, verdict, that check's lines)."""
     name, verdict, section = "", Verdict.UNKNOWN, list[Line]()
     for line in given:
         check_version(line, "certificate", FORMAT)

@@ -1,19 +1,20 @@
-"""Writes the order, and verifies an order or an anomaly, of the check `txn`.
+"""Certificates of the check `txn`: writes an order of the transactions, and verifies an order or an anomaly.
 
-Valid, one of
-- "serial": ``{"order": [ids]}``, the transactions one after the other. The judge carries them out in that
-  order on an empty store: each reads what was left there. Unknown transactions that nobody saw are left out.
-  `bound` says what the order keeps besides: "time" (none stands behind one that was called after it had
-  returned), "process" (each client's own order), or "nothing". Strict serializability needs the first.
+A valid verdict has one of:
+- "serial": ``{"order": [ids]}``, the transactions one after the other. The verifier executes them in that
+  order on an empty store, and each must read what it read in the history. Unknown transactions that nobody
+  saw are left out. `bound` says what else the order respects: "time" (no transaction comes after one that was
+  called after it had returned), "process" (each client's own order), or "nothing". Strict serializability
+  needs the first.
 - "acyclic": the same lines, with unknown transactions. The versions of registers are not always known, and
-  then an order that keeps every dependency need not be one that can be carried out. The judge infers the
-  dependencies anew and looks whether each goes forward.
+  then an order that respects every dependency may not be executable. The verifier infers the dependencies
+  again and checks that each goes forward.
 
-Invalid: the head names the anomaly and the reading (by_value, by_revision) that shows it; then
-``{"transactions": [ids]}``, for a cycle ``{"from": id, "to": id, "type": ..., "by_time": ...}`` of each step,
-and where a part of the history shows the anomaly by itself, ``{"history": [ids]}``. The judge infers
-dependencies and findings anew, without looking for cycles in the whole, and asks that each step is there,
-that the steps are a cycle of that name, and that the part shows it too.
+For an invalid verdict, the first line names the anomaly and the reading (by_value, by_revision) that shows
+it. Then follow ``{"transactions": [ids]}``, for a cycle ``{"from": id, "to": id, "type": ..., "by_time":
+...}`` for each step, and ``{"history": [ids]}`` if a part of the history shows the anomaly by itself. The
+verifier infers dependencies and findings again, without searching the whole for cycles. It checks that each
+step exists, that the steps form a cycle of that name, and that the part shows it too.
 """
 
 from __future__ import annotations
@@ -54,7 +55,10 @@ _KINDS: Final = {(name, kind in (WW_TIME, RW_TIME)): kind for kind, name in NAME
 
 
 def order_lines(run: Run) -> list[dict[str, Any]]:
-    """Of a valid history; none where its consistency model promises no order."""
+    """Returns the certificate lines with a serial order of a valid run's transactions.
+
+    The list is empty if the run's consistency model promises no order.
+    """
     txns = read_txns(run.objects)
     order = find_order(readings(txns), txns, model_of(run))
     if not isinstance(order, Order):
@@ -64,7 +68,10 @@ def order_lines(run: Run) -> list[dict[str, Any]]:
 
 
 def recheck(head: Line, lines: Sequence[Line], run: Run) -> str:
-    """How the lines prove their verdict; CertificateError where they do not."""
+    """Verifies a certificate of the check `txn` against `run`, and returns a sentence on how it is proven.
+
+    Raises CertificateError if the lines do not prove their verdict.
+    """
     txns = read_txns(run.objects)
     if head["certificate"] != "order":
         return _check_anomaly(head, lines, run.objects, txns, model_of(run))
@@ -76,7 +83,11 @@ def recheck(head: Line, lines: Sequence[Line], run: Run) -> str:
 
 
 def still_shows(head: Line, run: Run) -> bool:
-    """Do the operations that it names refute the model, whatever the check would name today?"""
+    """Returns whether the operations named in the certificate line `head` violate the run's consistency
+    model.
+
+    It does not matter which anomaly the check itself would report first.
+    """
     txns, model, name = read_txns(run.objects), model_of(run), str(head.get("code"))
     found, named = readings(txns), head.get("operations") or ()
     if name in forbidden(model) and _finds(found[BY_VALUE].findings, name, named):
@@ -104,7 +115,10 @@ def _check_order(head: Line, lines: Iterable[Line], txns: Txns, model: str) -> s
 
 
 def _check_dependencies(order: Sequence[Txn], graph: Graph, mask: int) -> None:
-    """Every dependency goes forward."""
+    """Raises CertificateError unless `order` places each transaction once, and after all that it depends on.
+
+    Only the kinds of dependency in `mask` count.
+    """
     place = {txn.index: position for position, txn in enumerate(order)}
     if len(place) != len(order) or len(place) != graph.size:
         raise CertificateError("not every transaction is placed once")
@@ -120,7 +134,10 @@ def _check_dependencies(order: Sequence[Txn], graph: Graph, mask: int) -> None:
 
 
 def _nearest(graph: Graph, start: int, place: Mapping[int, int], known: dict[int, list[int]]) -> list[int]:
-    """The first place that an auxiliary node leads to."""
+    """Returns the earliest position in the order among the transactions that auxiliary node `start` leads to.
+
+    The result is a list with that position, or empty if there is none. `known` caches results.
+    """
     ahead = [start]
     while ahead:
         node = ahead[-1]

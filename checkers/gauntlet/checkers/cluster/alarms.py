@@ -1,7 +1,8 @@
-"""Alarms.
+"""Checks etcd's alarms.
 
-- alarms: one that was raised is listed until it is disarmed, and not after that. While a member has NOSPACE,
-  no key is put and no lease granted ("only accepts key reads and deletes", etcd's guide to maintenance).
+- alarms: an alarm that was raised is listed until it is disarmed, and not after that. While a member has
+  NOSPACE, no key is put and no lease granted ("only accepts key reads and deletes", etcd's guide to
+  maintenance).
 """
 
 from __future__ import annotations
@@ -29,7 +30,10 @@ from porcupine.history import Operation
 
 
 def judge_alarms(run: Run, tally: Tally) -> None:
-    """Every request about alarms goes through the log, so its response is up to date."""
+    """Checks that Alarm responses list the right alarms, and that no put or grant succeeds under NOSPACE.
+
+    Every Alarm request goes through the Raft log, so its response must be up to date.
+    """
     for operation, request, response in run.answered(ALARM):
         _judge_list(run, operation, request, response, tally)
     if run.direct and alarms_of(run).raised:  # else somebody else may disarm them
@@ -37,7 +41,10 @@ def judge_alarms(run: Run, tally: Tally) -> None:
 
 
 def _judge_list(run: Run, operation: Operation, request: Fields, response: Fields, tally: Tally) -> None:
-    """The response to a request that raises or disarms an alarm lists that one, if it was raised."""
+    """Checks that one Alarm response lists the alarms that were raised at the time, and no others.
+
+    The response to a request that raises or disarms an alarm lists that alarm, if it was raised.
+    """
     alarms, listed, window = alarms_of(run), alarms_in(response), Attempt.of(operation).window
     for alarm, fact in alarms.raised.items():
         member, kind = alarm
@@ -88,7 +95,10 @@ def _without_space(run: Run, tally: Tally) -> None:
 
 
 def _takes_space(answer: object) -> int | None:
-    """Within how many txns, at the least, it tells of a put or a grant; None if it tells of none."""
+    """Returns the smallest txn nesting depth at which a response shows a put or lease grant, or None if none.
+
+    A plain put or grant has depth 0.
+    """
     if isinstance(answer, TxnAnswer):
         inner = (depth for each in answer.answers or () if (depth := _takes_space(each)) is not None)
         return min((depth + 1 for depth in inner), default=None)

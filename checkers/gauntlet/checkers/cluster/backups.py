@@ -1,9 +1,9 @@
-"""Backups.
+"""Checks the contents of backups taken with Maintenance/Snapshot.
 
-- backups: one has every write that its member had acknowledged when it was asked for, and its keys are the
-  store's at its revision. etcd commits its database before it copies it. A member that replays its log may
-  send an older one. One with damaged files may send anything until it is replaced, as bbolt has no checksums
-  for its keys.
+- backups: a backup has every write that its member had acknowledged when it was requested, and its keys are
+  the store's at its revision. etcd commits its database before it copies it. A member that replays its log
+  may send an older backup. A member with damaged files may send anything until it is replaced, as bbolt has
+  no checksums for its keys.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ def judge_backups(run: Run, tally: Tally) -> None:
 
 
 def _joined(run: Run, name: str, member: int) -> int:
-    """Returns a moment before which the member of this ID had no files: its machine still had another ID."""
+    """Returns a time before which the member with ID `member` had no files, or 0 if none is known.
+
+    At that time its machine `name` still responded with another member ID.
+    """
     before = 0
     for header in run.headers:
         if header.member == name and header.member_id:

@@ -1,4 +1,7 @@
-"""The cluster check: what members say of themselves must agree. The modules beside it have the rules."""
+"""The check `cluster`: members' reports of terms, hashes, membership and alarms must be consistent.
+
+The other modules of this package have the rules.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,7 @@ _MEMBER_CHANGES = ("Cluster/MemberAdd", "Cluster/MemberRemove")
     leaders="a replaced leader stops claiming to lead within five election timeouts, not counting pauses",
 )
 def check_cluster(run: Run, tally: Tally) -> CheckResult:
-    """By the headers of all answers, and what members told of themselves."""
+    """Checks that response headers and members' reports of hashes, membership and alarms are consistent."""
     judge_hashes(run, tally)
     judge_progress(run, tally)
     for headers in by_cluster(run):

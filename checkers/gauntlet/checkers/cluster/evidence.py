@@ -1,4 +1,4 @@
-"""What the rules of the cluster attach to their findings."""
+"""The evidence records that the check `cluster` attaches to its violations."""
 
 from __future__ import annotations
 
@@ -12,28 +12,35 @@ from porcupine.history import Operation
 
 
 class OtherHash(NamedTuple):
-    """Two members have different hashes at this revision."""
+    """Evidence that two members have different hashes at `revision`."""
 
     run: Run
     revision: int
 
 
 class OlderCompaction(NamedTuple):
-    """A hash names too old a compaction. `requested`: its revision; `compactions`: all that may have been."""
+    """Evidence that a HashKV response reported too old a compact revision.
+
+    `requested` is the revision whose hash was requested. `compactions` are the revisions of all compactions
+    that may have taken effect.
+    """
 
     requested: int
     compactions: set[int]
 
 
 class CalledCorrupt(NamedTuple):
-    """This response lists the alarm CORRUPT, which no client had raised."""
+    """Evidence that the response to `operation` lists the alarm CORRUPT, which no client had raised."""
 
     run: Run
     operation: Operation
 
 
 class TookSpace(NamedTuple):
-    """A write under NOSPACE, within so many txns. `lowered`: when other alarms were, under NOSPACE."""
+    """Evidence that a write succeeded under the alarm NOSPACE, nested in `depth` txns.
+
+    `lowered` are the times at which other alarms were disarmed while NOSPACE may have been on.
+    """
 
     operation: Operation
     depth: int
@@ -41,7 +48,9 @@ class TookSpace(NamedTuple):
 
 
 class WrongMembers(NamedTuple):
-    """A wrong list of members. `refused`: the updates that had failed."""
+    """Evidence that `operation` returned a wrong member list. `refused` are the member updates that
+    failed.
+    """
 
     operation: Operation
     refused: Sequence[Operation]

@@ -1,12 +1,13 @@
-"""Hashes and snapshots of a member's store.
+"""Checks the hashes and snapshots of members' stores.
 
-- hashes: members that are asked for the hash of their store at one revision, and compacted at the same one,
-  answer the same. None calls the store corrupt, unless somebody told it to or its disk was broken.
-- compaction: a hash tells up to where its member had compacted, and that is not less than what the member
-  had acknowledged before it was asked. It is "the compacted revision when hash begins" (rpc.proto), and etcd
-  keeps the hash that a compaction began: at that revision it tells the compaction just before. It is also one
-  that was requested, since a hash with a compaction of its own would be compared with no other.
-- snapshots: a copy of the store is as long as it was said to be, and its digest is that of its content.
+- hashes: members return the same hash for the same revision and compact revision. No member reports the store
+  as corrupt, unless a client raised that alarm or the member's disk was damaged.
+- compaction: the compact revision in a hash response is not less than the last compaction that the member had
+  acknowledged before the request. It is "the compacted revision when hash begins" (rpc.proto), and etcd
+  caches the hash that a compaction computed: at that revision it reports the previous compaction. The
+  compaction must also have been requested, since a hash with a compact revision of its own would be compared
+  with no other.
+- snapshots: a snapshot has the announced length, and its digest matches its content.
 """
 
 from __future__ import annotations
@@ -58,7 +59,9 @@ def judge_hashes(run: Run, tally: Tally) -> None:
 
 
 def _may_have_compacted(history: Iterable[Operation]) -> dict[int, int]:
-    """Returns, by revision, when the first compaction at it was called that may have taken effect."""
+    """Maps each revision to the call time of the first compaction at that revision that may have taken
+    effect.
+    """
     called: dict[int, int] = {}
     for operation in history:
         refused = isinstance(operation.response, Refused) or not (operation.is_ok or operation.is_unknown)
@@ -79,7 +82,7 @@ def _compactions_were_requested(run: Run, tally: Tally) -> None:
 
 
 def inherited_revisions(run: Run) -> range:
-    """The revisions that were written before the run, by the read with which it begins."""
+    """Returns the revisions that were written before the run, judging by the run's first read."""
     first = next((each for each in run.history if each.is_ok and not isinstance(each.call, Other)), None)
     if first is None or not isinstance(first.call, Range):
         return range(0)
@@ -87,7 +90,11 @@ def inherited_revisions(run: Run) -> range:
 
 
 def judge_compaction(history: Iterable[Operation], inherited: range, tally: Tally) -> None:
-    """Of each member by itself: another one may be behind. Anybody may have compacted what is inherited."""
+    """Checks that HashKV reports a compact revision no older than the last that its member acknowledged.
+
+    Each member is judged by itself, since another one may be behind. Other clients may have compacted at any
+    of the `inherited` revisions.
+    """
     acknowledged: dict[Any, list[tuple[int, Operation]]] = defaultdict(list)  # by member, each further
     remembered = set(_may_have_compacted(history))
     for operation in sorted((each for each in history if each.is_ok), key=returned_at):

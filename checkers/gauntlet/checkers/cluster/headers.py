@@ -1,9 +1,9 @@
-"""What the headers of responses say of their members.
+"""Checks the terms, revisions and IDs in response headers.
 
-- terms, revisions: the term of a member never goes back, nor does the revision that it has reached; in the
-  header of no answer. But etcd hands the events of a revision to its watchers a moment before the store
-  counts it: they prove only that the member has reached the one before ("etcd does not ensure
-  linearizability for watch operations").
+- terms, revisions: neither a member's term nor its revision ever decreases from one response header to a
+  later one. But etcd hands the events of a revision to its watchers a moment before the store counts it, so
+  events prove only that the member has reached the revision before ("etcd does not ensure linearizability for
+  watch operations").
 - identity: all responses come from one cluster, and each member keeps its own ID until it is added anew. A
   restore from a snapshot begins another cluster.
 """
@@ -25,10 +25,11 @@ from porcupine.history import Operation
 
 
 class _Highest:
-    """The most that each member has told of something that never goes back.
+    """Tracks, for each member, the highest reported value of a counter that must not decrease (term or
+    revision).
 
-    A member that restarts may lack what it had not synced. `synced` gives, for its first lower header, the
-    moment before which all that it showed still counts.
+    A member that restarts may lose what it had not synced. Given its first lower header, `synced` returns the
+    time before which all that it reported must have survived.
     """
 
     def __init__(self, run: Run, synced: Callable[[Header], int]) -> None:
@@ -36,8 +37,12 @@ class _Highest:
         self._told: dict[object, tuple[list[int], list[tuple[int, Header]]]] = defaultdict(lambda: ([], []))
 
     def more_before(self, value: int, reached: int, header: Header) -> tuple[int, Header] | None:
-        """An answer that had come when this one was asked for, and proved more than its `value`. `reached` is
-        what this one proves."""
+        """Records `header`, and returns an earlier (value, header) of its member that exceeds `value`, or
+        None.
+
+        Only responses that arrived before this request was sent count. `reached` is the value that `header`
+        proves the member to have reached.
+        """
         times, told = self._told[header.member_id or header.member]
         if not told or reached > told[-1][0]:
             times.append(header.back)
@@ -57,8 +62,11 @@ class _Highest:
 
 
 class _Synced:
-    """Raft saves the commit index with the next entry (etcd's `wal.Save`). So a member that acknowledges a
-    write keeps the revision that it had shown before that write was sent, as long as it keeps its files."""
+    """Works out up to what time the revisions that a member reported must survive its restart.
+
+    Raft saves the commit index with the next entry (etcd's `wal.Save`). So a member that acknowledges a write
+    keeps the revision that it had shown before that write was sent, as long as it keeps its files.
+    """
 
     def __init__(self, run: Run) -> None:
         self._run = run
@@ -81,7 +89,11 @@ class _Synced:
 
 
 def judge_progress(run: Run, tally: Tally) -> None:
-    """Follows each member through its headers."""
+    """Checks that no member's term or revision decreases in its headers, and that its ID does not change
+    early.
+
+    An ID may change only once a member may have been added.
+    """
     terms = _Highest(run, lambda _header: 0)  # `responses.raft` bounds the term after a restart
     revisions = _Highest(run, _Synced(run).before)
     statuses = {operation.id: status for operation, _, status in run.answered("Maintenance/Status")}
@@ -115,7 +127,11 @@ def rebuilds(run: Run) -> list[Operation]:
 
 
 def by_cluster(run: Run) -> list[list[Header]]:
-    """The headers between restores. A stream stays with the cluster that first responded to it."""
+    """Splits the run's response headers into one list per cluster; each restore from a snapshot starts a new
+    one.
+
+    A stream stays with the cluster that first responded to it.
+    """
     restores = [each.call_time_ns for each in rebuilds(run) if not each.response]
     parts: list[list[Header]] = [[] for _ in range(len(restores) + 1)]
     part_of: dict[tuple[str, int], int] = {}
@@ -126,7 +142,10 @@ def by_cluster(run: Run) -> list[list[Header]]:
 
 
 def _first_ids_stay(run: Run, tally: Tally) -> None:
-    """A member with a new ID would escape all that its old ID has shown."""
+    """Checks that no member changes its ID before any member may have been added.
+
+    With a new ID, a member would escape comparison with all that it reported under the old one.
+    """
     added = _first_addition(run)
     last: dict[str, Header] = {}
     for header in run.headers:
@@ -143,7 +162,7 @@ def _first_ids_stay(run: Run, tally: Tally) -> None:
 
 
 def _first_addition(run: Run) -> int:
-    """Returns the moment from which on the cluster may have had new members."""
+    """Returns the earliest time at which the cluster may have gained a new member, or NEVER."""
     if not began_new(run):
         return 0
     requests = (
@@ -157,7 +176,11 @@ def _first_addition(run: Run) -> int:
 
 
 def judge_identity(headers: Iterable[Header], direct: bool, tally: Tally) -> None:
-    """A machine that left the cluster joins it with another id, and never has the old one again."""
+    """Checks that all headers have one cluster ID and, if `direct`, that members' IDs are unique and not
+    reused.
+
+    A machine that left the cluster rejoins it with another ID, and never has the old one again.
+    """
     cluster: Header | None = None
     told = 0
     first: dict[int, Header] = {}  # by the id of a member
@@ -200,6 +223,6 @@ def _of(header: Header) -> str:
 
 
 def _accuse(tally: Tally, guarantee: str, label: str, text: str, *headers: Header) -> None:
-    """Of single answers, also messages of a stream."""
+    """Records a violation whose evidence is the responses or stream messages with these `headers`."""
     at_ns = max(header.back for header in headers)
     tally.fail(Finding(guarantee, label, f"{text}.", (), [header.id for header in headers], at_ns))
