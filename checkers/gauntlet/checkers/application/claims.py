@@ -101,7 +101,7 @@ class Lock:
                     "due_ns": claim.due_ns,
                     "process": process.name,
                     "life": process.life,
-                    "ended": claim.ended * (claim.ended <= revision),
+                    "ended": claim.ended if claim.ended <= revision else 0,
                 }
 
     def holder(self, revision: int) -> Claim | None:

@@ -48,7 +48,7 @@ def unfenced_writes(
         changes = list(_guarded_changes(traffic, guard, lock_keys))
         names = dict.fromkeys(name for _, name, _ in changes) if guard.stars else [guard.name]
         if names and not any(claim.owners for name in names for claim in locks[name].holders):
-            hint = "; a * needs one on the other side" * (b"*" in guard.name and not guard.stars)
+            hint = "; a * needs one on the other side" if b"*" in guard.name and not guard.stars else ""
             tally.doubt(GUARANTEE, f"{_NEVER_HELD} {text(next(iter(names)))}; {_leased_keys(traffic)}{hint}")
             continue
         written = False

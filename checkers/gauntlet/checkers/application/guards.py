@@ -12,7 +12,7 @@ import re
 class Guard:
     def __init__(self, name: bytes, prefix: bytes) -> None:
         self.name, self.prefix = name, prefix
-        self.stars = name.count(b"*") * (name.count(b"*") == prefix.count(b"*"))
+        self.stars = name.count(b"*") if name.count(b"*") == prefix.count(b"*") else 0
         self._guarded = re.compile(self._pattern(prefix))
         self._claim = re.compile(b"(?P<name>%b)(/+[^/]*)?" % self._pattern(name.rstrip(b"/")))
 

@@ -40,10 +40,11 @@ def lost_updates(traffic: Traffic) -> Iterator[Finding]:
             writer = traffic.process(other.client)
             revisions = _revision(read), changed, _revision(write)
             brief = f"{name} overwrote {text(key)}, which had changed since it read it"
+            how_often = f" It did so {len(found):,} times." if len(found) > 1 else ""
             story = (
                 f"{name} read {text(key)} at revision {revisions[0]}, {writer.name if writer else 'a client'}"
                 f" wrote it at {revisions[1]}, and {name} overwrote that at {revisions[2]} without a"
-                f" comparison.{f' It did so {len(found):,} times.' * (len(found) > 1)} {FIX}"
+                f" comparison.{how_often} {FIX}"
             )
             yield Finding.of(
                 "updates", Code.UPDATE_LOST, story, read, other, write, revision=revisions[2], brief=brief

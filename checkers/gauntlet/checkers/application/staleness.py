@@ -411,7 +411,7 @@ class _View:
             [author.id for author in self.traffic.authors[first.revision][-1:]],
             new.created_ns,
             revision=first.revision,
-            brief=f"{brief}, and missed {count} change{'s' * (count > 1)}",
+            brief=f"{brief}, and missed {count} change{'s' if count > 1 else ''}",
         )
 
 
