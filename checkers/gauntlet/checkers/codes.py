@@ -1,4 +1,6 @@
-"""What the built-in checks can find. Anomalies of transactions have Adya's names (`txn/anomalies.py`)."""
+"""The kinds of violation that the built-in checks report. Transaction anomalies have Adya's names instead
+(`txn/anomalies.py`).
+"""
 
 from __future__ import annotations
 
@@ -19,8 +21,9 @@ EXACTNESS = Property.EXACTNESS
 
 @unique
 class Code(StrEnum):
-    """The name is the stable code, which programs and known bugs match. The value is the label for people.
-    `violates` names the property that it belongs to."""
+    """A kind of violation. The enum member's name is the stable code, which programs and known bugs match,
+    and its value is the human-readable label. `violates` names the property that is violated.
+    """
 
     violates: str
 
@@ -31,11 +34,13 @@ class Code(StrEnum):
 
     @property
     def id(self) -> str:
-        """As in results.json: `stale-response`."""
+        """The code as it is spelled in results.json, such as `stale-response`."""
         return self.name.lower().replace("_", "-")
 
     def variant(self, circumstance: str) -> Code:
-        """The code of the same violation under a circumstance that hints at its cause."""
+        """Returns the more specific code for this violation under a circumstance that hints at its cause,
+        such as `AFTER_PAUSE`.
+        """
         return Code[f"{self.name}_{circumstance}"]
 
     # values

@@ -1,4 +1,4 @@
-"""What a check took, for programs and for people."""
+"""Reports the time, memory and search steps that a check used, as JSON fields and as text."""
 
 from __future__ import annotations
 
@@ -11,10 +11,11 @@ PYTHON = "python"  # the kernel of checks that search nothing
 
 
 def cost(result: CheckResult, run: Run, seconds: float | None) -> dict[str, Any]:
-    """What a check took: the same fields for each. None: not measured, or (steps, search_bytes) no search.
+    """Returns the resources that a check used, with the same fields for every check.
 
-    steps: of the model. search_bytes: an estimate of what the search held at once. peak_memory_bytes: of the
-    whole process, up to the end of this check.
+    A field is None if it was not measured; `steps` and `search_bytes` are None if there was no search.
+    `steps` counts steps of the model. `search_bytes` estimates the search's peak memory. `peak_memory_bytes`
+    is that of the whole process, up to the end of this check.
     """
     found = result.details.get("certificate") or {}
     return {
@@ -28,7 +29,7 @@ def cost(result: CheckResult, run: Run, seconds: float | None) -> dict[str, Any]
 
 
 def in_words(check: CheckResult) -> str:
-    """Kernel, operations, steps, time and memory of a check."""
+    """Formats a check's cost as one line: its search kernel, operations, steps, time and memory."""
     spent = check.details.get("cost") or {}
     said = [f"{spent['kernel']} kernel"] if spent.get("kernel") else []
     if isinstance(spent.get("operations"), int):

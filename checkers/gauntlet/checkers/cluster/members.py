@@ -1,11 +1,11 @@
-"""Lists of members, and the changes that were accepted.
+"""Checks the member lists in responses, and the membership changes that were accepted.
 
-- learners: a learner becomes a voter by MemberPromote alone, and only one that serves: it can vote for
-  nothing before it has started. A member that starts tells its addresses a moment after it can be promoted.
-  A voter stays one.
-- members: a list has the members and the peer URLs of some moment of its call, and the response to a change
-  has that change. A list that is not linearizable may be as old as its member is behind. A change is accepted
-  only if none of its errors was due (`refusals.py`).
+- learners: a learner becomes a voter only through MemberPromote, and only if it is running, because it cannot
+  vote before it has started. A starting member publishes its client URLs a moment after it becomes
+  promotable. A voter never becomes a learner again.
+- members: a list shows the members and peer URLs of some moment during its call, and the response to a change
+  includes that change. A list that is not linearizable may be as stale as the member that served it. A change
+  is accepted only if etcd should not have refused it with an error (`refusals.py`).
 """
 
 from __future__ import annotations
@@ -71,7 +71,9 @@ def judge_learners(run: Run, tally: Tally) -> None:
 
 
 def _first_start(run: Run, member: Fields, known: Operation) -> int | None:
-    """When it was started, if somebody wrote that down. known: who was first told of the member."""
+    """Returns when the member's process was first started after `known` was called, or None if no such start
+    was recorded. `known` is the first operation whose response listed the member.
+    """
     starts = (
         each.call_time_ns
         for each in run.objects
@@ -131,7 +133,9 @@ def _judge_list(
 
 
 def _report_urls(run: Run, entry: Fields, evidence: WrongMembers, tally: Tally) -> None:
-    """Reports peer URLs that the member cannot have had, by where they may come from."""
+    """Reports a member that is listed with peer URLs it cannot have had. The violation's code depends on
+    their likely origin: a refused update, an update that was undone, or no request at all.
+    """
     operation, number, urls = evidence.operation, entry.get("ID", 0), urls_of(entry)
     updates, words = _updates_of(run, number), ", ".join(sorted(urls))
     alike = [update for update in updates if urls_of(cast(Other, update.call).request) == urls]
@@ -150,7 +154,7 @@ def _report_urls(run: Run, entry: Fields, evidence: WrongMembers, tally: Tally) 
 
 
 def _has_its_change(operation: Operation, call: Other, response: Any, tally: Tally) -> None:
-    """Members are listed as they were right after the change that the answer is for."""
+    """Checks that the member list in the response to a membership change includes that change."""
     change = call.rpc.removeprefix("Cluster/Member")
     number = response.get("member", call.request).get("ID", 0)
     member = next((each for each in response.get("members", ()) if each.get("ID", 0) == number), None)

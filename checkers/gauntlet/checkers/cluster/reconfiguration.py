@@ -34,7 +34,9 @@ _HARMLESS: Final = (Effect.REQUESTS, Effect.CLIENTS)
 
 
 def may_lack_started_voters(run: Run, attempt: Attempt) -> bool:
-    """Rule 1."""
+    """Returns whether etcd may have refused the membership change with "not enough started members" (rule 1
+    in the module's docstring).
+    """
     if attempt.rpc not in (ADD, REMOVE, PROMOTE) or attempt.request.get("isLearner"):
         return False
     members, window = members_of(run), attempt.local_window(run)
@@ -55,7 +57,9 @@ def may_lack_started_voters(run: Run, attempt: Attempt) -> bool:
 
 
 def may_lack_connections(run: Run, attempt: Attempt) -> bool:
-    """Rule 2."""
+    """Returns whether etcd may have refused the membership change with "unhealthy cluster", because too few
+    voters were connected (rule 2 in the module's docstring).
+    """
     if attempt.rpc not in (ADD, REMOVE):
         return False
     window = attempt.local_window(run)
@@ -69,7 +73,7 @@ def may_lack_connections(run: Run, attempt: Attempt) -> bool:
 
 
 def may_miss_a_voter(run: Run, attempt: Attempt) -> bool:
-    """Returns whether the member may have lacked the connection to any voter at all."""
+    """Returns whether the member that got the request may have been disconnected from at least one voter."""
     voters = _possible_voters(run, attempt.local_window(run))
     return voters is None or _connected(run, attempt) < len(voters)
 
@@ -79,7 +83,9 @@ def _quorum(voters: int) -> int:
 
 
 def _possible_voters(run: Run, window: Window) -> set[int] | None:
-    """Returns their IDs, or None if there may be some that no response names."""
+    """Returns the IDs of the members that may have been voters during the window, or None if there may be
+    voters that no response names.
+    """
     members = members_of(run)
     if members.unnamed.is_voter(window).is_possible:
         return None
@@ -87,7 +93,9 @@ def _possible_voters(run: Run, window: Window) -> set[int] | None:
 
 
 def _connected(run: Run, attempt: Attempt) -> int:
-    """Returns how many voters the member has counted as connected, at least."""
+    """Returns a lower bound on how many voters the member that got the request counted as connected, itself
+    included.
+    """
     members, window, env = members_of(run), attempt.local_window(run), environment(run)
     since = attempt.window.start - HEALTH_INTERVAL - CONNECTING
     if since < 0 or not (began_new(run) and applied(run).is_one_process):
@@ -114,7 +122,9 @@ def _connected(run: Run, attempt: Attempt) -> int:
 
 
 def _parts(cause: Cause, member: str, peer: str) -> bool:
-    """Returns whether the cause can break a connection between the two. That of a link names both ends."""
+    """Returns whether `cause`, a disturbance, can break the connection between `member` and `peer`. A
+    disturbance of a link names both of its ends.
+    """
     if cause.effect in (Effect.UNDECLARED, Effect.MEMBERSHIP):
         return True
     return {cause.member, cause.peer} <= {member, peer, ANY}

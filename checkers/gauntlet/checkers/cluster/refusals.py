@@ -1,5 +1,6 @@
-"""The errors that the members of a cluster give a request, as etcd's `ValidateConfigurationChange` and the
-tests before it decide them."""
+"""Predicts the errors that a request gets because of the cluster's membership, following etcd's
+`ValidateConfigurationChange` and the checks that precede it.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +42,9 @@ _PLAIN_URL: Final = re.compile(r"https?://[a-z0-9.-]+:[0-9]+")  # etcd accepts i
 
 
 def member_refusals(run: Run, attempt: Attempt) -> Refusals:
-    """Yields the errors of a change of members, or of MoveLeader."""
+    """Yields each error with which etcd can refuse a membership change or MoveLeader, paired with whether it
+    applies to this request: yes, no or maybe.
+    """
     members, window, request = members_of(run), attempt.window, attempt.request
     if attempt.rpc in (ADD, UPDATE):
         yield INVALID_URLS, Truth.at_most(not _are_plain(attempt))
@@ -69,9 +72,11 @@ def member_refusals(run: Run, attempt: Attempt) -> Refusals:
 
 
 def may_be_a_learner(run: Run, attempt: Attempt) -> bool:
-    """Returns whether the member may have refused the request as a learner. A learner serves Status and
-    serializable ranges, and nothing else (`isRPCSupportedForLearner`). So a member that has shown how far it
-    is has also shown that it is a voter."""
+    """Returns whether the member may have refused the request because it was a learner.
+
+    A learner serves only Status and serializable ranges (`isRPCSupportedForLearner`). So a member whose
+    responses have shown how much of the log it has applied is known to be a voter.
+    """
     is_serializable = attempt.rpc == "KV/Range" and c.is_serializable(attempt.call)
     if is_serializable or attempt.rpc == "Maintenance/Status":
         return False
@@ -104,7 +109,9 @@ def _everybody(members: Members) -> Iterator[Member]:
 
 
 def _may_repeat_an_id(run: Run, attempt: Attempt) -> bool:
-    """etcd computes an ID from the peer URLs and the current second (`computeMemberID`)."""
+    """Returns whether a MemberAdd may have generated a member ID that was used before. etcd computes the ID
+    from the peer URLs and the current second (`computeMemberID`).
+    """
     return not (began_new(run) and _are_plain(attempt)) or any(
         (operation.is_ok or operation.is_unknown)
         and operation.call_time_ns <= attempt.window.end
@@ -140,7 +147,11 @@ def _has_all_learners(run: Run, window: Window) -> Truth:
 
 
 def _window_of_any_leader(run: Run, window: Window) -> Window:
-    """A promotion is forwarded to a member that claims to lead, which tests it alone first."""
+    """Returns the time window with its start moved back to the stalest state that any voter may have had.
+
+    A promotion is forwarded to a member that claims to be the leader, which first validates it against its
+    own local state.
+    """
     members, since = members_of(run), window.start
     if members.unnamed.is_present.holds(window).is_possible:
         return window._replace(start=NOTHING)

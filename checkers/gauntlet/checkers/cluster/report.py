@@ -1,4 +1,4 @@
-"""How the rules of the cluster name a response and report it."""
+"""Helpers with which the `cluster` check describes a response and reports a violation."""
 
 from __future__ import annotations
 

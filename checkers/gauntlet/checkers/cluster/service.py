@@ -1,12 +1,15 @@
-"""What a running member has to do.
+"""Checks that a running member serves every kind of request, and that a replaced leader steps down.
 
-- service: a member that serves others leaves no kind of request without an answer, and its JSON gateway
-  offers what it offers by gRPC. A gateway that serves nothing is off, unless it is known to be on.
-- leaders: a leader that was replaced stops saying that it leads. It has to notice within two election
-  time-outs that no majority answers it (Ongaro's thesis, 6.2); here it gets five, of time in which it runs.
+- service: a member that serves other requests leaves no kind of request unanswered, and its JSON gateway
+  offers the same calls as its gRPC API. A gateway that serves nothing counts as disabled, unless it is known
+  to be enabled.
+- leaders: a leader that was replaced stops reporting itself as the leader. It must notice within two election
+  timeouts that no majority responds to it (Ongaro's thesis, 6.2). This check allows five, and counts only
+  time in which the member runs.
 
-That a term has one leader cannot be seen here: etcd tells the leader of now, and the term of the last entry
-that it applied. Members' logs tell who became leader (`gauntlet.harness.analysis.member_logs`).
+That each term has one leader cannot be checked here: etcd reports the current leader, but the term of the
+last entry that it applied. The members' logs show who became leader
+(`gauntlet.harness.analysis.member_logs`).
 """
 
 from __future__ import annotations
@@ -42,7 +45,9 @@ AWAKE: Final = 500_000_000  # ns for which an answer shows that its member ran
 
 
 def judge_leaders(run: Run, election_ms: int, tally: Tally) -> None:
-    """Only a leader that answers beside its successor can be seen to step down, or not to."""
+    """Checks that a replaced leader steps down within `STEP_DOWN` election timeouts. This can be observed
+    only while both it and its successor respond.
+    """
     replaced: dict[tuple[str, int], list[Fields]] = defaultdict(list)
     for each in run.rivals:
         replaced[min(each["terms"].items(), key=itemgetter(1))].append(each)
@@ -69,8 +74,12 @@ def judge_leaders(run: Run, election_ms: int, tally: Tally) -> None:
 
 
 def judge_service(run: Run, tally: Tally) -> None:
-    """One lost answer is nothing; all of a kind are, while everything else is answered. For keys and leases
-    it is enough that all between two restarts are. Other calls may take long on a correct member."""
+    """Checks that no member leaves all requests of one kind unanswered while it serves other requests, and
+    that its JSON gateway offers the same calls as gRPC.
+
+    A single lost response is no violation. For calls on keys and leases, it is enough that all calls between
+    two restarts go unanswered. Other calls may take long on a correct member.
+    """
     interrupted = environment(run).interrupted
     writes: dict[Any, list[Operation]] = {}
     kinds: dict[tuple[Any, str], list[Operation]] = {}
@@ -84,8 +93,9 @@ def judge_service(run: Run, tally: Tally) -> None:
     _gateway(kinds, environment(run).settings.gateways, tally)
 
     def meanwhile(operation: Operation) -> int:
-        """How many writes the member carried out while it left this call without an answer; 0 where that says
-        nothing against it."""
+        """Returns how many writes the member completed while this call waited for a response. Returns 0 if
+        the wait proves nothing, because it was short or the member was interrupted.
+        """
         begun, back = operation.call_time_ns, returned_at(operation)
         member = str(operation.tags.get("member", ANY))
         if back - begun < PATIENCE or interrupted(member, begun - SETTLED, back):
@@ -113,7 +123,9 @@ def judge_service(run: Run, tally: Tally) -> None:
 
 
 def _between_restarts(run: Run, operations: list[Operation]) -> Iterator[list[Operation]]:
-    """Yields all the calls, which are of one kind and member, and then those of each life of the member."""
+    """Yields all of `operations`, which share one kind and one member. For calls on keys and leases, it then
+    yields each group that lies between two restarts of the member.
+    """
     yield operations
     if isinstance(operations[0].call, (Other, Compact)):
         return

@@ -1,11 +1,12 @@
-"""Verifies an order or a contradiction of the check `etcd`, as release 00ec67c wrote them.
+"""Verifies certificates of the `etcd` check in the format of release 00ec67c: an order of the operations, or
+a contradiction.
 
-An order is ``{"order": [ids]}``, in pieces. The expiry of a lease is a negative number: -1 for that of the
-first grant. A contradiction is ``{"operations": [ids]}``, and its head says ``by`` what:
-
-- "clash": they contradict each other whatever else happened; the history is judged again;
-- "search": they do when every other write is taken as of unknown outcome;
-- "whole": nothing smaller than the history was found; it is judged again.
+An order is ``{"order": [ids]}``, split over several lines. The expiry of a lease is a negative number: -1 for
+the expiry of the first grant. A contradiction is ``{"operations": [ids]}``, and the field ``by`` of the first
+line gives its kind:
+- "clash": the operations contradict each other whatever else happened; the history is checked again;
+- "search": they contradict each other when the outcome of every other write is treated as unknown;
+- "whole": nothing smaller than the whole history was found; the history is checked again.
 """
 
 from __future__ import annotations
@@ -29,7 +30,9 @@ _BUDGET = Budget(20_000)
 
 
 def recheck(head: Fields, lines: Sequence[Fields], run: Run) -> str:
-    """How the lines prove their verdict; CertificateError where they do not."""
+    """Verifies a certificate against the run, and returns a description of how it proves its verdict. Raises
+    CertificateError if it does not.
+    """
     operations = considered([each for each in run.history if not isinstance(each.call, c.Other)])
     operations, model = relaxed(operations), Etcd(beginning(operations).state())
     if head["certificate"] == "order":

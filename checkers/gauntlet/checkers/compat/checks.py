@@ -34,7 +34,9 @@ def _current(run: Run | records.Run) -> Run:
 
 
 def by_name(name: str) -> Callable[[Run | records.Run], CheckResult]:
-    """The check of that name. ValueError if there is none."""
+    """Returns the named check, which accepts a run in the current or the old form. Raises ValueError for an
+    unknown name.
+    """
     check = registry.by_name(name)
     return lambda run: check(_current(run))
 
@@ -52,7 +54,9 @@ check_elections = by_name("election")
 
 
 def _refining(judge_all: Callable[..., CheckResult], names: Sequence[str]) -> Callable[..., CheckResult]:
-    """With the codes of known bugs, as the registry gives them."""
+    """Wraps a check function so that its default `Tally` gives violations the codes of known bugs, as the
+    registry does.
+    """
 
     @wraps(judge_all)
     def refining(*arguments: Any, **options: Any) -> CheckResult:
@@ -67,7 +71,7 @@ judge_watchers = _refining(watch.judge_watchers, watch.GUARANTEES)
 
 
 class Bounds(evidence.Bounds):
-    """With `drift` in the fourth position."""
+    """`evidence.Bounds` with the argument order of release 00ec67c, in which `drift` is fourth."""
 
     def __init__(
         self,
@@ -82,7 +86,9 @@ class Bounds(evidence.Bounds):
 
 @dataclass(frozen=True, slots=True)
 class World:
-    """`Context`, with the effects of every revision in place of the store."""
+    """The old form of `Context`, the input of the lock and election checks. It holds the changes made by
+    every revision in place of the reconstructed store.
+    """
 
     operations: Sequence[Operation]
     effects: Effects | None = None
@@ -110,5 +116,5 @@ def judge_elections(calls: Sequence[Operation], world: World) -> CheckResult:
 
 
 def recipes(history: Iterable[Operation]) -> list[Operation]:
-    """The operations on locks and elections. ValueError for a malformed one."""
+    """Returns the history's operations on locks and elections. Raises ValueError if one is malformed."""
     return lock_records.recipes(records.Run(list(history)).converted())

@@ -1,8 +1,8 @@
-"""`decide` of release 00ec67c: a verdict with an order.
+"""The function `decide` of release 00ec67c, which returns a verdict together with a linearization order.
 
-The check `etcd` refutes. If it does not, a search looks for an order, beginning with the writers that the
-check has inferred. Keep-alives, TTL reads and lists of leases are left out: etcd does not guarantee
-that they are linearizable.
+The `etcd` check first tries to refute the history. If it cannot, a search looks for an order, beginning with
+the writers that the check has inferred. Keep-alives, TTL reads and lists of leases are left out: etcd does
+not guarantee that they are linearizable.
 """
 
 from __future__ import annotations
@@ -29,7 +29,9 @@ CONFIGURATIONS: Final = 20_000  # of a search, and four more for each operation
 
 
 class Witness(NamedTuple):
-    """By revision: the acknowledged writes, and the calls that are guessed to have made the `gaps`."""
+    """The write behind each revision. `writes` has the acknowledged writes, `gaps` the revisions without one,
+    and `filled` the calls that are guessed to have created those revisions.
+    """
 
     writes: Mapping[int, Operation]
     gaps: Sequence[int]
@@ -49,7 +51,9 @@ class Flaw(NamedTuple):
 
 @dataclass(slots=True)
 class Judgement:
-    """`order` explains everything (valid) or is the longest prefix that was found."""
+    """The result of `decide`. If the verdict is valid, `order` is a linearization of all operations.
+    Otherwise it is the longest prefix of one that was found.
+    """
 
     verdict: Verdict
     how: str  # witness, search
@@ -70,7 +74,9 @@ def decide(
     clock: Clock | None = None,
     seconds: float | None = None,
 ) -> Judgement:
-    """Is there an order in which one etcd would have returned all this, in real time?"""
+    """Decides whether the operations are linearizable: whether a single etcd would have given these responses
+    in some order that respects real time.
+    """
     with gc_paused():
         full = considered(operations)
         start = beginning(full) if start is None else start
@@ -102,8 +108,12 @@ def decide(
 def _searches(
     operations: Sequence[Operation], model: Etcd, witness: Witness, budget: Budget, clock: Clock | None
 ) -> Iterator[SearchResult]:
-    """Inference does not follow leases and compactions, so its guess can be wrong. Each further search leaves
-    more gaps open where the one before was stuck, and the last leaves all."""
+    """Yields the results of successive searches for a linearization, each less constrained by the guesses in
+    `witness` about which call created which revision.
+
+    The guesses ignore leases and compactions, so they can be wrong. Each further search drops more of them
+    near where the previous search got stuck, and the last drops all.
+    """
     guess: dict[int, c.Call | None] = dict(witness.filled)
     furthest, reopened = 0, 1
     while True:
@@ -121,7 +131,9 @@ def _searches(
 
 
 def considered(operations: Sequence[Operation]) -> list[Operation]:
-    """Those to order, by call, and the expiries of their leases."""
+    """Returns the operations that a linearization must order, sorted by call time, plus the expiries of their
+    leases. Keep-alives, TTL reads and lists of leases are left out.
+    """
     ordered = (op for op in operations if not isinstance(op.call, (c.KeepAlive, c.TimeToLive, c.Leases)))
     return with_expiries(sorted(ordered, key=lambda operation: operation.call_time_ns))
 

@@ -19,14 +19,16 @@ from porcupine.jsonl import Record, read_operations
 
 
 def decode(record: Record) -> tuple[Hashable, Hashable]:
-    """From a line to (call, answer). ValueError, TypeError or KeyError says what is wrong with it."""
+    """Decodes a history line into (call, response). Raises ValueError, TypeError or KeyError if the line is
+    malformed.
+    """
     call = decode_call(record)
     response = record.get("response")
     return call, None if response is None else decode_answer(call, response)
 
 
 def encode_bytes(value: bytes) -> str | dict[str, str]:
-    """Text where it is UTF-8, else marked base64."""
+    """Returns the bytes as text if they are valid UTF-8, and otherwise as ``{"base64": text}``."""
     try:
         return value.decode()
     except UnicodeDecodeError:
@@ -49,7 +51,7 @@ _NAMES: dict[type, str] = {
 
 
 def encode_call(call: c.Call) -> dict[str, Any]:
-    """``{"op", "key", "args"}``; the inverse of `decode_call`."""
+    """Encodes a call as the JSON object ``{"op", "key", "args"}``. It is the inverse of `decode_call`."""
     if isinstance(call, c.Txn):
         args: dict[str, Any] = {
             "compare": [_plain(compare._asdict()) for compare in call.compare],
@@ -63,7 +65,7 @@ def encode_call(call: c.Call) -> dict[str, Any]:
 
 
 def encode_answer(answer: c.Answer) -> dict[str, Any]:
-    """The inverse of `decode_answer`."""
+    """Encodes a response as a JSON object. It is the inverse of `decode_answer`."""
     fields = answer._asdict()
     if isinstance(answer, c.TxnAnswer):
         inner = fields.pop("answers")
@@ -83,14 +85,17 @@ def _plain(value: Any) -> Any:
 
 
 def read(lines: Iterable[str]) -> list[Operation]:
-    """The operations of a history in this vocabulary, by call. HistoryError names a broken line."""
+    """Parses lines of format 1 into operations on keys and leases, sorted by call time. Raises HistoryError
+    with the number of a malformed line.
+    """
     operations = [refused(operation) for operation in read_operations(lines, decode)]
     return sorted(operations, key=lambda operation: operation.call_time_ns)
 
 
 def thaw(value: Any) -> Any:
-    """The JSON value that `porcupine.jsonl.frozen` made hashable; an empty object comes back as an empty
-    list."""
+    """Converts a value that `porcupine.jsonl.frozen` made hashable back to JSON lists and dicts. An empty
+    object comes back as an empty list.
+    """
     if not isinstance(value, tuple):
         return value
     pairs = all(isinstance(each, tuple) and len(each) == 2 and isinstance(each[0], str) for each in value)

@@ -1,10 +1,10 @@
-"""The model as a porcupine model, with the interface of release 00ec67c.
+"""Adapts the model of etcd to the linearizability checker `porcupine`, with the interface of release 00ec67c.
 
-1. An operation of unknown outcome leaves behind what it would have done. It is rejected where it would have
-   failed or changed nothing: it need not have happened then.
+1. An operation of unknown outcome has the effect that it would have had on success. It is rejected where it
+   would have failed or changed nothing, because it then need not have happened.
 2. A lease may expire at any time: `with_expiries` adds an `Expire` of unknown outcome for each.
 3. Serializable reads, keep-alives, TTL reads and lists of leases have no order in real time (`unordered`).
-4. That release took etcd's known bugs in ranges and txns for correct, so these adapters accept them.
+4. That release treated etcd's known bugs in ranges and txns as correct, so these adapters accept them.
 """
 
 from __future__ import annotations
@@ -52,7 +52,9 @@ SPECIFIED: Final = specification.Model()
 
 
 def tolerated(finding: Finding, _operations: Sequence[Operation] = ()) -> str | None:
-    """Rule 4, for `Run.known`."""
+    """Returns the violation's code if it is one of etcd's known bugs in ranges that release 00ec67c accepted
+    as correct, or else None. It is a callback for `Run.known`.
+    """
     known_bugs.refine(finding)
     return (
         finding.code if finding.has(Code.RANGE_SORTED_AFTER_LIMIT, Code.RANGE_KEYS_ONLY_WRONG_LEASE) else None
@@ -60,8 +62,11 @@ def tolerated(finding: Finding, _operations: Sequence[Operation] = ()) -> str | 
 
 
 class Etcd(Model[State]):
-    """The whole store. `start`: the state when the history began. `evidence`: by revision, the only call of
-    unknown outcome that is tried there, if any."""
+    """The model of a whole etcd store for the linearizability search.
+
+    `start` is the state when the history began. `evidence` maps a revision to the only call of unknown
+    outcome that is tried as its writer, or to None if no such call is.
+    """
 
     name = "etcd"
 
@@ -72,7 +77,7 @@ class Etcd(Model[State]):
         self.evidence = evidence
 
     def for_part(self, operations: Sequence[Operation]) -> Etcd:
-        """The same, keeping only those earlier revisions that are read."""
+        """Returns a copy of the model that keeps only the past revisions that these operations read."""
         parts = (part for operation in operations for part in each_of(operation.call))
         kept = frozenset(part.revision for part in parts if isinstance(part, c.Range))
         assert isinstance(self.start.keys, Snapshots)
@@ -112,7 +117,9 @@ class Etcd(Model[State]):
         return commit(state, call, effect._replace(response=response))
 
     def if_it_happened(self, state: State, call: c.Call) -> State | Rejected:
-        """What a call of unknown outcome leaves behind, if it took effect here."""
+        """Returns the state after a call of unknown outcome takes effect in `state`, or `Rejected` if it
+        cannot take effect there.
+        """
         if isinstance(call, Grant) and not call.id:
             return state  # its ID is not known, so it is never used
         following, response = RELEASED.step(state, call)
@@ -149,13 +156,17 @@ class Etcd(Model[State]):
 
 
 def unordered(operation: Operation) -> bool:
-    """Does etcd promise nothing about its place in real time? (It cannot be from the future all the same.)"""
+    """Returns whether etcd gives the operation no real-time guarantee: a serializable read, keep-alive, TTL
+    read or list of leases. Its response may be stale, but cannot come from the future.
+    """
     call = call_of(operation)
     return isinstance(call, (KeepAlive, TimeToLive, Leases)) or is_serializable(call)
 
 
 def relaxed(operations: Sequence[Operation]) -> list[Operation]:
-    """The operations, unordered ones with all the time before their return."""
+    """Returns the operations with the call time of each `unordered` one, such as a serializable read, moved
+    to the start of the history. It can then be linearized at any time before its return.
+    """
     begin = min((operation.call_time_ns for operation in operations), default=0)
     return [
         replace(operation, call_time_ns=begin, client=("past", position))
@@ -166,8 +177,9 @@ def relaxed(operations: Sequence[Operation]) -> list[Operation]:
 
 
 def with_expiries(operations: Sequence[Operation]) -> list[Operation]:
-    """The operations, and for every grant that happened or may have happened the end of that lease, which may
-    come at any time later or never."""
+    """Returns the operations, plus an `Expire` of unknown outcome for each lease that was or may have been
+    granted. The expiry may happen at any later time, or never.
+    """
     added: list[Operation] = []
     for operation in [each for each in operations if type(each.call) is Grant]:
         call, answer = call_of(operation), operation.response

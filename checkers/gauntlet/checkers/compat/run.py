@@ -24,7 +24,9 @@ from porcupine.jsonl import Record, frozen, read_operations, read_records
 
 @dataclass(slots=True)
 class Run:
-    """As `gauntlet.checkers.Run`, but `history` holds operations of every kind."""
+    """The form of `gauntlet.checkers.Run` in release 00ec67c, whose `history` holds both calls on etcd and
+    operations on objects such as sets.
+    """
 
     history: Sequence[Operation]
     faults: Sequence[Mapping[str, Any]] = ()
@@ -38,7 +40,9 @@ class Run:
 
     @property
     def objects(self) -> Sequence[Operation]:
-        """All that the checks of transactions, sets, counters and queues need converted."""
+        """The operations on transactions, sets, counters and queues, in the current format. The checks of
+        those objects need nothing else converted.
+        """
         return self.converted().objects
 
     def converted(self) -> CurrentRun:
@@ -58,7 +62,9 @@ class Run:
 
 
 def _line(operation: Operation) -> Record | None:
-    """The line that stands for it; None for an operation of one of porcupine's models."""
+    """Returns the operation as a history line of format 1, or None if it belongs to one of porcupine's own
+    models.
+    """
     call: Any = operation.call
     if isinstance(call, Call):
         op, key, args = call.op, call.key, _json(call)
@@ -95,7 +101,9 @@ def _json(value: Any) -> Any:
 
 
 def decode(record: Record) -> tuple[Hashable, Hashable]:
-    """A line's (call, answer): `Call` and `Answer` for a register, else (op, key, args) and the response."""
+    """Decodes a history line into (call, response): a `Call` and an `Answer` for a register operation, and
+    otherwise (op, key, args) and the recorded response.
+    """
     op, args = record["op"], record.get("args") or {}
     if not isinstance(op, str):
         raise ValueError(f"op is {op!r}, not a string")
@@ -107,7 +115,9 @@ def decode(record: Record) -> tuple[Hashable, Hashable]:
 
 
 def load(history_lines: Iterable[str], fault_lines: Iterable[str] = ()) -> Run:
-    """A run from the lines of its two files. HistoryError names a broken line by its number."""
+    """Builds a run from the lines of its history file and its fault file. Raises HistoryError with the number
+    of a malformed line.
+    """
     history = History(read_operations(history_lines, decode))
     try:
         faults = [record for _, record in read_records(fault_lines)]

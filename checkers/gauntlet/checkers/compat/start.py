@@ -1,4 +1,6 @@
-"""The store at the start of a history, as release 00ec67c inferred it. Its certificates begin there."""
+"""Infers the store's state at the start of a history, as release 00ec67c did. That release's certificates
+start from this state.
+"""
 
 from __future__ import annotations
 
@@ -46,9 +48,12 @@ class Start(NamedTuple):
 
 
 def beginning(operations: Sequence[Operation]) -> Start:
-    """Where the history, with its expiries, began: at revision 1 with nothing, unless its answers begin so
-    late that unknown writes cannot have led there. Then at the greatest revision that all answers allow, with
-    what they show of it."""
+    """Infers the store's state at the start of a history, which must include its lease expiries.
+
+    The result is an empty store at revision 1, unless the responses start at a revision too high for writes
+    of unknown outcome to explain. Then it is the greatest revision that all responses allow, with the keys
+    and leases that they show to have existed.
+    """
     least: int | None = None
     for operation in operations:
         if operation.is_ok:
@@ -68,13 +73,13 @@ def beginning(operations: Sequence[Operation]) -> Start:
 
 
 def _nowhere(operation: Operation) -> bool:
-    """May it have happened, at a revision that it does not tell?"""
+    """Returns whether the operation may have taken effect without a response that shows at which revision."""
     told = not operation.is_ok or isinstance(operation.response, Refused)
     return operation.is_unknown or not (told or shown_revision(call_of(operation), answer_of(operation)))
 
 
 def _shown_at(operations: Sequence[Operation], revision: int) -> tuple[KV, ...]:
-    """The pairs that some answer shows and that are as old as that."""
+    """Returns the key-value pairs that, according to the responses, already existed at `revision`."""
     shown: dict[bytes, KV] = {}
     written: set[bytes] = set()
     for operation in operations:
@@ -100,7 +105,9 @@ def _shown_at(operations: Sequence[Operation], revision: int) -> tuple[KV, ...]:
 
 
 def _leases_before(operations: Sequence[Operation]) -> tuple[int, ...]:
-    """The leases that were used and that nobody was granted."""
+    """Returns the IDs of the leases that the history uses but never grants, which must therefore predate
+    it.
+    """
     used: dict[int, None] = {}
     granted: set[int] = set()
     for operation in operations:
@@ -113,8 +120,9 @@ def _leases_before(operations: Sequence[Operation]) -> tuple[int, ...]:
 
 
 def pairs(call: Call, answer: Answer) -> Iterator[KV]:
-    """The pairs that an answer shows, as far as it does: a range for keys only shows neither values nor,
-    since etcd 3.7, leases, and sends empty ones."""
+    """Yields the key-value pairs in a response. For a keys-only range, value and lease are None, because etcd
+    sends empty values there and, since 3.7, empty leases.
+    """
     if isinstance(answer, RangeAnswer):
         bare = isinstance(call, Range) and call.keys_only
         for kv in answer.kvs or ():

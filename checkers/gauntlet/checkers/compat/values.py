@@ -1,17 +1,17 @@
-"""The same history by its values alone: every revision in the answers is ignored.
+"""Checks a history for linearizability by its values alone, ignoring every revision in the responses.
 
-Independent evidence. Where the revisions cannot be explained and the values can, the cluster lies about its
-revisions; where the values cannot either, what it stored is wrong.
+This is independent evidence. If the values can be explained and the revisions cannot, the cluster reports
+false revisions; if the values cannot be explained either, it stored wrong data.
 
-1. Header, create and mod revisions and versions are dropped from the answers, and filters and sort orders by
-   them are not judged.
+1. Header, create and mod revisions and versions are dropped from the responses, and filters and sort orders
+   by them are not judged.
 2. A compare of a mod_revision stands for a compare with the value that was seen at that revision, where
    exactly one was seen and it was written once; 0 stands for an absent key. Any other compare of revisions
-   may hold or not: its txn takes the branch that it was answered to take, or either one.
+   may hold or not: its txn takes the branch that its response reports, or either one without a response.
 3. Reads of past revisions and compactions are left out, and serializable reads too: without revisions nothing
    says what they should have seen.
-4. Keys that are never touched by one operation together are checked apart (union of the keys of txns, ranges
-   and leases).
+4. Keys that are never touched by one operation together are checked separately (union of the keys of txns,
+   ranges and leases).
 """
 
 from __future__ import annotations
@@ -37,7 +37,9 @@ _UNKNOWN = (c.COMPACTED, c.FUTURE_REVISION)
 def check_values(
     operations: Sequence[Operation], *, clock: Clock | None = None, seconds: float | None = None
 ) -> Verdict:
-    """The verdict on the values alone; unknown where the bounds were reached."""
+    """Returns whether the history is linearizable when revisions are ignored. The verdict is unknown if the
+    search exhausts its budget.
+    """
     kept = [
         replace(operation, response=_stripped(operation.response))
         for operation in operations
@@ -63,7 +65,7 @@ def _asks_past(call: Any) -> bool:
 
 
 def _stripped(answer: Any) -> Any:
-    """The answer without any revision or version."""
+    """Returns a copy of the response with all revisions and versions set to None."""
     match answer:
         case c.KV():
             return answer._replace(create_revision=None, mod_revision=None, version=None)
@@ -84,7 +86,9 @@ def _stripped(answer: Any) -> Any:
 
 
 def stands_for(operations: Sequence[Operation]) -> dict[tuple[bytes, int], bytes]:
-    """(key, mod_revision) -> the only value that was seen there, and that was written only once."""
+    """Maps (key, mod_revision) to the value seen there. It includes only places where exactly one value was
+    seen, and that value was written at most once.
+    """
     seen: dict[tuple[bytes, int], set[bytes]] = {}
     written: dict[tuple[bytes, bytes], int] = {}
     for operation in operations:
@@ -105,7 +109,7 @@ def stands_for(operations: Sequence[Operation]) -> dict[tuple[bytes, int], bytes
 
 
 def _own(operation: Operation) -> list[tuple[bytes, int, bytes]]:
-    """What an answered write wrote at its revision."""
+    """Returns (key, revision, value) for each put that an acknowledged put or txn performed."""
     call, answer = operation.call, operation.response
     if isinstance(call, c.Put) and isinstance(answer, c.PutAnswer) and not call.ignore_value:
         return [(call.key, answer.revision or 0, call.value)]
@@ -117,7 +121,9 @@ def _own(operation: Operation) -> list[tuple[bytes, int, bytes]]:
 
 
 def hints(operations: Sequence[Operation]) -> dict[int, int]:
-    """The revision of each answer by the operation's id: it decides only what is tried first."""
+    """Maps each operation's ID to the revision in its response. The search uses this only to choose what to
+    try first.
+    """
     found = {}
     for operation in operations:
         if operation.is_ok:
@@ -128,7 +134,9 @@ def hints(operations: Sequence[Operation]) -> dict[int, int]:
 
 
 class Values(Model[State]):
-    """The whole store without revisions: the state keeps every pair at revision 1."""
+    """A model of the whole store that ignores revisions. Its state keeps every key-value pair at revision
+    1.
+    """
 
     name = "etcd-values"
 
@@ -170,7 +178,12 @@ class Values(Model[State]):
         return following if isinstance(following, Rejected) else _flat(following)
 
     def _branches(self, state: State, txn: c.Txn, taken: bool | None) -> list[c.Txn]:
-        """The txn with its compares of revisions decided: as answered, or both ways."""
+        """Returns the variants of the txn to try, with its compares of revisions translated to compares of
+        values or removed.
+
+        If a compare cannot be translated, the variant follows the branch that the response reports (`taken`).
+        Without a response, there is a variant for each branch.
+        """
         compares: list[c.Compare] = []
         open_ended = False
         for compare in txn.compare:
@@ -217,7 +230,9 @@ _NEVER = c.Compare(b"\x00", "lease", "<", 0)
 
 
 def _flat(state: State) -> State:
-    """Revisions and versions taken out of what was just written, so that equal content is an equal state."""
+    """Returns the state with all revisions and versions reset to 1, so that equal contents give equal
+    states.
+    """
     if state.revision == 1:
         return state
     kvs = state.keys.range(b"", c.FROM_KEY, state.revision)
@@ -232,7 +247,9 @@ def _by_revision(call: c.Range) -> bool:
 
 
 def partition(operations: Sequence[Operation]) -> dict[Hashable, Sequence[Operation]]:
-    """Operations that share no key, directly or through others, apart; any true range keeps all together."""
+    """Splits the operations into groups that share no key or lease, directly or transitively. If any
+    operation covers a range of keys, all form one group.
+    """
     parent: dict[Hashable, Hashable] = {}
 
     def find(item: Hashable) -> Hashable:
@@ -256,7 +273,7 @@ def partition(operations: Sequence[Operation]) -> dict[Hashable, Sequence[Operat
 
 
 def _names(operation: Operation) -> list[Hashable]:
-    """The keys and leases that it touches; None for a range of keys."""
+    """Returns the keys and leases that the operation touches. A range of keys appears in the list as None."""
     call: Any = operation.call
     found: list[Hashable] = []
     work: list[Any] = [call]

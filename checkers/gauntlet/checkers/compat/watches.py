@@ -1,4 +1,4 @@
-"""Files of watches, read and written as in release 00ec67c. `v1.watches` describes the lines."""
+"""Reads and writes files of watch records as release 00ec67c did. `format1.watches` describes the lines."""
 
 from __future__ import annotations
 
@@ -14,17 +14,21 @@ read_robustness_watches = watches.read
 
 
 def shown_value(value: bytes) -> str:
-    """A value as etcd's robustness tests record it."""
+    """Returns the value in the text form in which etcd's robustness tests record it."""
     return text_of(shown(value))
 
 
 def read_watches(lines: Iterable[str]) -> list[Watcher]:
-    """HistoryError names a broken line by its number."""
+    """Parses the lines of a watches.jsonl into watchers. Raises HistoryError with the number of a malformed
+    line.
+    """
     return watchers_of(read_records(lines))
 
 
 def write_watches(watchers: Sequence[Watcher]) -> Iterator[dict[str, Any]]:
-    """The watchers as lines again, one watcher after the other; fragments stay joined."""
+    """Yields the lines of a watches.jsonl, one watcher after another. A response that arrived in fragments is
+    written as one line.
+    """
     for watcher in watchers:
         who = {"client": watcher.client, "watcher": watcher.id}
         request = watcher.request

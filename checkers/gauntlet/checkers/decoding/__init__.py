@@ -1,1 +1,1 @@
-"""From the lines of a history to a `Run`. `gauntlet.checkers.history` describes the lines."""
+"""Decodes the lines of a history file into a `Run`. `gauntlet.checkers.history` describes the lines."""

@@ -1,4 +1,4 @@
-"""What a backup holds: the keys in the bbolt file that `Maintenance/Snapshot` sends.
+"""Reads the keys in a backup, the bbolt file that `Maintenance/Snapshot` sends.
 
 The file's newer meta page names the tree of buckets. The bucket `key` maps each change, by its revision, to
 an mvccpb.KeyValue; a `t` behind the revision marks a deletion. The bucket `meta` has the last compaction.
@@ -22,7 +22,9 @@ _TOMBSTONE: Final = 18  # bytes of its key
 
 
 def digest(kvs: Iterable[KV]) -> str:
-    """Of keys, values and what etcd keeps with them, in any order."""
+    """Returns a hash of the keys with their values, revisions, versions and leases, independent of their
+    order.
+    """
     fields = (
         (kv.key, kv.value or b"", kv.create_revision, kv.mod_revision, kv.version, kv.lease or 0)
         for kv in kvs
@@ -31,8 +33,10 @@ def digest(kvs: Iterable[KV]) -> str:
 
 
 def contents(file: bytes) -> dict[str, Any] | None:
-    """Its `revision`, the number of its `keys` and their `digest`; or only `damaged`. None: it is no bbolt
-    file, as another store's backup may be."""
+    """Summarizes a backup as its `revision`, the number of its `keys` and their `digest`, or as only
+    `damaged` if it cannot be parsed. Returns None if it is not a bbolt file, as another store's backup may
+    not be.
+    """
     if len(file) < 4 * _HEADER or unpack_from("<I", file, _HEADER)[0] != _MAGIC:
         return None
     try:
@@ -63,7 +67,9 @@ def _read(file: bytes) -> dict[str, Any]:
 
 
 def _pairs(file: bytes, data: bytes, page: int, size: int) -> Iterator[tuple[bytes, bytes]]:
-    """Of the tree whose root is at this offset of `data`, in order."""
+    """Yields, in order, the (key, value) pairs of the bbolt B+tree whose root page is at offset `page` of
+    `data`.
+    """
     flags, count = unpack_from("<HH", data, page + 8)
     for element in range(page + _HEADER, page + _HEADER * (count + 1), _HEADER):
         if flags & _BRANCH:

@@ -1,7 +1,8 @@
-"""What was meant for a cancelled watcher, and went to the next one with its ID.
+"""Reassigns watch responses that were meant for a cancelled watcher but reached the next watcher with its ID.
 
-That breaks `ended`, once. Held against the new watcher it would break nearly every guarantee, and mislead
-those who learn from watchers what a revision did. So it goes back to the cancelled one, and is judged there.
+Such a leftover is one violation of the guarantee `ended`. Attributed to the new watcher, it would violate
+nearly every guarantee, and mislead the checks that learn from watchers what each revision changed. So it is
+moved to the cancelled watcher and judged there.
 """
 
 from __future__ import annotations
@@ -12,7 +13,11 @@ from gauntlet.checkers.etcd.watches import Delivery, Request, Watcher
 
 
 def return_leftovers(watcher: Watcher, before: Watcher) -> None:
-    """Leftovers come first, go on where `before` stopped, and cannot be the watcher's own."""
+    """Moves responses that were meant for `before`, a cancelled watcher with the same ID, from `watcher` back
+    to `before`.
+
+    Such leftovers are the first responses, continue where `before` stopped, and cannot belong to `watcher`.
+    """
     end = max(place for place, each in enumerate(before.deliveries) if each.kind == "canceled")
     newest = before.deliveries[end].revision
     start = watcher.request.start_revision or newest + 1
@@ -27,7 +32,9 @@ def return_leftovers(watcher: Watcher, before: Watcher) -> None:
 
 
 def _continuing(before: Watcher, newest: int, told: Sequence[Delivery]) -> int:
-    """How many of the first deliveries could have been on their way to `before` at revision `newest`."""
+    """Returns how many responses at the start of `told` could have been in flight to the watcher `before`
+    when it was cancelled at revision `newest`.
+    """
     start = before.request.start_revision or before.deliveries[0].revision
     reached = max(start - 1, *map(_reach, before.deliveries))
     for count, delivery in enumerate(told):
@@ -47,7 +54,9 @@ def _reach(delivery: Delivery) -> int:
 
 
 def _foreign(delivery: Delivery, later: Sequence[Delivery], request: Request, start: int) -> bool:
-    """Is it something that the watcher did not ask for, or do its own events begin only after it?"""
+    """Returns whether a watch response cannot belong to the watcher that received it: it does not match
+    `request`, or the events in `later` start over at or before its first revision.
+    """
     if delivery.kind == "canceled":
         return delivery.compact_revision <= start
     if any(event.mod_revision < start or not request.wants(event) for event in delivery.events):

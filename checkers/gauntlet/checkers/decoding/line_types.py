@@ -1,7 +1,7 @@
-"""The types of the fields in a history's lines, so that a damaged line is an error and never a verdict.
+"""Validates the field types in a history's lines, so that a damaged line causes an error, never a verdict.
 
-In etcd's API a field's name all but decides its type, so one table serves all requests and one all responses.
-A test compares them with the protobuf descriptors. Fields of a newer API are ignored.
+In etcd's API a field's name almost determines its type, so one table serves all requests and another all
+responses. A test compares the tables with the protobuf descriptors. Fields of a newer API are ignored.
 """
 
 from __future__ import annotations
@@ -16,7 +16,9 @@ _Enum = str | int
 
 
 def _struct(name: str, *groups: tuple[Any, str]) -> Any:
-    """groups: a type, and the names of the optional fields that have it."""
+    """Defines a msgspec struct whose fields are all optional. Each group is a type and the space-separated
+    names of the fields with that type.
+    """
     fields = [(each, kind, None) for kind, names in groups for each in names.split()]
     return msgspec.defstruct(name, fields, module=__name__, gc=False)
 
@@ -73,7 +75,9 @@ _Line = _struct(
 
 
 def check_types(line: Mapping[str, Any]) -> None:
-    """ValueError names the field of a call or a stream's message that has the wrong type."""
+    """Validates the field types in the history line of a call or stream message. Raises ValueError, naming
+    the field, if one is wrong.
+    """
     try:
         msgspec.convert(line, _Line)
     except msgspec.ValidationError as error:

@@ -1,4 +1,6 @@
-"""Lines that stand alone: unary calls with their errors and headers, and operations on objects."""
+"""Decodes the history lines that belong to no stream: unary calls with their errors and headers, and
+operations on objects.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,9 @@ from porcupine.jsonl import (
 
 
 def failure_of(first: Fields, last: Fields, status: Fields, request: Fields) -> Failure:
-    """first, last: the lines with which it began and ended."""
+    """Builds the `Failure` for a call or stream that ended with the error `status`. `first` and `last` are
+    the history lines with which it began and ended.
+    """
     rpc, called = first["rpc"], first.get("call_ns", first.get("at_ns"))
     known = DECODERS.get(rpc.removesuffix("Stream"))
     call = c.Other(rpc, request) if known is None else known[0](request)

@@ -34,7 +34,9 @@ Records = Iterable[tuple[int, Fields]]
 
 
 def _replaced(message: Any, value_of: Callable[[Fields], Any]) -> Any:
-    """A copy, with a new `value` in every message that has one."""
+    """Returns a copy of the message in which every `value` field, at any depth, is replaced by the result of
+    `value_of` for the message that holds it.
+    """
     if type(message) is list:
         return [_replaced(each, value_of) for each in message]
     if type(message) is not dict:
@@ -53,10 +55,12 @@ def _digest(data: bytes) -> str:
 
 
 class Packer:
-    """Gets the lines of calls and streams in the order in which they are written."""
+    """Replaces long values and snapshot data in history lines with digests, for format 3. It must get the
+    lines of calls and streams in the order in which they are written.
+    """
 
     def __init__(self, digests: bool, long: int = LONG) -> None:
-        """long: the bytes of the longest value that stays as it is."""
+        """Creates a packer that leaves values of up to `long` bytes unchanged."""
         self._digests, self._long = digests, long
         self._settled: set[str] = set()  # stored, or never to be
         self._snapshots: dict[object, Any] = {}  # by stream: the hash so far
@@ -95,7 +99,11 @@ class Packer:
         return piece
 
     def _value(self, value: Any, store: bool | None) -> Any:
-        """store: None leaves that to the request that wrote it."""
+        """Returns a short value unchanged, and a long one as its digest and length.
+
+        The first mention with a `store` other than None decides whether the content is included. None leaves
+        that decision to the request that wrote the value.
+        """
         if len(data := c.data(value)) <= self._long:
             return value
         mention = {"sha256": (digest := _digest(data)), "bytes": len(data)}
@@ -109,7 +117,10 @@ class Packer:
 
 
 class Unpacker:
-    """`omitted`: by line ID, the bytes of its request's values of which there is only a digest."""
+    """Restores the long values that `Packer` replaced with digests in a history's lines.
+
+    `omitted` maps a line's ID to the total bytes of its request's values of which only a digest was stored.
+    """
 
     def __init__(self, digests: bool) -> None:
         self.omitted: dict[int, int] = {}
@@ -120,7 +131,9 @@ class Unpacker:
         self._missing = 0
 
     def unpack(self, records: Records) -> Iterator[tuple[int, Fields]]:
-        """The lines as format 2 has them. HistoryError for a value that is damaged or missing."""
+        """Yields the numbered lines with their long values restored, as in format 2. Raises HistoryError for
+        a value that is damaged or missing.
+        """
         if self._digests:
             records = list(self._each(records, self._learn))
         return self._each(records, self._value)
@@ -172,7 +185,9 @@ class Unpacker:
         return stand_in
 
     def needs_order(self, call: Any) -> bool:
-        """After all lines: may its result depend on the order of a value that has only a digest?"""
+        """Returns whether the call's result may depend on the sort order of a value of which only a digest
+        was stored. Call it after all lines are unpacked.
+        """
         if not self._keys:
             return False
         if isinstance(call, c.Txn):

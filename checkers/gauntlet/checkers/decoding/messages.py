@@ -1,4 +1,6 @@
-"""etcd's requests and responses, from their fields in a history to `etcd.calls`."""
+"""Decodes etcd's requests and responses from their JSON fields in a history into the types of
+`etcd.calls`.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,9 @@ _RANGE_ONLY_KEYS: Final = frozenset({"key", "range_end"})
 
 
 def _enum(names: Mapping[str, str], value: str | int) -> str:
-    """A client can send a number that has no name."""
+    """Translates a protobuf enum value through `names`. A client can send a number that has no name, which is
+    returned as a string.
+    """
     return str(value) if isinstance(value, int) else names[value]
 
 
@@ -118,7 +122,9 @@ decoded_pairs: dict[object, tuple[Fields, c.KV]] = {}  # by their mod revision, 
 
 
 def _again(told: Iterable[Fields]) -> Iterator[c.KV]:
-    """Wide ranges tell the same pairs again and again: each is decoded and held once."""
+    """Decodes key-value pairs through a cache. Wide ranges return the same pairs repeatedly, so each is
+    decoded and kept in memory only once.
+    """
     for value in told:
         before = decoded_pairs.get(revision := value.get("mod_revision"))
         if before is None or before[0] != value:

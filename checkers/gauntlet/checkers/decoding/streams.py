@@ -1,4 +1,4 @@
-"""Streams whose messages become calls: keep-alives, ranges, observations of an election, snapshots."""
+"""Decodes gRPC streams into operations: keep-alives, streamed ranges, election observations and snapshots."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from porcupine.history import Operation, Outcome
 
 
 class Stream:
-    """One that no check looks at: its messages are passed over."""
+    """The base class of the decoders of one gRPC stream. Used directly, for streams that no check examines,
+    it ignores the messages.
+    """
 
     def __init__(self, found: Decoded, first: Fields) -> None:
         self.found = found
@@ -22,7 +24,7 @@ class Stream:
     def take(self, record: Fields, number: int) -> None: ...
 
     def owes(self) -> bool:
-        """Is the client waiting for a response?"""
+        """Returns whether the client is still waiting for a response on this stream."""
         return False
 
     def note_end(self, record: Fields) -> None:
@@ -31,11 +33,11 @@ class Stream:
             self.found.failures.append(failure_of(self.first, record, record["ended"], request))
 
     def end(self) -> None:
-        """At the end of the history."""
+        """Finishes decoding the stream. It is called once the whole history has been read."""
 
 
 class _Asking(Stream):
-    """Requests that are answered one after the other, as calls of their own."""
+    """Decodes a stream whose requests are answered in order, into one operation per request."""
 
     def __init__(self, found: Decoded, first: Fields) -> None:
         super().__init__(found, first)
@@ -88,7 +90,9 @@ class KeepAlives(_Asking):
 
 
 class RangeStream(_Asking):
-    """One range, its answer put together from the pieces of one snapshot."""
+    """Decodes a streamed range into one operation, whose response joins the pieces. All pieces come from one
+    snapshot of the store.
+    """
 
     def __init__(self, found: Decoded, first: Fields) -> None:
         super().__init__(found, first)
@@ -117,8 +121,9 @@ class RangeStream(_Asking):
 
 
 class Observed(Stream):
-    """What an observer of an election is told, message by message, as calls of their own. The last has the
-    end of the stream as its tag `open_until`."""
+    """Decodes an election's Observe stream into one operation per response. The last operation has the time
+    at which the stream ended as its tag `open_until`.
+    """
 
     def __init__(self, found: Decoded, first: Fields) -> None:
         super().__init__(found, first)
@@ -143,7 +148,9 @@ class Observed(Stream):
 
 
 class Snapshot(Stream):
-    """A copy of a member's store that came as a whole is the answer to one call: its messages."""
+    """Decodes a `Maintenance/Snapshot` stream that completed successfully into one operation, whose response
+    lists all messages.
+    """
 
     def __init__(self, found: Decoded, first: Fields) -> None:
         super().__init__(found, first)

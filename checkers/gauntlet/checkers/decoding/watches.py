@@ -1,4 +1,4 @@
-"""A watch stream, as the watchers that it carries."""
+"""Decodes a watch stream into the individual watchers that it carries."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from gauntlet.checkers.run import WATCH_CANCELLED, WATCH_REFUSED, Fields
 
 
 class Watches(Stream):
-    """The watchers of one stream. etcd makes them in the order in which they were asked for."""
+    """Decodes one watch stream into its watchers. etcd creates them in the order in which they were
+    requested.
+    """
 
     def __init__(self, found: Decoded, first: Fields) -> None:
         super().__init__(found, first)
@@ -122,10 +124,12 @@ class Watches(Stream):
                 each.deliveries.append(Delivery("progress", at, number, revision, requested=identity == -1))
 
     def _still_wanted(self) -> list[Watcher]:
-        """The watchers for which the response to a progress request speaks.
+        """Returns the active watchers to which the response to a progress request applies.
 
-        A cancel request means that no more events are owed, so progress that is requested after it says
-        nothing of that watch, even if it arrives before the cancellation is confirmed."""
+        After a cancel request, the server need not send a watcher any more events. So progress that is
+        requested later says nothing about that watcher, even if it arrives before the cancellation is
+        confirmed.
+        """
         return [
             watcher
             for identity, watcher in self.active.items()
@@ -133,8 +137,9 @@ class Watches(Stream):
         ]
 
     def _watcher(self, identity: int, at: int, number: int) -> Watcher:
-        """Whom the server speaks to: also one that has ended, and one that never was, which asked for
-        nothing."""
+        """Returns the watcher with this watch ID, whether active or ended. For an ID that never existed,
+        creates a placeholder watcher with an empty request.
+        """
         known = self.active.get(identity) or self.ended.get(identity)
         if known is None:
             name = f"{self.first['stream']}.id {identity}"
@@ -163,7 +168,7 @@ class Watches(Stream):
 
 
 def _text(value: Any) -> str:
-    """As watchers' keys and values are held."""
+    """Converts a key or value from a history line to the text form that watchers store."""
     return value if type(value) is str else text_of(c.data(value))
 
 

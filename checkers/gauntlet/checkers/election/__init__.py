@@ -1,4 +1,4 @@
-"""What etcd promises to those who campaign, lead and observe."""
+"""Checks the guarantees of etcd's election API for candidates, leaders and observers."""
 
 from gauntlet.checkers import aliases
 

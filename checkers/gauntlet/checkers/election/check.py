@@ -1,20 +1,20 @@
 """The election check. An election is a lock with a value: `lock.holds` says how both work. Further rules:
 
 1. one_leader: at one revision there is one leader.
-2. order: leaders follow one another in the order of their keys' create revisions: whoever leads at a later
-   revision has no older key, since the older key would have been there, and led, before.
+2. order: leaders follow one another in the order of their keys' create revisions. A later leader never has an
+   older key, since that key would have existed, and led, before.
 3. observe: an Observe stream never goes back: (create_revision, mod_revision) of its messages grow. It has
    every value that a leader proclaims after the first that it showed of that leader. It may skip leaders, and
    their earlier values: etcd reads the next leader anew after each deletion.
 4. proclaim: only a leader's proclamation is accepted: not after its resignation, nor at a revision after one
    at which a younger key led.
-5. resign: who has resigned does not lead at a later revision.
-6. leader: who asks for the leader, or observes, is shown the key that led, with the value that it had; and
-   "no leader" only where there was none. By the store, where somebody watched it.
+5. resign: a leader that has resigned does not lead at a later revision.
+6. leader: Leader and Observe return the key that led, with the value that it had, and "no leader" only if
+   there was none. This is checked against the store's contents, where a watch recorded them.
 
-When a message was true: an answer of Leader, at the revision of its header. A message of Observe, at some
-revision from its kv's mod_revision to the header's: events of a watch come with the header of a later state.
-The header of a Campaign's answer is that of its first txn, which says nothing of when it was elected.
+A response to Leader was true at the revision of its header. A message of Observe was true at some revision
+from its kv's mod_revision to the header's, because watch events come with the header of a later state. The
+header of a Campaign's response is that of its first txn, which does not show when the candidate was elected.
 """
 
 from __future__ import annotations
@@ -53,7 +53,9 @@ NO_LEADER, NOT_LEADER = VACANT_ELECTION, "election: not leader"
 
 @dataclass(slots=True)
 class _Observation:
-    """The key created at `token` led at some revision from `low` to `high`."""
+    """Evidence from one response that the key with the create revision `token` was the election's leader at
+    some revision from `low` to `high`.
+    """
 
     operation: Operation
     token: int
@@ -62,7 +64,9 @@ class _Observation:
 
 
 def judge_elections(calls: Sequence[Operation], context: Context, tally: Tally | None = None) -> CheckResult:
-    """calls: of `lock.records`."""
+    """Checks the election guarantees on `calls`, the lock and election operations that `lock.records`
+    extracts from a history.
+    """
     tally = tally or Tally(GUARANTEES)
     kinds = (Campaign, Proclaim, Resign, Leader, Observe)
     ours = [each for each in calls if isinstance(each.call, kinds)]
@@ -90,7 +94,7 @@ def judge_elections(calls: Sequence[Operation], context: Context, tally: Tally |
 
 
 class _Election:
-    """The answered operations of one election."""
+    """Checks the successful operations of one election against each other."""
 
     def __init__(self, group: Sequence[Operation], tally: Tally, known: Known | None) -> None:
         self.group = group
@@ -112,7 +116,9 @@ class _Election:
         self._proclaim()
 
     def _younger_before(self, revision: int, token: int) -> _Observation | None:
-        """One that showed, for a revision before this one, a leader with a younger key."""
+        """Returns an observation of a leader, before `revision`, whose key was created after revision
+        `token`. Returns None if there is none.
+        """
         place = bisect_left(self.highs, revision)
         found = self.youngest[place - 1] if place else None
         return found if found is not None and found.token > token else None
@@ -168,7 +174,9 @@ class _Election:
                 fail(self.tally, "observe", Code.OBSERVATION_MISSED, text, before, operation)
 
     def _missed(self, before: Operation, after: Operation) -> str:
-        """What the leader that was shown first proclaimed in between. Its key's version counts the values."""
+        """Returns how many values of the leader shown in `before` an observer missed until `after`, as text
+        such as "2 values", or "" for none. The version of the leader's key counts its values.
+        """
         if not (isinstance(before.response, Seen) and isinstance(after.response, Seen)):
             return ""
         old, new = before.response.kv, after.response.kv
@@ -226,7 +234,11 @@ class _Election:
 
 
 def _leader(operation: Operation, known: Known, tally: Tally) -> None:
-    """Rule 6. An event of a watch is of its own revision, what an observer is shown first of the header's."""
+    """Checks that a response of Leader or Observe shows the key and value that really led (rule 6).
+
+    An Observe message that comes from a watch event holds at its own mod_revision, and an observer's first
+    message at the header's revision.
+    """
     answer = operation.response
     if not isinstance(answer, Seen) or answer.revision is None:
         return
@@ -247,7 +259,9 @@ def _leader(operation: Operation, known: Known, tally: Tally) -> None:
 
 
 def _refusal(operation: Operation, known: Known, tally: Tally) -> None:
-    """Of a question for the leader, or of a leader's proclamation, while one key led all the time."""
+    """Checks a Leader call that failed with "no leader", or a Proclaim that failed with "not leader". Reports
+    a violation if one key (for Proclaim, the caller's) led throughout the call.
+    """
     call: Any = operation.call
     said = str(error_of(operation).get("message", ""))
     seen = known.shown.before(operation.call_time_ns)
@@ -300,7 +314,7 @@ def _revision(operation: Operation) -> int:
     fencing="guarded writes are applied in the order of the holders, and none after its holder's release",
 )
 def check_elections(run: Run, tally: Tally) -> CheckResult:
-    """The run's elections."""
+    """Checks the election guarantees on all of the run's elections."""
     return judge_elections(*recipes_in_context(run), tally)
 
 

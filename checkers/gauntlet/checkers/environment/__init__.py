@@ -1,1 +1,1 @@
-"""What surrounded a history: the members' settings, the faults and the leaders."""
+"""The conditions under which a history was recorded: the members' settings, the faults and the leaders."""

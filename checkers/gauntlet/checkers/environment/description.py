@@ -1,6 +1,7 @@
-"""The environment of a run, as the rules ask for it. No rule reads a fault's record or a flag itself.
+"""Answers the checks' questions about a run's settings, faults and leaders. No rule reads a fault's record or
+a command-line flag itself.
 
-Whatever excuses an observation is given by its cause, in a few words; an empty text excuses nothing.
+A method that looks for an excuse returns the cause in a few words, or an empty string if there is no excuse.
 """
 
 from __future__ import annotations
@@ -36,7 +37,9 @@ DEPOSES: Final = frozenset({Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.P
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """Of the members. Where they are configured elsewhere, each is what etcd allows at the most."""
+    """The members' settings that the checks depend on. If the members are configured outside Gauntlet, each
+    setting is the most extreme that etcd allows.
+    """
 
     election_ms: int | None
     """The longest election timeout of a member; None if it is unknown."""
@@ -74,7 +77,9 @@ class Settings:
 
 
 def _facts_from_flags(run: Run) -> Facts:
-    """Returns some settings of a run that was made by hand. Any that a flag mentions is unknown."""
+    """Derives some of the members' settings from the flags of a `Run` that was constructed by hand. A setting
+    that any flag mentions counts as unknown.
+    """
     names = {ANY, *(header.member for header in run.headers)}
     if run.flags is None:
         return Facts(dict.fromkeys(names, MemberFacts(corruption_checks=None, client_cert_auth=None)))
@@ -108,19 +113,25 @@ class Environment:
         self._backend_faults: dict[str, Windows] = {}
 
     def of(self, effects: Collection[Effect], member: str = ANY) -> Iterator[Cause]:
-        """The causes with one of these effects on the member. Behind a load balancer may be any."""
+        """Yields the `Cause` of each fault that had one of these effects on the member. Behind a load
+        balancer the member cannot be identified, so faults on any member match.
+        """
         for cause in self.causes:
             if cause.effect in effects and (cause.hits(member) or not self._knows_members):
                 yield cause
 
     def windows(self, effects: Iterable[Effect], member: str = ANY) -> Windows:
-        """From the start of each such cause until the cluster had recovered."""
+        """Returns the time spans of the faults with one of these effects on the member, each from the fault's
+        start until the cluster had recovered.
+        """
         if (key := (frozenset(effects), member)) not in self._windows:
             self._windows[key] = Windows(Span(each.start, each.served, str(each)) for each in self.of(*key))
         return self._windows[key]
 
     def restarts(self, member: str) -> Windows:
-        """An undeclared fault may restart others than its targets."""
+        """Returns the time spans in which the member may have been restarted. A fault that does not declare
+        its effects may restart members other than its targets.
+        """
         if member not in self._restarts:
             undeclared = (cause for cause in self.of({Effect.RESTART}) if not cause.declared)
             causes = {*self.of({Effect.RESTART}, member), *undeclared}
@@ -128,10 +139,12 @@ class Environment:
         return self._restarts[member]
 
     def interrupted(self, member: str, start: int, end: int) -> str:
-        """Why a call to the member may have been lost or refused, although others were served around it.
+        """Returns why a call to the member may have been lost or refused although other calls were served
+        around it, or "" if there is no such reason.
 
-        That takes an election, or a fault of the member, of its leader, of the link between them, or of
-        its link to a backend."""
+        The reason is an election, or a fault of the member, of its leader, of the link between them, or of
+        its link to a backend.
+        """
         if cause := self._interruptions_of(member).cause(start, end):
             return cause
         elected = self.leadership.changes.cause(start - RECONNECT, end)
@@ -153,7 +166,9 @@ class Environment:
         return self._interruptions[member]
 
     def without_its_backend(self, member: str, start: int, end: int) -> str:
-        """Why the member may have had errors from its database or object store, and passed them on."""
+        """Returns the fault because of which the member may have passed on errors from its database or object
+        store between `start` and `end`, or "" if there is none.
+        """
         if member not in self._backend_faults:
             self._backend_faults[member] = Windows(map(_until_reconnected, self._of_backend_links(member)))
         return self._backend_faults[member].cause(start, end)
@@ -162,14 +177,19 @@ class Environment:
         return (cause for cause in self.of({Effect.PARTITION}, member) if cause.peer.startswith(BACKEND))
 
     def behind(self, member: str, start: int, end: int) -> str:
-        """Why the member may not have applied what others have."""
+        """Returns the fault because of which the member may have lagged behind the others in applying entries
+        between `start` and `end`, or "" if there is none.
+        """
         effects = {*HOLDS, Effect.PARTITION, Effect.MEMBERSHIP, Effect.UNDECLARED}
         return self.windows(effects, member).cause(start, end)
 
     def stale_leader(self, member: str, call: int, back: int, settle: int) -> str:
-        """Why the leader from whose memory the member responded may have been deposed, or not yet up to date.
+        """Returns why the member's response may have come from the memory of a leader that was deposed or not
+        yet up to date, or "" if there is no such reason.
 
-        settle: ns for which that can last after a fault or an election."""
+        `call` and `back` are the times of the request and the response. `settle` is how many ns that state
+        can last after a fault or an election.
+        """
         since = call - settle
         if cause := self._undeclared_deposals.cause(since, back):
             return cause
@@ -184,7 +204,9 @@ class Environment:
 
     @cached_property
     def _deposals(self) -> Windows:
-        """A leader that restarts knows less without any election. Other faults depose only by one."""
+        """The time spans of declared faults that may have cost the leader its in-memory state. A restart of
+        the leader does so without any election; other faults count only if an election may have happened.
+        """
         leadership, spans = self.leadership, []
         for cause in (each for each in self.of(DEPOSES) if each.declared):
             span = Span(cause.start, cause.served, str(cause))
@@ -195,14 +217,17 @@ class Environment:
 
     @cached_property
     def requests_delayed(self) -> Windows:
-        """When a request may be held up on its way to the leader. TCP backs off for as long again as its
-        packets were lost."""
+        """The time spans in which a request may be delayed on its way to the leader. Each fault's span is
+        extended by its own duration, because TCP backs off for as long again as its packets were lost.
+        """
         spans = [Span(cause.start, cause.served + cause.end - cause.start) for cause in self.causes]
         return Windows([*spans, *self.leadership.elections])
 
     @cached_property
     def leader_delays(self) -> Windows:
-        """When the leader can do its own work late: a fault holds it, or may keep it from committing."""
+        """The time spans in which the leader may be late with its own work, because a fault delays it or may
+        keep it from committing.
+        """
         spans: list[Span] = []
         for cause in self.of({*HOLDS, Effect.CLOCK}):
             spans += self.leadership.while_leading(cause.member, Span(cause.start, cause.end, str(cause)))
@@ -221,7 +246,9 @@ def _until_reconnected(cause: Cause) -> Span:
 
 
 def environment(run: Run) -> Environment:
-    """Built once, unless a program changes what it is built from."""
+    """Returns the run's `Environment`: its settings, fault effects and leaders. The result is cached, and
+    rebuilt if the data that it is built from changes.
+    """
     setup = (run.facts, run.flags, run.election_ms, run.knows_members)
     source = (list(run.faults), run.leader_changes, run.leaders, run.stalls, setup)
     if run.derived.get(Settings) != source:

@@ -54,8 +54,11 @@ class Effect(StrEnum):
 
 
 class Cause(NamedTuple):
-    """One effect of one fault. `peer`: the other end of a link between members. `end`: when the fault was
-    healed; `served`: when every member served again. Times in ns."""
+    """One effect of one fault on a member or link, with its times in ns.
+
+    `peer` is the other end of a link between members. `end` is when the fault was healed, and `served` when
+    every member served again.
+    """
 
     effect: Effect
     member: str
@@ -92,7 +95,9 @@ _WAITS: Final = {
 
 
 def causes_of(record: Mapping[str, Any]) -> Iterator[Cause]:
-    """record: a line of faults.jsonl. A fault that was refused did nothing."""
+    """Yields a `Cause` for each effect that a fault had on each member or link. `record` is a line of
+    faults.jsonl. A fault that was refused yields nothing.
+    """
     if not isinstance(start := record.get("start_ns"), int) or "refused" in (record.get("evidence") or ()):
         return
     end = record.get("end_ns") or NEVER
@@ -128,7 +133,9 @@ def _name(record: Mapping[str, Any]) -> str:
 
 
 def _ends(target: str, effect: Effect) -> list[tuple[str, str]]:
-    """(member, peer) for a member or a link."""
+    """Returns the (member, peer) pairs that a fault's target, a member or a link such as `m1>m2`, affects. A
+    link between members gives a pair for each direction.
+    """
     dialer, link, member = target.rpartition(">")
     if not link or effect is Effect.CLIENTS:
         return [(member, ANY)]
@@ -138,7 +145,9 @@ def _ends(target: str, effect: Effect) -> list[tuple[str, str]]:
 
 
 def _undeclared(record: Mapping[str, Any]) -> Iterator[Effect]:
-    """What its traits leave possible, for the rules that only one effect excuses."""
+    """Yields the specific effects that a fault without declared effects may have had, judging by its kind and
+    traits. They are for the rules that only one particular effect excuses.
+    """
     kind, holds = record.get("kind"), record.get("only_holds")
     if record.get("restarts") or not (kind in _OF_LINKS or holds):
         yield Effect.RESTART

@@ -1,4 +1,5 @@
-"""Who led when, by the observer's notes and by the terms in responses.
+"""Works out which member was the leader when, from the leader changes that the harness observed and from the
+Raft terms in responses.
 
 A write that is acknowledged in some term was accepted by a majority in that term, after it was sent. So no
 leader of a later term had been elected when it was sent.
@@ -35,7 +36,7 @@ class Leadership:
 
     @cached_property
     def _shown(self) -> dict[str, list[Header]]:
-        """By member: the headers that have a term, in the order of their arrival."""
+        """The response headers that have a Raft term, by member, in the order of their arrival."""
         shown = defaultdict(list)
         for header in sorted(self._run.headers, key=lambda header: header.back):
             if header.raft_term:
@@ -50,7 +51,9 @@ class Leadership:
 
     @cached_property
     def _advances(self) -> dict[tuple[str, int], list[Header]]:
-        """By member and cluster ID: the headers with a higher revision than all that arrived before."""
+        """The response headers with a higher revision than all that arrived before, by member and cluster
+        ID.
+        """
         advances: dict[tuple[str, int], list[Header]] = defaultdict(list)
         for member, headers in self._shown.items():
             for header in headers:
@@ -84,7 +87,9 @@ class Leadership:
         return applied
 
     def is_current(self, member: str, call: int, back: int) -> bool:
-        """Do terms prove that the member's leader was the cluster's from `call` to `back`?"""
+        """Returns whether Raft terms prove that the member followed the cluster's current leader from time
+        `call` to time `back`.
+        """
         shown = self._shown.get(member, []) if self._run.knows_members else []
         before = bisect_left(shown, call, key=lambda header: header.back)
         after = bisect_left(self._writes, back, key=lambda header: header.call)
@@ -96,7 +101,9 @@ class Leadership:
 
     @cached_property
     def elections(self) -> list[Span]:
-        """When each leader may have taken over, beginning with the first that was seen."""
+        """The time spans in which each leader may have taken over, beginning with the first leader that was
+        seen.
+        """
         seen = [Span(at - NOTICED, at, ELECTION) for at in self._run.leader_changes or ()]
         noticed = Windows(seen)
         unseen = (
@@ -108,11 +115,13 @@ class Leadership:
 
     @cached_property
     def changes(self) -> Windows:
-        """When a leader may have been deposed. The first leader deposed none."""
+        """The time spans in which a leader may have been deposed: all elections except the first leader's."""
         return Windows(self.elections[bool(self._run.leader_changes) :])
 
     def while_leading(self, member: str, span: Span) -> list[Span]:
-        """The parts of the span in which the member may have led. While none is seen to lead, any may."""
+        """Returns the parts of the span in which the member may have been the leader. While no leader is
+        known, any member may be.
+        """
         parts = []
         for (start, leader), (end, _) in pairwise([(-NEVER, ANY), *self._run.leaders, (NEVER, ANY)]):
             start, end = max(span.start, start - NOTICED * bool(leader)), min(span.end, end)
@@ -125,7 +134,9 @@ class Leadership:
         return self.changes.touches(start, end) and bool(self.while_leading(member, Span(start, start)))
 
     def without_progress(self, start: int, end: int) -> Iterator[tuple[int, int]]:
-        """The parts of that time in which no write shows that the cluster could commit."""
+        """Yields the intervals between `start` and `end` in which no promptly acknowledged write shows that
+        the cluster could commit.
+        """
         first = bisect_left(self._commits, start, key=lambda each: each.call_time_ns)
         for each in self._commits[first:]:
             if (each.return_time_ns or NEVER) - each.call_time_ns <= PROMPT:

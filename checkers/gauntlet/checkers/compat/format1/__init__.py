@@ -1,1 +1,1 @@
-"""Histories of format 1: their reader, and the checks that judge only them."""
+"""The reader for history files of the old format 1, and the checks that apply only to such histories."""

@@ -146,7 +146,7 @@ def _request(value: Any) -> c.Request:
 
 
 def decode_answer(call: c.Call, response: Any) -> c.Answer:
-    """An answer of the call's kind."""
+    """Decodes a recorded response into the `Answer` type that matches the call."""
     if not isinstance(response, Mapping):
         raise ValueError(f"response is {response!r}, not an object or null")
     revision = _optional(response, "revision")
@@ -239,7 +239,9 @@ def _word(name: str, value: Any, known: Iterable[str]) -> str:
 
 
 def refused(operation: Operation) -> Operation:
-    """The operation; where it failed with an error that the model explains, with that error for an answer."""
+    """Turns a failed operation into an ok one whose response is the error, if the model of etcd can predict
+    that error (such as "lease not found"). Returns any other operation unchanged.
+    """
     if operation.outcome is not Outcome.FAILED:
         return operation
     error = operation.tags.get("error")

@@ -40,8 +40,9 @@ _ELECTION_READS: Final = {"leader": "Election/Leader", "observe": "Election/Obse
 
 
 def operations_of(records: Iterable[tuple[int, Record]]) -> tuple[list[Operation], list[Operation]]:
-    """(calls on etcd, operations on objects), each by the time of the call. HistoryError names a broken line
-    by its number."""
+    """Converts numbered records to (calls on etcd, operations on objects such as sets and locks), each sorted
+    by call time. Raises HistoryError with the line number of a malformed record.
+    """
     envelopes: list[Operation] = []
     converted: list[Operation] = []
     counters: set[Hashable] = set()
@@ -65,7 +66,11 @@ def operations_of(records: Iterable[tuple[int, Record]]) -> tuple[list[Operation
 
 
 def _converted(envelope: Operation, record: Record, counters: set[Hashable]) -> Operation:
-    """counters: the keys known to hold one. An unanswered read does not say what kind of object it reads."""
+    """Returns `envelope` with its call and response decoded from `record`.
+
+    `counters` collects the keys that are known to hold a counter, because an unanswered read does not show
+    what kind of object it reads.
+    """
     op, key, args = record["op"], record.get("key"), record.get("args") or {}
     response = (record.get("response") or {}) if envelope.is_ok else {}
     if not (isinstance(op, str) and isinstance(args, Mapping) and isinstance(response, Mapping)):

@@ -30,14 +30,17 @@ NAME = "linearizable"
 
 @dataclass(slots=True, kw_only=True)
 class Searched(CheckResult):
-    """`certificate` gives the lines that `recheck` verifies."""
+    """The result of the `linearizable` check. Calling `certificate` yields the lines of evidence for the
+    verdict, which `recheck` verifies.
+    """
 
     certificate: Callable[[], Iterator[dict[str, Any]]]
 
 
 def check_linearizable(run: Run) -> CheckResult:
-    """Valid, invalid or unknown for all keys together. HistoryError or ValueError for what is no history of
-    it."""
+    """Checks every register for linearizability, and returns one verdict for all keys together. Raises
+    HistoryError or ValueError if the history is not one of the register workload.
+    """
     operations = [operation for operation in run.history if not is_serializable(operation)]
     twice = _written_twice(operations)
     if twice is not None:
@@ -79,7 +82,9 @@ def _lines(proven: Iterable[tuple[Result, str]]) -> Iterator[dict[str, Any]]:
 
 
 def recheck(lines: Iterable[dict[str, Any]], verdict: Verdict, run: Run) -> str:
-    """How a certificate's lines prove the verdict; CertificateError where they do not."""
+    """Verifies a certificate's lines, and returns a description of how they prove `verdict`. Raises
+    CertificateError if they do not.
+    """
     operations = History(operation for operation in run.history if not is_serializable(operation))
     if _written_twice(operations) is not None:
         raise CertificateError("a value was written more than once: this check knows nothing then")

@@ -1,19 +1,19 @@
-"""The register workload's keys as two models: by value and revision, and by value alone.
+"""Two models of a key of the register workload: one checks values and revisions, the other only values.
 
-What etcd promises about one key, seen through put, get, delete and compare-and-swap on mod_revision:
+What etcd guarantees about one key, seen through put, get, delete and compare-and-swap on mod_revision:
 
 1. An effective write takes the store's next revision, which becomes the key's mod_revision and the revision
-   in the answer's header; so on one key, in the order of effects, those revisions grow.
-2. A get answers the value and mod_revision of the last effective write, or that the key is absent.
-3. A delete tells how many keys it removed, 0 or 1; where it removed nothing it took no revision.
+   in the response's header; so on one key, in the order of effects, those revisions grow.
+2. A get returns the value and mod_revision of the last effective write, or that the key is absent.
+3. A delete reports how many keys it removed, 0 or 1; if it removed nothing it took no revision.
 4. A compare-and-swap succeeds exactly when the key's mod_revision is the expected one (0: the key is absent),
    and otherwise changes nothing and may report what it saw.
 5. An operation of unknown outcome either did exactly this, at any time after its call, or nothing.
 
-`Revisions` holds all of it against the answers. `Values` ignores every revision that the cluster reports and
-uses that written values are unique: it is independent evidence, because a cluster can lie about revisions,
-and it tells a wrong value from a wrong revision. A compare-and-swap is then a compare with the value that the
-expected revision was seen to stand for.
+`Revisions` checks the responses against all of these rules. `Values` ignores every revision that the cluster
+reports, and relies on written values being unique. That is independent evidence, because a cluster can report
+false revisions, and it distinguishes a wrong value from a wrong revision. A compare-and-swap then compares
+with the value that was seen at the expected revision.
 """
 
 from __future__ import annotations
@@ -42,7 +42,9 @@ class Key(NamedTuple):
 
 
 def parts_of(operation: Operation) -> tuple[str, str | None, int | None]:
-    """(op, value, expected) of a call of this workload. ValueError for any other."""
+    """Returns (op, value, expected mod_revision) of a register operation. Raises ValueError for any other
+    operation.
+    """
     call = operation.call
     if isinstance(call, Call):
         return call.op, call.value, call.expected
@@ -50,7 +52,9 @@ def parts_of(operation: Operation) -> tuple[str, str | None, int | None]:
 
 
 def observed(operation: Operation) -> tuple[str | None, int] | None:
-    """(value, mod_revision) that the answer shows of the key just before or at the operation, if it does."""
+    """Returns the key's (value, mod_revision) as read by a get or a failed compare-and-swap, or None if the
+    response does not show them.
+    """
     answer = answer_of(operation)
     op, _, _ = parts_of(operation)
     if not operation.is_ok or answer.mod_revision is None:
@@ -61,7 +65,7 @@ def observed(operation: Operation) -> tuple[str | None, int] | None:
 
 
 def effective(operation: Operation) -> bool:
-    """Did the operation, by its own answer, change the key?"""
+    """Returns whether the operation's response shows that it changed the key."""
     answer = answer_of(operation)
     op, _, _ = parts_of(operation)
     return operation.is_ok and (
@@ -70,7 +74,9 @@ def effective(operation: Operation) -> bool:
 
 
 class _KeyModel(LastWriter[Key]):
-    """What both models share: keys apart from each other, words for people."""
+    """The base of both register models. It partitions a history by key and describes operations for
+    reports.
+    """
 
     uses_client = False
 
@@ -84,7 +90,9 @@ class _KeyModel(LastWriter[Key]):
         return f"{op}({key}{arguments}) -> {describe_answer(op, operation)}"
 
     def weaker(self, operation: Operation) -> Operation | None:
-        """A put of the same; of no value for a delete."""
+        """Returns a successful compare-and-swap or delete as an unconditional put of the same value (no value
+        for a delete). Returns None for any other operation.
+        """
         call = operation.call
         if not isinstance(call, Call) or call.op == "put" or not effective(operation):
             return None
@@ -97,7 +105,7 @@ class _KeyModel(LastWriter[Key]):
 
 
 def describe_answer(op: str, operation: Operation) -> str:
-    """The answer in words: ``'v7' at mod_revision 12 (revision 14)``."""
+    """Formats the operation's response for a report, such as ``'v7' at mod_revision 12 (revision 14)``."""
     if not operation.is_ok:
         return operation.outcome.value
     answer = answer_of(operation)
@@ -116,7 +124,9 @@ def describe_answer(op: str, operation: Operation) -> str:
 
 
 class Revisions(_KeyModel):
-    """Rules 1 to 5 by value and revision. Tokens are mod_revisions."""
+    """The model of one register that checks both values and revisions (rules 1 to 5 of this module). The
+    token that matches a read to its write is the mod_revision.
+    """
 
     name = "etcd-register"
 
@@ -127,8 +137,9 @@ class Revisions(_KeyModel):
         self.written = written
 
     def for_part(self, operations: Sequence[Operation]) -> Revisions:
-        """Learn which revision a write of unknown outcome got, from whoever saw its value, and which
-        revisions have a known write."""
+        """Returns a model that is prepared for these operations. It knows the revision of each write of
+        unknown outcome whose value was read, and which revisions have a known write.
+        """
         learned: dict[str, int] = {}
         written = {ABSENT}
         for operation in operations:
@@ -199,7 +210,9 @@ class Revisions(_KeyModel):
         return self._write(state, *self._learned(value))
 
     def _learned(self, value: str | None) -> tuple[str | None, int | None]:
-        """What a write of unknown outcome leaves: writes that nobody saw are all alike."""
+        """Returns the (value, revision) that a write of unknown outcome leaves in the key. All writes whose
+        value was never read give the same placeholder.
+        """
         if value is not None and value not in self.learned:
             return UNSEEN, None
         return value, self.learned.get(value or "")
@@ -243,7 +256,9 @@ class Revisions(_KeyModel):
         return NOTHING
 
     def _compared(self, expected: int | None) -> Hashable:
-        """A revision that no known write has may be that of a write of unknown outcome: any of them."""
+        """Returns the token that a compare-and-swap reads: the expected revision if a known write has it.
+        Otherwise returns ANYTHING, because any write of unknown outcome may have that revision.
+        """
         return expected if expected in self.written else ANYTHING
 
     def sequence(self, operation: Operation) -> int | None:
@@ -280,8 +295,9 @@ class Revisions(_KeyModel):
 
 
 class _Unlearned(Revisions):
-    """To verify an order, told nothing before: a write of unknown outcome takes some revision, and the first
-    answer that shows its value tells which."""
+    """The variant of `Revisions` that verifies a given order without prior knowledge of the history. A write
+    of unknown outcome has an unknown revision until the first response that shows its value.
+    """
 
     def _learned(self, value: str | None) -> tuple[str | None, int | None]:
         return value, None
@@ -304,7 +320,9 @@ def _show(value: str | None, mod_revision: int | None) -> str:
 
 
 class Values(_KeyModel):
-    """Rules 2 to 5 by value alone. Tokens are values; an absent key is None."""
+    """The model of one register that checks values and ignores revisions (rules 2 to 5 of this module). The
+    token that matches a read to its write is the value, or None for an absent key.
+    """
 
     name = "etcd-register-values"
 
@@ -315,7 +333,9 @@ class Values(_KeyModel):
         self.guesses = guesses or {}
 
     def for_part(self, operations: Sequence[Operation]) -> Values:
-        """Learn which value each expected revision stands for, where that is beyond doubt."""
+        """Returns a model that is prepared for these operations. It knows which value the key had at each
+        revision that a compare-and-swap may expect, where that is unambiguous.
+        """
         seen: dict[int, set[str]] = {}
         written: dict[str, int] = {}
         guesses: dict[str, int] = {}
@@ -338,7 +358,9 @@ class Values(_KeyModel):
         return Values(stands_for, guesses)
 
     def plain(self, operations: Sequence[Operation]) -> Values:
-        """What an expected revision stands for is part of what is judged; every written value counts."""
+        """Returns the model for verifying an order, which keeps all written values distinct. It still maps
+        expected revisions to values, because that mapping is part of what is checked.
+        """
         values = dict.fromkeys((value for _, value, _ in map(parts_of, operations) if value is not None), 0)
         return Values(self.for_part(operations).stands_for, values)
 
@@ -371,7 +393,9 @@ class Values(_KeyModel):
         return self._same(state, answer) if answer.mod_revision is not None else state
 
     def _written(self, value: str | None, operation: Operation) -> Key:
-        """Writes of unknown outcome whose value nobody saw are all alike."""
+        """Returns the key's state after a write. All writes of unknown outcome whose value was never read
+        give the same placeholder.
+        """
         return _key(UNSEEN if operation.is_unknown and value not in self.guesses else value)
 
     def identity(self, operation: Operation) -> Hashable:
@@ -381,7 +405,9 @@ class Values(_KeyModel):
         return super().identity(operation)
 
     def hint(self, operation: Operation) -> int | None:
-        """Revisions only suggest what to try first: the verdict does not depend on them."""
+        """Returns the operation's revision, if known, to suggest what the search tries first. The verdict
+        does not depend on it.
+        """
         if operation.is_unknown:
             return self.guesses.get(parts_of(operation)[1] or "")
         return answer_of(operation).revision

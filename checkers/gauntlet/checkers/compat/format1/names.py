@@ -1,4 +1,6 @@
-"""Which check a name stands for where format 1 makes a difference. Only `etcd` is listed in the help."""
+"""Maps check names to their implementations where histories of format 1 need different ones. Of these names,
+only `etcd` is listed in the help.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,9 @@ check_store = replace(check_etcd, body=_store)
 
 
 def as_registers(run: Run) -> Run | None:
-    """The run with its register operations as they were recorded; None if it has other calls."""
+    """Returns a copy of the run with its register operations in their recorded form (get, put, delete, cas),
+    or None if the run has other calls.
+    """
     if not all(TAG in each.tags for each in run.history):
         return None
     recorded = []
@@ -40,6 +44,8 @@ def as_registers(run: Run) -> Run | None:
 
 
 def check_registers(name: str, run: Run, _tally: Tally) -> CheckResult:
-    """One of `REGISTER_CHECKS`. A history with other calls gets the check `etcd`, which implies both."""
+    """Runs the check `name` from `REGISTER_CHECKS`. A history with calls other than register operations gets
+    the `etcd` check instead, which implies both register checks.
+    """
     registers = as_registers(run)
     return replace(check_store(run), name=name) if registers is None else REGISTER_CHECKS[name](registers)

@@ -13,7 +13,7 @@ TAG = "register"  # of an operation that was recorded as one of these: its (Call
 
 
 class Call(NamedTuple):
-    """What the register workload asks of one key."""
+    """A request of the register workload: a get, put, delete or compare-and-swap of one key."""
 
     op: str  # get, put, delete, cas
     key: str
@@ -22,7 +22,7 @@ class Call(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """What etcd said. None: the answer does not carry it."""
+    """etcd's response to a register operation. A field is None if the response does not include it."""
 
     revision: int | None = None  # of the header
     value: str | None = None
@@ -37,7 +37,9 @@ _INTEGERS = ("revision", "mod_revision", "version", "create_revision", "deleted"
 
 
 def decode(record: Record) -> tuple[Call, Answer | None] | None:
-    """None for a line of another kind. ValueError or KeyError for a broken one."""
+    """Decodes a history line into a register operation's (call, response). Returns None for a line of another
+    kind, and raises ValueError or KeyError for a malformed one.
+    """
     op, key, args = record["op"], record.get("key"), record.get("args") or {}
     match op:
         case "get" | "delete":
@@ -79,13 +81,15 @@ def _integer(name: str, value: object) -> int:
 
 
 def is_serializable(operation: Operation) -> bool:
-    """A read that asked for no more than some past state: real time says nothing about it."""
+    """Returns whether the operation is a serializable read, which may return any past state and is not
+    constrained by real time.
+    """
     args = operation.tags.get("args")
     return isinstance(args, Mapping) and bool(args.get("serializable"))
 
 
 def answer_of(operation: Operation) -> Answer:
-    """The answer of an ok operation of the register workload; empty where there is none."""
+    """Returns the response of a register operation, or an empty `Answer` if it has none."""
     return operation.response if isinstance(operation.response, Answer) else Answer()
 
 

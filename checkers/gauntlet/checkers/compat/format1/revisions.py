@@ -1,16 +1,18 @@
-"""Revisions across all keys: one counter for the whole store, and everybody sees it move forward.
+"""Checks that the register workload's revisions form one increasing counter across all keys.
 
-What etcd promises, for every answer that is linearizable and whose header revision is read with the content:
+What etcd guarantees, for every response that is linearizable and whose header revision is read together with
+the content:
 
 1. Each effective write owns one revision, and no two writes share one.
 2. An operation called after another one returned never shows a smaller header revision; a write shows a
    greater one than anything answered before it was called.
 3. The value at mod_revision M of a key is what the write with revision M wrote to that key.
-4. An answer at header revision H shows the key as of H: no write of the key lies between its mod_revision
+4. A response at header revision H shows the key as of H: no write of the key lies between its mod_revision
    and H, and its mod_revision is not above H.
 
-The per-key models cannot see 1 and 2 when two keys are involved; a member that forgets writes and counts on
-from an older revision after a restart gives itself away here. Everything is one or two sorted passes.
+The per-key models cannot check 1 and 2 when two keys are involved. This check detects a member that loses
+writes in a restart and then counts on from an older revision. Each rule takes one or two passes over sorted
+operations.
 """
 
 from __future__ import annotations
@@ -71,7 +73,9 @@ def _key(operation: Operation) -> str:
 
 
 def check_revisions(run: Run) -> CheckResult:
-    """Rules 1 to 4 over the operations of the register workload."""
+    """Checks that the revisions in the register workload's responses are unique, respect real time and match
+    the values read (rules 1 to 4 of this module).
+    """
     operations = [operation for operation in run.history if _belongs(operation)]
     answered = [operation for operation in operations if answer_of(operation).revision is not None]
     writes = _Writes()
@@ -101,7 +105,9 @@ def _belongs(operation: Operation) -> bool:
 
 
 def _owners(operations: Sequence[Operation], writes: _Writes) -> Iterator[Finding]:
-    """Rule 1, and the tables that the others use."""
+    """Yields a violation for each write that has the same revision as another (rule 1). Also fills `writes`,
+    which the other rules use.
+    """
     for operation in operations:
         _, value, _ = parts_of(operation)
         if value is not None:
@@ -121,7 +127,9 @@ def _owners(operations: Sequence[Operation], writes: _Writes) -> Iterator[Findin
 
 
 def _real_time(answered: Sequence[Operation]) -> Iterator[Finding]:
-    """Rule 2: sweep in the order of calls, keeping the greatest revision that had been answered by then."""
+    """Yields a violation for each response whose revision is too low, given the responses that had arrived
+    before its call (rule 2).
+    """
     running: list[tuple[int, int, int]] = []  # (return, position, revision)
     greatest, holder = -1, -1
     for position, operation in enumerate(answered):
@@ -154,7 +162,12 @@ def _order(earlier: Operation, later: Operation, greatest: int, revision: int) -
 
 
 def _contents(operations: Sequence[Operation], writes: _Writes) -> Iterator[Finding]:
-    """Rule 3. A revision that no known write has belongs to the unknown write of the value seen there."""
+    """Yields a violation for each value read that differs from what the write at its mod_revision wrote (rule
+    3).
+
+    A revision without a known write is attributed to the indeterminate write of the value that was seen
+    there.
+    """
     owner: dict[int, tuple[str, str | None, Operation]] = {}
     for revision, operation in writes.by_revision.items():
         _, value, _ = parts_of(operation)
@@ -185,7 +198,9 @@ def _contents(operations: Sequence[Operation], writes: _Writes) -> Iterator[Find
 
 
 def _snapshots(operations: Sequence[Operation], writes: _Writes) -> Iterator[Finding]:
-    """Rule 4. A key may be absent because of a delete of unknown outcome."""
+    """Yields a violation for each read that does not show the key as of its header revision (rule 4). A key
+    may be absent because of a delete of unknown outcome.
+    """
     unknown_deletes = {
         _key(operation)
         for operation in operations

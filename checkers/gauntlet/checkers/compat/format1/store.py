@@ -1,7 +1,8 @@
-"""The check `etcd` of a history of format 1.
+"""The `etcd` check for histories of format 1.
 
-Such a history has no watch of the whole store, so the rules see less than a search for an order does. The
-search decides where it can; the rules explain the failure where they find it too.
+Such a history has no watch of the whole store, so the check's rules detect less than a search for a
+linearization does. The search decides the verdict where it can; the rules explain a failure if they find it
+too.
 """
 
 from __future__ import annotations
@@ -83,8 +84,9 @@ def _details(judgement: Judgement) -> dict[str, Any]:
 
 
 def _stray_lease(operations: Sequence[Operation], start: Start) -> Finding | None:
-    """Keep-alives, TTL reads and lists of leases are not bound to an order, but nobody knows a
-    lease that was never granted."""
+    """Returns a violation if a keep-alive, TTL read or list of leases shows a lease that had not been
+    granted, or else None. These calls need not be linearizable, so the search leaves them out.
+    """
     granted: dict[int, int] = dict.fromkeys(start.leases, -1)
     nameless = False
     for operation in operations:

@@ -46,8 +46,9 @@ _FILTERS = frozenset({"noput", "nodelete"})
 
 
 def watchers_of(records: Iterable[tuple[int, Record]]) -> list[Watcher]:
-    """The watchers of a file, in the order of their creation. HistoryError names a broken line by its
-    number."""
+    """Builds the watchers from the numbered lines of watches.jsonl, in the order of their creation. Raises
+    HistoryError with the number of a malformed line.
+    """
     watchers: dict[tuple[Hashable, Hashable], Watcher] = {}
     unfinished: dict[tuple[Hashable, Hashable], Delivery] = {}
     for number, record in records:
@@ -112,7 +113,9 @@ def _control(record: Record, kind: str, at_ns: int, number: int) -> Delivery:
 
 
 def request_of(value: Mapping[str, Any]) -> Request:
-    """ValueError or KeyError for what is no request. The empty key is the smallest one, as in etcd."""
+    """Decodes a watch request, and raises ValueError or KeyError if it is malformed. An empty key becomes the
+    smallest key, as in etcd.
+    """
     filters = value.get("filters") or ()
     unknown = set(filters) - _FILTERS
     if unknown:
