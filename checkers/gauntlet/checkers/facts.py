@@ -44,7 +44,9 @@ NUMBERS: Final = (*REQUEST_LIMITS, "quota_backend_bytes", "election_timeout")
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """The methods take a setting by the name of its field in `MemberFacts`."""
+    """What is known about the cluster under test: its members' settings, their versions and how it is run.
+    The methods take a setting by the name of its field in `MemberFacts`.
+    """
 
     members: dict[str, MemberFacts] = field(default_factory=dict)
     hidden_by: str = ""
@@ -84,7 +86,9 @@ class Facts:
         return any(value is not False for value in self._values(setting))
 
     def bounds(self, setting: str) -> tuple[int, int]:
-        """Returns the least and the greatest value of a number that a client can meet."""
+        """Returns the least and greatest value of a numeric setting that a client may encounter on any
+        member, or (0, UNLIMITED) if it is unknown.
+        """
         if self.is_unknown(setting):
             return 0, UNLIMITED
         values = [value for value in self._values(setting) if value is not None]

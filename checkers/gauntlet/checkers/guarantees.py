@@ -1,4 +1,4 @@
-"""What a checker of several named guarantees collects, and the verdict that follows.
+"""Collects the observations and violations of a check with several named guarantees, and derives its verdict.
 
 Each guarantee ends in one of four states:
 
@@ -33,7 +33,9 @@ KEPT = 20  # findings of a label that are kept in full; all are counted
 
 
 class Guarantee(NamedTuple):
-    """`quote`: the words of etcd's documentation for it, where that has some."""
+    """The description of one guarantee. `quote` is the wording of etcd's documentation for it, if there is
+    any.
+    """
 
     text: str
     quote: str = ""
@@ -41,11 +43,11 @@ class Guarantee(NamedTuple):
 
 @dataclass(slots=True)
 class Finding:
-    """One violation of a guarantee. `records` are the two or three that contradict each other, as JSON
-    objects.
+    """One violation of a guarantee.
 
-    `operations` are ids of the history's operations among them; `at_ns` is when it was plain to see;
-    `revision` is the store's that it is about, where it is about one.
+    `records` are the two or three records that contradict each other, as JSON objects, and `operations` the
+    IDs of the history's operations among them. `at_ns` is when the violation became evident. `revision` is
+    the store's revision that it concerns, if any.
     """
 
     guarantee: str
@@ -74,18 +76,22 @@ class Finding:
 
     @classmethod
     def of(cls, guarantee: str, label: str, text: str, *operations: Operation, **more: Any) -> Finding:
-        """With these operations as its evidence; one without an id stands for what watchers were told."""
+        """Creates a finding whose evidence is these operations, dated to the last of them. An operation
+        without an ID stands for a watch event, and is not listed.
+        """
         at_ns = max((each.return_time_ns or each.call_time_ns for each in operations), default=0)
         return cls(
             guarantee, label, text, (), [each.id for each in operations if each.id >= 0], at_ns, **more
         )
 
     def has(self, *codes: Code) -> bool:
-        """Whether its code is one of these."""
+        """Returns whether the finding's code is one of `codes`."""
         return any(self.code == code.id for code in codes)
 
     def to_json(self, faults: Sequence[Mapping[str, Any]] = ()) -> Explanation:
-        """The form of `CheckResult.explanation`."""
+        """Returns the finding in the JSON form of `CheckResult.explanation`, naming those of `faults` that
+        were active at its time.
+        """
         during = active(faults, self.at_ns, self.at_ns)
         text = self.text if not during else f"{self.text} Faults active then: {', '.join(during)}."
         return {
@@ -149,19 +155,26 @@ class Tally:
     """How many violations have each code, without those of known bugs."""
 
     def saw(self, guarantee: str, times: int = 1, *, excuse: str = "") -> None:
-        """Counts that the guarantee was tested, whether or not it held. excuse: why it could not be."""
+        """Counts `times` observations that tested the guarantee, whether or not it held. With `excuse`, the
+        reason why they could not be judged, counts them as excused instead.
+        """
         if times and excuse:
             self.excused.setdefault(guarantee, Counter())[str(excuse)] += times
         elif times:
             self.checked[guarantee] = self.checked.get(guarantee, 0) + times
 
     def doubt(self, guarantee: str, why: str) -> None:
-        """Nothing shows whether it held; the first reason is kept."""
+        """Marks the guarantee as not proven, because the records cannot show whether it held. Only the first
+        reason is kept.
+        """
         self.unproven.setdefault(guarantee, why)
 
     def fail(self, finding: Finding, *operations: Operation) -> None:
-        """operations: those that the finding names, where they are at hand. One bug must not hide another: so
-        many are kept of each label, and those that show a known bug stand apart."""
+        """Records a violation. `operations` are those that the finding names, if they are at hand.
+
+        So that one bug cannot hide another, the limit of `KEPT` stored findings applies to each label, and
+        findings of known bugs are stored separately.
+        """
         if finding.guarantee not in self.names:
             raise ValueError(f"{finding.guarantee!r} is none of its promises")
         if self.excuses(finding, *operations):
@@ -183,7 +196,9 @@ class Tally:
         return bug is not None
 
     def with_known_bugs(self, result: CheckResult, faults: Sequence[Mapping[str, Any]]) -> CheckResult:
-        """Adds the known bugs that were met to a result that does not have them yet."""
+        """Adds the known bugs that this check found to the result's summary and details, unless they are
+        already there, and returns the result.
+        """
         if "known_bugs" not in result.details:
             result.summary += self._excused()
             result.details["known_bugs"] = {
@@ -200,7 +215,7 @@ class Tally:
     def accuse(
         self, guarantee: str, label: str, text: str, *operations: Operation, evidence: object = None
     ) -> None:
-        """A finding whose evidence are these operations. text: whole sentences."""
+        """Records a violation whose evidence is these operations. `text` must consist of whole sentences."""
         self.fail(Finding.of(guarantee, label, text, *operations, evidence=evidence), *operations)
 
     def remark(self, finding: Finding) -> None:
@@ -210,7 +225,9 @@ class Tally:
             self.remarks.append(finding)
 
     def state(self, guarantee: str) -> str:
-        """One of `invalid`, `broken by a known bug`, `not proven`, `valid` and `not exercised`."""
+        """Returns the guarantee's state: `invalid`, `broken by a known bug`, `not proven`, `valid` or
+        `not exercised`.
+        """
         if self.counts.get(guarantee):
             return "invalid"
         if self._suppressed(guarantee):
@@ -234,7 +251,9 @@ class Tally:
         faults: Sequence[Mapping[str, Any]] = (),
         nothing: str | None = None,
     ) -> CheckResult:
-        """The check's answer. `subject`: what was judged, in words; `nothing`: why there was nothing."""
+        """Builds the check's result, with its verdict, from what was collected. `subject` describes what was
+        judged, such as "3 leases". `nothing`, if given, says why there was nothing to check.
+        """
         findings = sorted(self.findings, key=lambda finding: finding.at_ns)
         full = {
             **details,
@@ -302,7 +321,9 @@ class Tally:
 
 
 def _leading(findings: Sequence[Finding]) -> Finding:
-    """Returns the earliest, unless that is a symptom of a stale read and another finding names the cause."""
+    """Returns the finding to report first: the earliest, unless that is a symptom of a stale read and another
+    finding reports the stale read itself.
+    """
     if findings[0].code in (Code.FALSE_FUTURE_REVISION.id, Code.READ_OF_COMPACTED_REVISION.id):
         stale = (finding for finding in findings if finding.code == Code.STALE_RESPONSE.id)
         return next(stale, findings[0])
@@ -310,8 +331,9 @@ def _leading(findings: Sequence[Finding]) -> Finding:
 
 
 def active(faults: Iterable[Mapping[str, Any]], start_ns: int, end_ns: int) -> list[str]:
-    """The faults that were on at any moment of that time: in the record's own ``words``, else by name with
-    what they were on."""
+    """Returns descriptions of the faults that were active at any moment from `start_ns` to `end_ns`: each
+    record's own ``words``, or else its name and targets.
+    """
     found = []
     for fault in faults:
         begun, end, evidence = fault.get("start_ns"), fault.get("end_ns"), fault.get("evidence")
@@ -325,7 +347,7 @@ def active(faults: Iterable[Mapping[str, Any]], start_ns: int, end_ns: int) -> l
 
 
 def seconds(ns: int) -> str:
-    """A moment of the run for people."""
+    """Formats a time in ns as seconds, such as ``1.250 s``."""
     return f"{ns / 1e9:.3f} s"
 
 

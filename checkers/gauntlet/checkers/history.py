@@ -1,4 +1,4 @@
-"""The history of a run: everything that clients asked an etcd and were told, in etcd's own words.
+"""Reads the history of a run: every request that clients sent and every response, as etcd's own messages.
 
 One JSON object a line, in the order in which things ended. A unary call is one line::
 
@@ -32,7 +32,7 @@ Format 3 adds `long_values`. An application's lines have its `process` and `life
 decoded is a line with those, `member`, `at_ns` and ``"undecoded": why``.
 
 An epoch of a long run begins with a read of the whole store. That line has ``"carried": true``, like every
-line that is another epoch's own and is here for what it tells of this one: its error and header are not
+line that belongs to another epoch and is repeated as evidence about this one: its error and header are not
 checked again. ``"opened": true`` repeats the first line of a stream that is still open, and is no message.
 
 All of it is decoded once, for every check: calls on keys and leases as `etcd.calls`, the answers of
@@ -69,12 +69,16 @@ from porcupine.jsonl import (
 
 
 def read(lines: Iterable[str]) -> Run:
-    """The run of a history. HistoryError names a broken line by its number."""
+    """Parses the lines of a history file into a `Run`. Raises HistoryError with the number of a malformed
+    line.
+    """
     return decoded(read_records(lines, _loads))
 
 
 def _loads(line: str) -> object:
-    """msgspec is the faster. Python's own also takes half of a surrogate pair and NaN, which it writes."""
+    """Parses one JSON line with msgspec, which is faster, and falls back to Python's `json`. That also
+    accepts lone surrogates and NaN, which it can write.
+    """
     try:
         return msgspec.json.decode(line)
     except (msgspec.DecodeError, UnicodeEncodeError):
@@ -82,12 +86,12 @@ def _loads(line: str) -> object:
 
 
 def is_format_1(record: Fields) -> bool:
-    """Is it an operation, or a line of a watcher, of format 1?"""
+    """Returns whether the record is an operation or a watcher's line in the old history format 1."""
     return ("op" in record or "watcher" in record) and record.keys().isdisjoint(("rpc", "call"))
 
 
 def decoded(records: Iterable[tuple[int, Fields]]) -> Run:
-    """The run of (number, line as an object)."""
+    """Builds a `Run` from a history's records, given as (line number, parsed JSON object)."""
     rest = iter(records)
     head = list(islice(rest, 1))
     records = chain(head, rest)

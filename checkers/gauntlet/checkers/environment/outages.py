@@ -1,4 +1,6 @@
-"""When the faults of a run kept a process of the application from every quorum."""
+"""Works out when a run's faults kept a process of the service under test from reaching any quorum of
+members.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,9 @@ _DISRUPTIVE: Final = {*_OF_CLIENTS, *_OF_MEMBERS, Effect.LAG}
 
 
 def outage_words(faults: Sequence[Fields]) -> Iterator[str]:
-    """Yields a clause on the longest fault of clients and the longest of members, if any took effect."""
+    """Yields one clause for a summary, naming the longest fault that hit clients and the longest that hit a
+    member. Yields nothing if no such fault took effect.
+    """
     effective = (fault for fault in faults if (fault.get("evidence") or {}).get("took_effect"))
     causes = [cause for fault in effective for cause in causes_of(fault) if cause.end < NEVER]
     clauses = []
@@ -29,14 +33,18 @@ def outage_words(faults: Sequence[Fields]) -> Iterator[str]:
 
 
 def unnoticed_silences(run: Run, name: str) -> Iterator[Span]:
-    """Yields the times in which this process kept silent connections, although new ones would have worked."""
+    """Yields the time spans in which the named process of the service under test kept using silent
+    connections, although new connections would have worked.
+    """
     for fault in run.faults:
         if UNNOTICED in fault.get("measured", ()) and name in _subjects(fault):
             yield Span(fault["start_ns"], fault["end_ns"])
 
 
 def without_quorum(run: Run, name: str) -> Windows:
-    """Returns the times in which no majority of undisturbed members was within reach of this process."""
+    """Returns the time spans in which the named process of the service under test could not reach a majority
+    of undisturbed members.
+    """
     names = {process.name for process in run.processes.values()}
     causes = [
         _for_process(cause, name)
@@ -61,7 +69,11 @@ def without_quorum(run: Run, name: str) -> Windows:
 
 
 def _for_process(cause: Cause, name: str) -> Cause:
-    """A member without its backend serves nobody, whichever other members it reaches."""
+    """Returns a fault's effect as it appears to the named process of the service under test.
+
+    A fault of the process itself cuts it off from every member. A member that has lost its backend serves no
+    client, whichever other members it reaches.
+    """
     if cause.member == name:
         return cause._replace(member=ANY)
     return cause._replace(peer=ANY) if cause.peer.startswith(BACKEND) else cause

@@ -1,4 +1,4 @@
-"""Stretches of time, each with its cause."""
+"""Time intervals that are labelled with their cause, and queries on their union."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 
 class Span(NamedTuple):
-    """From when to when, in ns, and why, in a few words."""
+    """A time interval in ns, with a few words that name its cause."""
 
     start: int
     end: int
@@ -16,7 +16,7 @@ class Span(NamedTuple):
 
 
 class Windows:
-    """The moments that at least one span covers. `starts` and `ends` are those of the merged spans."""
+    """A union of time spans, merged into disjoint windows. `starts` and `ends` hold the windows' bounds."""
 
     def __init__(self, spans: Iterable[Span] = ()) -> None:
         self.spans = sorted(spans)
@@ -32,11 +32,11 @@ class Windows:
                 self._first.append(place)
 
     def touches(self, start: int, end: int) -> bool:
-        """Does [start, end] meet any?"""
+        """Returns whether [start, end] overlaps any window."""
         return bisect_left(self.ends, start) < bisect_right(self.starts, end)
 
     def cause(self, start: int, end: int) -> str:
-        """That of the earliest span that [start, end] meets; empty if there is none."""
+        """Returns the cause of the earliest span that overlaps [start, end], or "" if none does."""
         if not self.touches(start, end):
             return ""
         place = self._first[bisect_left(self.ends, start)]
@@ -50,12 +50,14 @@ class Windows:
         return self.ends[place - 1] if place else 0
 
     def within(self, start: int, end: int) -> int:
-        """How much of [start, end] they cover."""
+        """Returns how many ns of [start, end] the windows cover."""
         met = range(bisect_left(self.ends, start), bisect_right(self.starts, end))
         return sum(min(end, self.ends[each]) - max(start, self.starts[each]) for each in met)
 
     def after(self, start: int, duration: int = 0) -> int:
-        """The moment at which so much time has passed outside of them."""
+        """Returns the moment at which `duration` ns have passed since `start`, not counting time inside the
+        windows.
+        """
         for place in range(bisect_left(self.ends, start), len(self.ends)):
             if self.starts[place] > start + duration:
                 break

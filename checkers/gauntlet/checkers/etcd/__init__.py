@@ -1,4 +1,6 @@
-"""etcd's requests, responses and watches as plain values, and in words."""
+"""etcd's requests, responses and watches as plain Python values, and functions that format them for
+reports.
+"""
 
 from gauntlet.checkers import aliases
 

@@ -21,7 +21,7 @@ COMPARE_RESULTS: Final = ("=", "!=", ">", "<")
 
 
 class KV(NamedTuple):
-    """A key-value pair as it is stored. None: not told."""
+    """A key-value pair as etcd stores it. A field is None if the record does not include it."""
 
     key: bytes
     value: bytes | None
@@ -53,7 +53,7 @@ class Range(NamedTuple):
 
     @property
     def filters(self) -> bool:
-        """Does it leave keys out by their revisions?"""
+        """Whether the request filters keys by their create or mod revision."""
         return bool(
             self.min_mod_revision
             or self.max_mod_revision
@@ -104,7 +104,7 @@ REQUESTS: Final = (Range, Put, Delete, Txn)
 
 
 class Grant(NamedTuple):
-    """id 0: the server chooses one. ttl in seconds."""
+    """A request for a new lease with a TTL in seconds. With `id` 0, the server chooses the ID."""
 
     id: int
     ttl: int
@@ -130,7 +130,7 @@ class TimeToLive(NamedTuple):
 
 
 class Leases(NamedTuple):
-    """The list of the leases: the member's own knowledge, as old as it may be."""
+    """A request to list all leases. The member responds from its local state, which may be stale."""
 
 
 class Compact(NamedTuple):
@@ -141,21 +141,22 @@ class Compact(NamedTuple):
 
 
 class Expire(NamedTuple):
-    """The lease runs out: an event of the environment, which no client calls."""
+    """The expiry of a lease. It is modelled as a call, although no client makes it."""
 
     id: int
 
 
 class Other(NamedTuple):
-    """A call that no model knows, by its name and its request as they stand in the history. Its answer is the
-    response there."""
+    """A call that no model covers, given by its RPC name and its request as recorded in the history. Its
+    response stays in the recorded form too.
+    """
 
     rpc: str
     request: Mapping[str, Any]
 
 
 def data(value: Any) -> bytes:
-    """Bytes as they stand in a history."""
+    """Decodes bytes from their form in a history: UTF-8 text, or ``{"base64": text}``."""
     return value.encode() if type(value) is str else base64.b64decode(value["base64"], validate=True)
 
 
@@ -176,7 +177,9 @@ class RangeAnswer(NamedTuple):
 
 
 class PutAnswer(NamedTuple):
-    """The revision of the write, and what it replaced if the call asked for that."""
+    """The response to a put: the write's revision, and the previous key-value pair if the call asked for
+    it.
+    """
 
     revision: int | None
     prev_kv: KV | None = None
@@ -214,7 +217,9 @@ class RevokeAnswer(NamedTuple):
 
 
 class KeepAliveAnswer(NamedTuple):
-    """ttl 0: there is no such lease. The revision was read before the renewal and says nothing of it."""
+    """The response to a lease renewal. `ttl` 0 means that the lease does not exist. The revision was read
+    before the renewal, and says nothing about it.
+    """
 
     revision: int | None
     id: int
@@ -222,7 +227,9 @@ class KeepAliveAnswer(NamedTuple):
 
 
 class TimeToLiveAnswer(NamedTuple):
-    """ttl -1: there is no such lease. The revision is the member's own and says nothing of the lease."""
+    """The response to a query of a lease's remaining time. `ttl` -1 means that the lease does not exist. The
+    revision is the member's local one, and says nothing about the lease.
+    """
 
     revision: int | None
     id: int
@@ -232,20 +239,26 @@ class TimeToLiveAnswer(NamedTuple):
 
 
 class LeasesAnswer(NamedTuple):
-    """The ids, in any order. The revision is the member's own and says nothing of the leases."""
+    """The response that lists the IDs of all leases, in any order. The revision is the member's local one,
+    and says nothing about the leases.
+    """
 
     revision: int | None
     ids: tuple[int, ...]
 
 
 class CompactAnswer(NamedTuple):
-    """The revision is read after the compaction was applied: other writes may lie between."""
+    """The response to a compaction. Its revision is read after the compaction was applied, so it may include
+    later writes.
+    """
 
     revision: int | None
 
 
 class Refused(NamedTuple):
-    """A definite error by which the store says something about itself, or about the request."""
+    """A definite error response that follows from the store's state or from the request itself, such as
+    "lease not found".
+    """
 
     message: str
     revision: None = None  # it tells none
@@ -267,12 +280,12 @@ Answer = (
 
 
 def call_of(operation: Operation) -> Call:
-    """The call of an operation in this vocabulary."""
+    """Returns the operation's call, cast to this module's type `Call`."""
     return cast(Call, operation.call)
 
 
 def answer_of(operation: Operation) -> Answer:
-    """The answer of an ok operation in this vocabulary."""
+    """Returns the response of an ok operation, cast to this module's type `Answer`."""
     return cast(Answer, operation.response)
 
 
@@ -323,14 +336,16 @@ NO_SPACE_MESSAGE: Final = "etcdserver: mvcc: database space exceeded"
 
 
 def writes(call: Call) -> bool:
-    """Could the call change keys?"""
+    """Returns whether the call can change keys."""
     if isinstance(call, Txn):
         return any(map(writes, call.success)) or any(map(writes, call.failure))
     return isinstance(call, (Put, Delete, Revoke, Expire))
 
 
 def is_serializable(call: Call) -> bool:
-    """May any member answer it from its own past?"""
+    """Returns whether the call is a serializable range, or a txn of only such ranges. Any member may answer
+    it from local, possibly stale state.
+    """
     if isinstance(call, Range):
         return call.serializable
     if isinstance(call, Txn):
@@ -340,8 +355,9 @@ def is_serializable(call: Call) -> bool:
 
 
 def effective(answer: Answer | None) -> bool:
-    """Does the answer say that a put, delete or txn took a revision of its own? Of revocations it does not
-    tell."""
+    """Returns whether the response shows that a put, delete or txn created a new revision. It is False for a
+    lease revocation, whose response does not show that.
+    """
     if isinstance(answer, PutAnswer):
         return True
     if isinstance(answer, DeleteAnswer):
@@ -352,14 +368,18 @@ def effective(answer: Answer | None) -> bool:
 
 
 def untold(answer: Answer | None) -> bool:
-    """Does the answer leave it open whether a delete or a txn changed something?"""
+    """Returns whether the response of a delete or txn lacks the fields that show whether it changed
+    anything.
+    """
     if isinstance(answer, DeleteAnswer):
         return answer.deleted is None
     return isinstance(answer, TxnAnswer) and answer.answers is None
 
 
 def shown_revision(call: Call, answer: Answer | None) -> int | None:
-    """The revision of the header, where it was read together with the content."""
+    """Returns the revision in the response's header if etcd reads it together with the content. Returns None
+    otherwise, as for errors, compactions, keep-alives and lease queries.
+    """
     if isinstance(call, (Compact, KeepAlive, TimeToLive, Leases)) or isinstance(answer, Refused):
         return None
     return None if answer is None else answer.revision

@@ -1,4 +1,6 @@
-"""Calls as lines of format 1, for programs for release 00ec67c."""
+"""Aliases for programs written for release 00ec67c, which read and write calls as history lines of format
+1.
+"""
 
 from gauntlet.checkers import aliases
 

@@ -1,4 +1,4 @@
-"""The parts of a request, and the keys that it concerns."""
+"""Helpers that list the operations inside a request or txn, and the keys and leases that it touches."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ from gauntlet.checkers.etcd import calls as c
 
 
 class _NoRequest(c.Txn):
-    """Equal only to itself: an empty txn is another request."""
+    """The type of `NO_REQUEST`, the placeholder for a txn operation that contains no request. It is equal
+    only to itself, so that it differs from an empty txn.
+    """
 
     __slots__ = ()
     __eq__, __ne__, __hash__ = object.__eq__, object.__ne__, object.__hash__
@@ -25,12 +27,14 @@ def within(key: bytes, start: bytes, end: bytes) -> bool:
 
 
 def overlap(one: tuple[bytes, bytes], other: tuple[bytes, bytes]) -> bool:
-    """Can two ranges have a key in common?"""
+    """Returns whether two key ranges, each given as (key, range end), can have a key in common."""
     return within(one[0], *other) or within(other[0], *one)
 
 
 def each_of(call: Any) -> Iterator[Any]:
-    """All that it may do; of a txn both ways."""
+    """Yields every operation that the call may execute: the call itself or, for a txn, the operations of both
+    branches, recursively.
+    """
     if isinstance(call, c.Txn):
         for each in (*call.success, *call.failure):
             yield from each_of(each)
@@ -47,14 +51,14 @@ def deletes(call: Any) -> Iterator[tuple[bytes, bytes]]:
 
 
 def leases_of(call: Any) -> set[int]:
-    """Those that it may need: to attach a key, or to end one."""
+    """Returns the IDs of the leases that the call may attach a key to, or that it ends."""
     if isinstance(call, (c.Revoke, c.Expire)):
         return {call.id}
     return {put.lease for put in puts(call) if put.lease}
 
 
 def executed(call: Any, response: Any) -> Iterator[c.Request]:
-    """The ranges, puts and deletes that the response shows to have run."""
+    """Yields the ranges, puts and deletes that the response shows to have run."""
     if not isinstance(call, c.Txn):
         yield call
     elif isinstance(response, c.TxnAnswer) and response.succeeded is not None:
@@ -64,7 +68,9 @@ def executed(call: Any, response: Any) -> Iterator[c.Request]:
 
 
 def as_answered(call: Any, answer: Any) -> Any:
-    """Of a txn only the way that it took."""
+    """Returns a txn reduced to the branch that its response shows to have run. Returns any other call
+    unchanged.
+    """
     if not isinstance(call, c.Txn) or not isinstance(answer, c.TxnAnswer) or answer.succeeded is None:
         return call
     way = call.success if answer.succeeded else call.failure
@@ -74,7 +80,9 @@ def as_answered(call: Any, answer: Any) -> Any:
 
 
 def written_by(call: Any, names: Iterable[bytes]) -> set[bytes]:
-    """The keys that it may put or delete; of a range those among the names."""
+    """Returns the keys that the call may put or delete. A range delete contributes the keys in `names` that
+    it covers.
+    """
     found = {put.key for put in puts(call)}
     for key, end in deletes(call):
         found.update((name for name in names if within(name, key, end)) if end else (key,))
@@ -82,7 +90,7 @@ def written_by(call: Any, names: Iterable[bytes]) -> set[bytes]:
 
 
 def spans(call: Any) -> Iterator[tuple[bytes, bytes]]:
-    """The ranges that it reads or writes."""
+    """Yields (key, range end) for each key range that the call may read, compare or write."""
     if isinstance(call, c.Txn):
         for each in (*call.compare, *call.success, *call.failure):
             yield from spans(each)
@@ -91,7 +99,7 @@ def spans(call: Any) -> Iterator[tuple[bytes, bytes]]:
 
 
 def inside(names: Sequence[bytes], key: bytes, end: bytes) -> Sequence[bytes]:
-    """Of sorted names, those in a range."""
+    """Returns the keys in the sorted list `names` that lie in the etcd range from `key` to `end`."""
     start = bisect_left(names, key)
     if not end:
         return names[start : start + 1] if start < len(names) and names[start] == key else ()
@@ -99,12 +107,12 @@ def inside(names: Sequence[bytes], key: bytes, end: bytes) -> Sequence[bytes]:
 
 
 def concerned(call: Any, names: Sequence[bytes]) -> frozenset[bytes]:
-    """Of sorted names, those that the call reads or writes."""
+    """Returns the keys in the sorted list `names` that the call may read or write."""
     return frozenset(name for span in spans(call) for name in inside(names, *span))
 
 
 def may_delete(call: Any, key: bytes) -> bool:
-    """Does any way of the call delete the key?"""
+    """Returns whether the call can delete the key, in any branch that a txn can take."""
     if isinstance(call, c.Delete):
         return within(key, call.key, call.end)
     if not isinstance(call, c.Txn):
@@ -114,7 +122,7 @@ def may_delete(call: Any, key: bytes) -> bool:
 
 
 def is_recipe(call: object) -> TypeGuard[c.Other]:
-    """Is it a call of the lock or the election service?"""
+    """Returns whether the call belongs to etcd's lock or election service."""
     return isinstance(call, c.Other) and call.rpc.startswith(("Lock/", "Election/"))
 
 

@@ -1,7 +1,8 @@
-"""What watchers asked for and were told. `gauntlet.checkers.history` reads it from the lines of a run.
+"""The types for watchers, their requests and the responses that they received. `gauntlet.checkers.history`
+builds them from a run's history.
 
-Keys and values are text in which lone surrogates stand for the bytes that are no UTF-8 (Python's
-``surrogateescape``). None is what a record does not tell; nothing is then concluded from it.
+Keys and values are text in which lone surrogates stand for bytes that are not valid UTF-8 (Python's
+``surrogateescape``). A field is None if the record lacks it; nothing is then concluded from it.
 """
 
 from __future__ import annotations
@@ -15,12 +16,16 @@ ALL_FROM = "\0"  # as a range's end
 
 
 def order(key: str) -> bytes:
-    """Keys compare as bytes; what is no UTF-8 is in the text as lone surrogates."""
+    """Returns the key's original bytes, by which etcd sorts keys. Lone surrogates in the text stand for bytes
+    that are not valid UTF-8.
+    """
     return key.encode("utf-8", "surrogateescape")
 
 
 class Event(NamedTuple):
-    """One change of one key. A delete has no value, and 0 for the rest."""
+    """A watch event: one change of one key. A delete has the value None, and 0 as its create revision,
+    version and lease.
+    """
 
     mod_revision: int
     key: str
@@ -96,9 +101,9 @@ class Request:
 
 @dataclass(slots=True)
 class Delivery:
-    """Something a watcher was told; fragments are joined. `prev` stands beside `events`.
+    """One response that a watcher received, with its fragments joined, or the end of its stream.
 
-    `whole` is False for a list of events whose last fragment never came.
+    `prev` holds the previous value for each of `events`. `whole` is False if the last fragment never arrived.
     """
 
     kind: str
@@ -139,12 +144,16 @@ class Watcher:
 
 
 def text_of(data: bytes) -> str:
-    """Bytes as they stand in events and requests."""
+    """Decodes a key or value to the text form used in watch events and requests. Invalid UTF-8 becomes lone
+    surrogates.
+    """
     return data.decode("utf-8", "surrogateescape")
 
 
 def _plain(value: Any) -> Any:
-    """Text that JSON can hold."""
+    """Returns the value in a form that JSON can hold: text with lone surrogates becomes ``{"base64": ...}``,
+    and anything else is unchanged.
+    """
     if not isinstance(value, str) or value.isascii():
         return value
     try:
@@ -161,7 +170,9 @@ def event_json(event: Event) -> dict[str, Any]:
 
 
 def span(watcher: Watcher) -> tuple[int, int] | None:
-    """The first and last revision of which the watcher owes every event; None when it owes nothing yet."""
+    """Returns the first and last revision of the range in which the watcher must have received every matching
+    event, or None if that range is still empty.
+    """
     first_event = created = last = marked = 0
     for delivery in watcher.deliveries:
         if delivery.kind == "events" and delivery.events:

@@ -1,4 +1,4 @@
-"""Calls and answers in words, for people."""
+"""Formats etcd's calls and responses as short text for reports."""
 
 from __future__ import annotations
 
@@ -176,7 +176,7 @@ def _several(words: Sequence[str]) -> str:
 
 
 def gap(ns: int, word: str = "after") -> str:
-    """``2.7 s after``, ``3 ms after``, ``just after``."""
+    """Formats a time difference for a sentence, such as ``2.7 s after``, ``3 ms after`` or ``just after``."""
     if ns >= 99_500_000:
         return f"{ns / 1e9:.1f} s {word}"
     return f"{ns / 1e6:.2g} ms {word}" if ns >= 100_000 else f"just {word}"

@@ -1,1 +1,1 @@
-"""Findings in words, for people."""
+"""Turns the violations that checks found into readable headlines, explanations and diagnoses."""

@@ -1,8 +1,8 @@
-"""Which member a single finding accuses.
+"""Decides which member is to blame for a single finding (a violation).
 
-Most findings name what had been acknowledged, and last the response that contradicts it. They accuse the
-member that gave this response. A finding about two responses of equal standing accuses nobody, and neither
-does one of a check that judges many operations together.
+Most findings list first what had been acknowledged, and last the response that contradicts it. They blame the
+member that gave this response. No member is blamed if either of two responses could be the wrong one, or if
+the check judges many operations together.
 """
 
 from __future__ import annotations
@@ -41,13 +41,14 @@ _OF_NO_RESPONSE: Final = (  # or of several, any of which may be the wrong one
 
 
 def has_code(finding: Explanation, codes: Iterable[str]) -> bool:
-    """Returns whether its code is one of these, or a variant of one."""
+    """Returns whether the finding's code is one of `codes`, or a variant that begins with one of them."""
     return finding.get("code", "").startswith(tuple(codes))
 
 
 def wrong_operation(finding: Explanation) -> int | None:
-    """Returns the ID of the one operation whose response is wrong. It is None if the finding is about several
-    of equal standing, or about something else, such as a watch's event or a log."""
+    """Returns the ID of the finding's one operation whose response is wrong. Returns None if any of several
+    could be wrong, or if the finding is about something else, such as a watch event or a log.
+    """
     numbers = finding.get("operations") or []
     if "explained_operations" in finding:  # of a search, which names what it could not place
         unplaced = {expectation["operation"] for expectation in finding.get("expectations") or ()}
@@ -66,8 +67,9 @@ def names(text: str, member: str) -> bool:
 
 
 class Accuser:
-    """Knows which member served each line of a history. `members`: all that the run knows of, also those
-    that joined later."""
+    """Attributes findings to members, using which member served each line of a history. `members` holds all
+    members that the run knows of, including those that joined later.
+    """
 
     def __init__(self, run: Run, members: Iterable[str] = ()) -> None:
         self._leaders, self._environment = run.leaders, environment(run)
@@ -78,11 +80,13 @@ class Accuser:
         self.members = {*members, *self._served_by.values(), *(watch.member for watch in run.watches)} - {""}
 
     def involved(self, finding: Explanation) -> list[str]:
-        """Returns the members of its operations, in their order."""
+        """Returns the member that served each of the finding's operations, in order."""
         return [self._served_by.get(number, "") for number in finding.get("operations") or ()]
 
     def accused(self, finding: Explanation) -> str:
-        """Returns the member that is wrong, or an empty name. The finding has the name of its `check`."""
+        """Returns the name of the member that is to blame for the finding, or "" if there is none. The
+        finding must have its check's name under the key `check`.
+        """
         if finding.get("check") not in (*OF_RESPONSES, *_OF_MEMBERS) or has_code(finding, _OF_NO_RESPONSE):
             return ""
         if finding["check"] in _OF_RECIPES and len(set(self.involved(finding))) > 1:
@@ -103,7 +107,9 @@ class Accuser:
         return named[0] if len(named) == 1 else ""
 
     def _deposed_asleep(self, before: int) -> str:
-        """Returns the last leader that was replaced while it stood still, or an empty name."""
+        """Returns the last leader that may have been replaced during a pause or stall that began by the time
+        `before`, or "" if there is none.
+        """
         around, leadership = self._environment, self._environment.leadership
         causes = [
             cause
@@ -113,7 +119,11 @@ class Accuser:
         return max(causes, key=lambda cause: cause.start).member if causes else ""
 
     def _responsible(self, finding: Explanation, number: int) -> str:
-        """The leader renews leases, reports their TTL and lets them expire, whichever member was asked."""
+        """Returns the member that is responsible for the response to operation `number`.
+
+        That is usually the member that served it. But the leader renews leases, reports their TTL and expires
+        them, whichever member got the request.
+        """
         operation = self.operations.get(number)
         if operation is not None and finding.get("check") == "lease":
             is_forwarded = isinstance(operation.call, (c.KeepAlive, c.TimeToLive))

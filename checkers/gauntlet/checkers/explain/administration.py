@@ -1,5 +1,6 @@
-"""What a reader needs of calls about members, alarms and permissions: their responses in words, and the
-earlier changes that a wrong response contradicts."""
+"""Explains findings about members, alarms and permissions. It formats their calls, and finds the earlier
+changes that a wrong response contradicts.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +22,9 @@ _LISTS: Final = {"Cluster/MemberList": "members", "Maintenance/Alarm": "alarms"}
 
 
 def other_words(operation: Operation) -> str:
-    """A call that no model knows, by its name in the protocol, with its response or its error."""
+    """Formats an `Other` call, one that no model covers, as its RPC name and request followed by its response
+    or error.
+    """
     call: Any = operation.call
     outcome = operation.outcome.value
     if not operation.is_ok and (message := error_of(operation).get("message")):
@@ -51,9 +54,10 @@ def _cut(text: str) -> str:
 
 
 def earlier_changes(finding: Explanation, named: Sequence[Operation], run: Run) -> list[Operation]:
-    """Returns the last changes of the member, the alarm or the permissions that a finding is about.
+    """Returns the last operations that changed the member, alarm or permissions that a finding is about.
 
-    named: its own operations, which are left out. A finding about anything else gets none.
+    `named` holds the finding's own operations, which are left out. The list is empty for a finding about
+    anything else.
     """
     until = finding.get("at_ns") or max((operation.call_time_ns for operation in named), default=0)
     calls = [
@@ -96,7 +100,9 @@ def _changes_alarm(operation: Operation, text: str) -> bool:
 
 
 def _user_of(named: Sequence[Operation], text: str, calls: Sequence[Operation]) -> str:
-    """The one who got the response, or who tried to log in. Of a watch, only the text names the user."""
+    """Returns the user that a finding is about: the one who got the response or tried to log in, or "" if
+    unknown. For a watch, the name is taken from the finding's text.
+    """
     for operation in reversed(named):
         if isinstance(operation.call, Other) and operation.call.rpc == "Auth/Authenticate":
             return str(operation.call.request.get("name", ""))
@@ -107,7 +113,9 @@ def _user_of(named: Sequence[Operation], text: str, calls: Sequence[Operation]) 
 
 
 def _changes_of_user(calls: Sequence[Operation], user: str) -> list[Operation]:
-    """Returns those of the user and of any role that it was given, and the switches of authentication."""
+    """Returns the calls that changed the user or any role granted to that user, and the calls that enabled or
+    disabled authentication.
+    """
     roles = {
         request.get("role")
         for rpc, request in map(_call, calls)

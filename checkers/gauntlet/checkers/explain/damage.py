@@ -68,7 +68,11 @@ class Harm(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """`against`: the majority that outvotes the member. `finding` shows the harm, and `at_ns` is when."""
+    """Lasting damage to one member's store.
+
+    `against` lists the majority whose hashes differ from the member's. `finding` is the violation that shows
+    the harm, and `at_ns` is when it showed.
+    """
 
     member: str
     harm: Harm
@@ -91,7 +95,9 @@ class _StepBack(NamedTuple):
 
 
 class _Vote(NamedTuple):
-    """A comparison of hashes: the members that were outvoted, their majority, and when it was made."""
+    """The outcome of comparing the members' hashes: the members that disagree with the majority (`odd`), the
+    majority, and the time of the comparison.
+    """
 
     odd: list[str]
     majority: list[str]
@@ -105,9 +111,13 @@ def first_damage(
     accuser: Accuser,
     snapshots: Callable[[str], Sequence[int]],
 ) -> Damage | None:
-    """Returns None unless a member's store stays wrong. findings: of all checks, the earliest first, each
-    with the name of its `check`. hashes: of the members at the end of the run. snapshots: gives the times at
-    which a member installed one, in ns."""
+    """Returns the member whose store is lastingly wrong, with the first sign of the damage, or None if there
+    is no such member.
+
+    `findings` are those of all checks, earliest first, each with the name of its `check`. `hashes` are the
+    members' at the end of the run. `snapshots` gives the times, in ns, at which a member installed a
+    snapshot.
+    """
     if not any(finding["check"] in _OF_THE_STORE for finding in findings):
         return None
     steps = list(_steps_back(run)) if run.knows_members else []
@@ -150,7 +160,9 @@ def _damaged_member(
     odd: Sequence[str],
     accuser: Accuser,
 ) -> str:
-    """Applies the first three rules. Returns an empty name if none decides."""
+    """Returns the member whose store is damaged, judging by revisions that went backwards and by hashes
+    (rules 1 to 3 of this module). Returns "" if no rule decides.
+    """
     if steps and _is_across_a_restart(run, steps[0]) and _lasts(run, findings, hashes, steps[0]):
         return member_of(steps[0].behind)
     if odd:
@@ -162,8 +174,12 @@ def _damaged_member(
 
 
 def _may_have_spread(step: _StepBack, vote: _Vote, snapshots: Callable[[str], Sequence[int]]) -> bool:
-    """Returns whether the member behind in the step is outvoted only by the one ahead, and by members that
-    have installed a snapshot since."""
+    """Returns whether the hash majority may have got its data from the member with the higher revision in
+    `step`.
+
+    That is so if only the member with the lower revision is outvoted, and the majority consists of the member
+    ahead and of members that have installed a snapshot since.
+    """
     ahead, behind = step.members
     if vote.odd != [behind] or ahead not in vote.majority:
         return False
@@ -177,7 +193,9 @@ def _may_have_spread(step: _StepBack, vote: _Vote, snapshots: Callable[[str], Se
 def _ran_ahead(
     run: Run, findings: Sequence[Explanation], steps: Sequence[_StepBack], accuser: Accuser
 ) -> bool:
-    """Returns whether rule 3 blames the member that is ahead in the first step back."""
+    """Returns whether, at the first response whose revision went backwards, the member with the higher
+    revision is the damaged one, not the member behind (rule 3 of this module).
+    """
     step = steps[0]
     ahead, behind = step.members
     agreed_at = _first_agreements(run, ahead, _revision(step.ahead))
@@ -206,7 +224,11 @@ def _ran_ahead(
 
 
 def _witnesses(run: Run, step: _StepBack, members: Iterable[str]) -> set[str]:
-    """Returns those of the members that count against the one that is ahead in the step."""
+    """Returns those of `members` whose disagreement counts as evidence against the member with the higher
+    revision in `step`.
+
+    A third member that was lagging at the time does not count against a member that no fault had touched.
+    """
     (ahead, behind), around = step.members, environment(run)
     if around.behind(ahead, 0, step.at_ns):
         return set(members)
@@ -223,8 +245,11 @@ def _restarted_at(run: Run, member: str, until_ns: int) -> int:
 def _first_sign(
     run: Run, findings: Sequence[Explanation], member: str, step: _StepBack, accuser: Accuser
 ) -> tuple[Explanation, int]:
-    """Returns the member's first wrong read between its restart and the step back, or else the step back
-    itself, with its time. Reads before the restart only look wrong if the member has rewritten the past."""
+    """Returns the finding that first shows the member's damage, and its time.
+
+    That is the member's first wrong read between its restart and `step`, where a revision went backwards, or
+    else `step` itself. Reads before the restart only look wrong if the member has rewritten the past.
+    """
     restarted = _restarted_at(run, member, step.at_ns)
     for finding in findings:
         is_earlier = restarted < (finding.get("at_ns") or NEVER) < step.at_ns
@@ -241,8 +266,11 @@ def _was_just_restarted(run: Run, member: str, at_ns: int) -> bool:
 def _forgotten_state(
     run: Run, findings: Sequence[Explanation], member: str, step: _StepBack, accuser: Accuser
 ) -> Explanation | None:
-    """Returns the first finding that the member has other rights, alarms, members or leases than the rest, if
-    that came first. It then refuses other writes than they do, and its revisions part from theirs later."""
+    """Returns the first finding that the member has different permissions, alarms, members or leases from the
+    others, if that preceded its wrong revisions. Otherwise returns None.
+
+    Such a member refuses different writes than the others, so its revisions diverge later.
+    """
     restarted = max(0, _restarted_at(run, member, step.at_ns))
     own = step.behind if member_of(step.behind) == member else step.ahead
     earlier = (
@@ -258,8 +286,9 @@ def _forgotten_state(
 
 
 def _is_beside_keys(finding: Explanation, step: _StepBack) -> bool:
-    """Returns whether the finding is about rights, alarms, members or leases. After the step back, those
-    about leases follow from the keys."""
+    """Returns whether the finding is about state other than keys: permissions, alarms, members or leases.
+    Findings about leases count only before `step`, because later ones follow from the wrong keys.
+    """
     if finding["check"] == "lease":
         return (finding.get("at_ns") or 0) < step.at_ns
     return finding["check"] == "auth" or finding.get("guarantee") in _BESIDE_KEYS
@@ -302,7 +331,9 @@ def _is_about_the_past(operation: Operation) -> bool:
 
 
 def _steps_back(run: Run) -> Iterator[_StepBack]:
-    """Yields them in the order in which they returned."""
+    """Yields each linearizable response whose revision is too low, paired with the highest response that had
+    returned before its call. They come in the order of their return.
+    """
     responses = sorted(_linearizable(run), key=_returned)
     highest = list(accumulate(responses, _higher))
     for operation in responses:
@@ -320,8 +351,9 @@ def _is_across_a_restart(run: Run, step: _StepBack) -> bool:
 
 
 def _lasts(run: Run, findings: Sequence[Explanation], hashes: Hashes, step: _StepBack) -> bool:
-    """Returns whether the findings show that the step back is more than a stale read, and more than a write
-    that no member has applied."""
+    """Returns whether the findings show that `step`, a revision that went backwards, is lasting damage, and
+    not just a stale read or a write that no member applied.
+    """
     if _is_behind(hashes.get(member_of(step.behind), {})):  # even at the end of the run
         return True
     signs = [*_DIFFERENT]
@@ -354,9 +386,12 @@ def _as_finding(step: _StepBack, member: str, findings: Sequence[Explanation]) -
 def _repeated_write(
     run: Run, findings: Sequence[Explanation], member: str, until_ns: int, accuser: Accuser
 ) -> tuple[Explanation, int] | None:
-    """Returns a finding by which a write from before a restart of the member came again after it, and when
-    that showed. A finding has the time at which its revision was first seen. That is before the restart if
-    the member has rewritten the revision."""
+    """Returns a finding that a write from before the member's restart was applied again after it, and the
+    time when that showed. Returns None if there is none.
+
+    A finding's own time is when its revision was first seen, which is before the restart if the member has
+    rewritten that revision.
+    """
     restarts = restarts_of(run.faults, member)
     twice = [finding for finding in findings if has_code(finding, [Code.WRITE_APPLIED_TWICE.id])]
     for finding in twice:
@@ -406,7 +441,9 @@ def _first_agreements(run: Run, member: str, revision: int) -> dict[str, int]:
 
 
 def _first_vote(run: Run, findings: Sequence[Explanation], last: Hashes) -> _Vote:
-    """Returns the first comparison in which members were outvoted, or one without members."""
+    """Returns the first comparison of hashes in which some members disagreed with a majority, or an empty
+    `_Vote` if there was none. `last` holds the hashes at the end of the run.
+    """
     votes = []
     if run.knows_members and any(has_code(finding, [Code.HASH_MISMATCH.id]) for finding in findings):
         votes = [_Vote(*_vote(compared.hashes), compared.at_ns) for compared in _comparisons(run)]
@@ -415,7 +452,11 @@ def _first_vote(run: Run, findings: Sequence[Explanation], last: Hashes) -> _Vot
 
 
 def _vote(hashes: Hashes) -> tuple[list[str], list[str]]:
-    """A member that is compacted at another revision cannot be compared, and is on neither side."""
+    """Compares the members' hashes, and returns (the members that differ or are behind, the majority that
+    agrees). Both are empty without a majority.
+
+    A member that is compacted at another revision cannot be compared, and is on neither side.
+    """
     states = {
         member: (state.get("compact_revision"), state["hash"])
         for member, state in hashes.items()

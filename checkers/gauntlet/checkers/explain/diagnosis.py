@@ -1,17 +1,18 @@
-"""One account of a failed run: the first damage, the member that has it, and that member's last fault.
+"""Diagnoses a failed run: what went wrong first, on which member, and after which fault.
 
-The gravest true statement leads, and all other findings are its symptoms:
+The most serious finding that is certain leads the diagnosis, and all others are listed as its symptoms. The
+order is:
 
-1. A member whose store stays wrong (`damage`) explains everything else. If only revisions show that, with no
-   hash and no restart behind it, it gives way to the next.
+1. A member whose store stays wrong (`damage`), which explains everything else. If only revisions show that,
+   without a differing hash or a restart, item 2 takes precedence.
 2. A contradiction of values, because that holds however a store numbers its revisions.
-3. The finding of the check that found something first. It blames the member that this finding accuses. If
-   that is only about revisions, it gives way to an event that a watcher has lost.
+3. The finding of the check that found something first. The member that this finding accuses is blamed. If the
+   finding is only about revisions, a lost watch event takes precedence.
 4. A wrong field or error.
 
 What faults have destroyed of a member's files is part of the headline only if the finding is about that
-member's state: its store stays wrong, or it crashes or does not serve. One wrong response may as well come
-from a race.
+member's state: its store stays wrong, or it crashes or does not serve. A single wrong response could equally
+come from a race.
 """
 
 from __future__ import annotations
@@ -49,7 +50,9 @@ _OF_THE_STATE: Final = (_OF_LOGS, "members", "hashes")  # checks
 
 @dataclass(frozen=True, slots=True)
 class LaterSymptom:
-    """The other findings with one code. `members`: those that they accuse, which may be healthy."""
+    """A kind of violation, other than the leading one, that a diagnosis lists as a symptom. `members` are the
+    members that its findings accuse, which may be healthy.
+    """
 
     check: str
     code: str
@@ -59,10 +62,13 @@ class LaterSymptom:
 
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
-    """`finding`: the first damage, with its `headline` and `story`. `at_ns`: when it showed; None if only
-    the end of the run shows it. `member`: the one that has it; empty if the findings point at none.
-    `harm`: None unless that member's store stays wrong. `against`: the majority that disagrees with it.
-    `destroyed`: what faults had done to its files by then, in sentences."""
+    """The summary of a failed run: what went wrong first, on which member, and after which fault.
+
+    `finding` is the first damage, with its `headline` and `story`. `at_ns` is when it showed, or None if only
+    the end of the run shows it. `member` is the damaged member, or empty if the findings point at none.
+    `harm` is None unless that member's store stays wrong. `against` is the majority that disagrees with it.
+    `destroyed` has sentences on what faults had done to its files by then.
+    """
 
     finding: Explanation
     member: str = ""
@@ -75,14 +81,18 @@ class Diagnosis:
 
     @property
     def damage(self) -> str:
-        """As in "m1 loses revisions after a crash during a compaction"; empty without a `harm`."""
+        """The damage as a phrase, such as "m1 loses revisions after a crash during a compaction". It is empty
+        if `harm` is None.
+        """
         if self.harm is None:
             return ""
         occasion = f" after {self.last_fault.occasion}" if self.last_fault else ""
         return f"{self.member} {self.harm}{occasion}"
 
     def rows(self) -> Iterator[tuple[str, str]]:
-        """Yields what the headline leaves out, as labels and texts."""
+        """Yields (label, text) rows with the details that the headline omits, such as the last fault and the
+        symptoms.
+        """
         if self.against:
             yield "majority", f"{' and '.join(self.against)} agree with each other"
         if self.finding.get("check") == _OF_LOGS and self.at_ns is not None:
@@ -101,8 +111,11 @@ def diagnose(
     hashes: Hashes | None = None,
     snapshots: Callable[[str], Sequence[int]] = lambda _member: (),
 ) -> Diagnosis | None:
-    """Returns None if no check has a finding. hashes: of the members at the end of the run. snapshots: gives
-    the times at which a member installed one, in ns."""
+    """Returns the diagnosis of a failed run, or None if no check has a finding.
+
+    `hashes` are the members' at the end of the run. `snapshots` gives the times, in ns, at which a member
+    installed a snapshot.
+    """
     failed = [check for check in checks if check.verdict is not Verdict.VALID and _has_findings(check)]
     if not failed:
         return None
@@ -132,7 +145,9 @@ def diagnose(
 
 
 def diagnose_finding(run: Run, finding: Explanation, members: Iterable[str] = ()) -> Diagnosis:
-    """Returns the diagnosis of a run as if this were its only finding. It has the name of its `check`."""
+    """Returns the diagnosis of a run as if this were its only finding. The finding must have its check's name
+    under the key `check`.
+    """
     accuser = Accuser(run, members)
     found = _at_member(run, finding, _blamed(run, finding, [], accuser), _time(finding, accuser), ())
     _name_member(found, accuser)
@@ -140,8 +155,11 @@ def diagnose_finding(run: Run, finding: Explanation, members: Iterable[str] = ()
 
 
 def _is_more_than_staleness(run: Run, damage: Damage) -> bool:
-    """A store without hashes is compared by reads, which may be stale too. There only a restart before the
-    damage shows that something was lost."""
+    """Returns whether a majority of hashes or a restart confirms that the damage is more than stale reads.
+
+    A store without hashes is compared by reads, which may be stale too. There only a restart before the
+    damage shows that something was lost.
+    """
     restarts = restarts_of(run.faults, damage.member)
     if run.facts and not run.facts.full_api:
         return any(fault["start_ns"] <= damage.at_ns for fault in restarts)
@@ -149,7 +167,9 @@ def _is_more_than_staleness(run: Run, damage: Damage) -> bool:
 
 
 def _has_findings(check: CheckResult) -> bool:
-    """A user's own check may keep anything under that name in its details."""
+    """Returns whether the check has a non-empty list of well-formed findings. A user's own check may keep
+    anything under `findings` in its details.
+    """
     findings = check.findings
     return isinstance(findings, list) and bool(findings) and all(map(_is_explanation, findings))
 
@@ -165,8 +185,11 @@ def _time(finding: Explanation, accuser: Accuser) -> int:
 
 
 def _of_values(failed: Sequence[CheckResult], run: Run, accuser: Accuser) -> Explanation | None:
-    """Returns a contradiction of values, if there is one. Where the check by revisions has found such a wrong
-    response too, its finding is taken, because that also says what the store held."""
+    """Returns a finding that the values read are not linearizable, or None if there is none.
+
+    If the `etcd` check found the same wrong response by its revisions, its finding is preferred, because that
+    also says what the store held.
+    """
     contradictions: list[Explanation] = [
         finding | {"check": check.name}
         for check in failed
@@ -203,10 +226,12 @@ def _explanation_first(check: CheckResult) -> list[Explanation]:
 
 
 def _with_values(finding: Explanation, contradiction: Explanation, run: Run) -> Explanation:
-    """Returns the finding in the words of the contradiction.
+    """Returns `finding`, which is about revisions, with the headline of `contradiction`, which shows the same
+    wrong response by its values.
 
-    A stale response keeps its own proof, and the contradiction's other operations become its `changes`. Any
-    other finding keeps its code, but its proof is about revisions, and would not fit the headline.
+    A stale response keeps its own operations as proof, and the contradiction's other operations become its
+    `changes`. Any other finding keeps its code but takes the contradiction's operations, because a proof by
+    revisions would not fit the headline.
     """
     tell(contradiction := contradiction.copy(), run)
     if not has_code(finding, [Code.STALE_RESPONSE.id]):
@@ -222,7 +247,9 @@ def _with_values(finding: Explanation, contradiction: Explanation, run: Run) -> 
 
 
 def _without_wrong_fields(failed: Sequence[CheckResult]) -> Sequence[CheckResult]:
-    """Returns the checks without their wrong fields and errors, unless those are all that is violated."""
+    """Returns the failed checks without their minor findings, those about a wrong field or error. If nothing
+    more serious is violated, returns the checks unchanged.
+    """
     graver = {property_of(check.name) for check in failed} | {*Property}
     graver.discard(Property.EXACTNESS)
     left = [restricted(check, graver) for check in failed]
@@ -231,7 +258,11 @@ def _without_wrong_fields(failed: Sequence[CheckResult]) -> Sequence[CheckResult
 
 
 def _first_finding(failed: Sequence[CheckResult]) -> Explanation:
-    """Checks that judge many operations together, or know no times, keep their place."""
+    """Returns the finding to show first: that of a failed check whose findings began earliest.
+
+    Checks that judge many operations together, or whose findings have no times, are not ruled out as too
+    late.
+    """
     began = {
         check.name: min(finding.get("at_ns") or NEVER for finding in check.findings)
         if check.name in (*OF_RESPONSES, _OF_LOGS)
@@ -249,8 +280,11 @@ def _first_finding(failed: Sequence[CheckResult]) -> Explanation:
 
 
 def _root_of(first: Explanation, findings: Sequence[Explanation]) -> Explanation:
-    """A lease only seems to come back if the response that called it gone was wrong. Returns the finding
-    about that response where there is one, and otherwise `first`."""
+    """Returns the finding that is the root cause of `first`, or else `first` itself.
+
+    The only such case is a lease that seems to come back because the response that reported it gone was
+    wrong.
+    """
     if has_code(first, [Code.LEASE_CAME_BACK.id]):
         for finding in findings:
             is_early_end = has_code(finding, [Code.LEASE_ENDED_EARLY.id])
@@ -289,7 +323,9 @@ def _name_member(found: Diagnosis, accuser: Accuser) -> None:
 
 
 def _with_destroyed(found: Diagnosis, run: Run, accuser: Accuser) -> Diagnosis:
-    """Where members disagree and none is blamed, it looks at all of them."""
+    """Returns the diagnosis with sentences on what faults had destroyed in the blamed member's files. If
+    members disagree and none is blamed, it considers all members.
+    """
     finding, at_ns = found.finding, found.at_ns or NEVER
     is_of_the_state = found.harm or finding["check"] in _OF_THE_STATE or finding.get("guarantee") == "hashes"
     destroyed: list[str] = []

@@ -1,9 +1,9 @@
-"""A contradiction in one short sentence, for readers who read nothing else:
+"""Summarizes a violation in one short sentence, for readers who read nothing else:
 
     m2 answered '3.16' for /config, 2.7 s after '5.27' had replaced it
 
-It says only what the named operations themselves show. Where they show nothing that its label has a sentence
-for, it is the finding's own short sentence, or else the label with the last two of them.
+The sentence states only what the finding's own operations show. If no template for the finding's code fits
+them, the headline is the finding's `brief`, or else its label with its last two operations.
 """
 
 from __future__ import annotations
@@ -29,7 +29,9 @@ Pairs = dict[bytes, bytes | None]  # None: the key is absent
 
 @dataclass(slots=True)
 class _Said:
-    """What an answered operation shows of keys, and what it did to them."""
+    """The values that a successful operation read (`shown`) and wrote (`written`), by key, with its
+    revision.
+    """
 
     operation: Operation
     revision: int | None = None
@@ -41,13 +43,15 @@ class _Said:
         return str(self.operation.tags.get("member") or "the store")
 
     def before(self, other: _Said) -> bool:
-        """Had it returned when the other was called?"""
+        """Returns whether this operation had returned before `other` was called."""
         returned = self.operation.return_time_ns
         return returned is not None and returned < other.operation.call_time_ns
 
 
 def headline(explanation: Explanation, named: Sequence[Operation], history: Iterable[Operation]) -> str:
-    """Of an explanation that has its `story`. `named`: its operations, the first called first."""
+    """Returns a one-sentence summary of a violation. The explanation must already have its `story`, and
+    `named` holds its operations in the order of their calls.
+    """
     said = [found for operation in named if (found := _said(operation)) is not None]
     for rule in _RULES.get(explanation.get("code", ""), ()):
         for sentence in rule(said, history):
@@ -62,12 +66,14 @@ def shows_a_replaced_value(named: Sequence[Operation], history: Iterable[Operati
 
 
 def _on_keys(operation: Operation) -> Operation | None:
-    """None where the vocabulary of the whole store has no words for it."""
+    """Returns the operation if its call is one of the types in `etcd.calls`, on keys or leases, and otherwise
+    None.
+    """
     return operation if isinstance(operation.call, c.CALLS) else None
 
 
 def _said(given: Operation) -> _Said | None:
-    """None of what is no answered operation on keys."""
+    """Returns what the operation read and wrote, or None unless it is a successful call on keys or leases."""
     operation = _on_keys(given)
     if operation is None or not operation.is_ok:
         return None
@@ -91,7 +97,9 @@ def _read(said: _Said, call: c.Call, answer: c.Answer) -> None:
 
 
 def _writes(call: c.Call, answer: c.Answer | None) -> Iterator[tuple[bytes, bytes | None]]:
-    """What it left in each key; of a call without an answer, what it would have."""
+    """Yields (key, new value) for each key that the call wrote, with None for a delete. Without a response,
+    yields what the call would have written.
+    """
     if isinstance(call, c.Put) and not call.ignore_value:
         yield call.key, call.value
     elif isinstance(call, c.Delete) and not call.end and (answer is None or c.effective(answer)):
@@ -115,7 +123,7 @@ def _answered(said: _Said, key: bytes) -> str:
 
 
 def _when(earlier: _Said, later: _Said, word: str = "after") -> str:
-    """``2.7 s after``: from the return of the one to the call of the other."""
+    """Formats the time from the return of `earlier` to the call of `later`, such as ``2.7 s after``."""
     first, second = earlier.operation, later.operation
     if first.return_time_ns is None or first.tags.get("times"):  # numbers of lines or events, no clock
         return word
@@ -126,7 +134,9 @@ def _when(earlier: _Said, later: _Said, word: str = "after") -> str:
 
 
 def _overwritten(said: Sequence[_Said], history: Iterable[Operation]) -> Iterator[tuple[_Said, bytes, _Said]]:
-    """(reader, key, who had written something else and returned before the reader asked)."""
+    """Yields (reader, key, writer) for each stale read: `writer` had given the key another value, and had
+    returned, before `reader` was called.
+    """
     for reader in reversed(said):
         earlier = sorted((write for write in said if write.written and write.before(reader)), key=_returned)
         written_since: dict[int, set[Pair]] = {}  # by the ID of an earlier write
@@ -145,7 +155,9 @@ def _returned(said: _Said) -> int:
 
 
 def _written_after(write: _Said, reader: _Said, history: Iterable[Operation]) -> set[Pair]:
-    """Returns what later writes have left for the reader. If it got one of these, it contradicts nothing."""
+    """Returns the (key, value) pairs that were written after `write` and that `reader` could have seen.
+    Reading one of them is no contradiction.
+    """
     since, until = write.operation.call_time_ns, _returned(reader)
     pairs: set[Pair] = set()
     for operation in history:
@@ -172,7 +184,9 @@ def _stale(said: Sequence[_Said], history: Iterable[Operation]) -> Iterator[str]
 
 
 def _asked_for(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator[str]:
-    """A read of the past can have the right data under a wrong header."""
+    """Yields a headline if the last operation is a read of a past revision, whose data can be right although
+    its header revision is wrong.
+    """
     for read in said[-1:]:
         call = read.operation.call
         if isinstance(call, c.Range) and read.revision == call.revision > 0:
@@ -188,7 +202,9 @@ def _asked_for(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator
 
 
 def _older(said: Sequence[_Said], _history: Iterable[Operation]) -> Iterator[str]:
-    """By revisions alone: the store went back in time."""
+    """Yields a headline for each response with a lower revision than one that had returned before its
+    call.
+    """
     for later in reversed(said):
         for earlier in said:
             if earlier.revision is None or later.revision is None or not earlier.before(later):
@@ -227,8 +243,9 @@ _RULES: Final[Mapping[str, Sequence[_Rule]]] = {
 
 
 def _plainly(explanation: Explanation) -> str:
-    """The label with the last two of the operations, answered ones if it can; of records that are no
-    operations, the first sentence of the text."""
+    """Returns the fallback headline: the label with the last two operations, preferring those that got a
+    response. For a finding that is not about operations, returns the first sentence of its text.
+    """
     label = explanation.get("label")
     told = sorted(explanation["story"], key=lambda each: each.get("outcome") != "unknown")
     sentence = str(explanation.get("text")).partition(". ")[0].removesuffix(".")

@@ -42,9 +42,13 @@ _BY_NAME: Final = {"kill": "a crash", "power": "a loss of power", "restart": "a 
 
 @dataclass(frozen=True, slots=True)
 class LastFault:
-    """`id`, `name` and `words` are as in faults.jsonl. `restarts`: it made the member start from its files.
-    `activity`: what the member was doing then if `during`, and otherwise had just done. `held_in`: the
-    function in which a trap held it. `then_snapshot`: it has since installed a snapshot from the leader."""
+    """The last fault that hit a member before it went wrong, and what the member was doing then.
+
+    `id`, `name` and `words` are as in faults.jsonl. `restarts` is true if the fault made the member start
+    again from its files. `activity` is what the member was doing if `during` is true, and otherwise what it
+    had just done. `held_in` is the function in which a trap (a breakpoint) held it. `then_snapshot` is true
+    if it has since installed a snapshot from the leader.
+    """
 
     id: str
     name: str
@@ -60,7 +64,7 @@ class LastFault:
 
     @property
     def occasion(self) -> str:
-        """As in "a crash during a compaction"."""
+        """The fault and its circumstances as a phrase, such as "a crash during a compaction"."""
         if self.name in _BY_FAULT:
             return f"a {_BY_FAULT[self.name]}"
         return _BY_NAME.get(self.name, f"the fault {self.name}") + self._activity_words(if_over=False)
@@ -71,7 +75,9 @@ class LastFault:
         return f"{self.words} at {seconds(self.struck_ns or self.start_ns)}{doing}{held}"
 
     def _activity_words(self, if_over: bool) -> str:
-        """if_over: also name an activity that had just ended."""
+        """Returns a phrase on what the member was doing, such as " during a compaction", or "". With
+        `if_over`, it also names an activity that had just ended.
+        """
         then = f" and a {Activity.SNAPSHOT_RECOVERY}" if self.then_snapshot else ""
         if self.activity is None or not (self.during or if_over):
             return then
@@ -84,7 +90,10 @@ def restarts_of(faults: Sequence[Fields], member: str) -> list[Fields]:
 
 
 def last_fault(run: Run, member: str, at_ns: int, snapshots: Sequence[int] = ()) -> LastFault | None:
-    """Returns None if no fault had hit the member by then. snapshots: when it installed one, in ns."""
+    """Returns the last fault that hit the member by `at_ns`, or None if none did. A recent restart takes
+    precedence over later faults. `snapshots` holds the times, in ns, at which the member installed a
+    snapshot.
+    """
     before = [fault for fault in _hitting(run.faults, member) if fault["start_ns"] <= at_ns]
     traps = [fault for fault in before if fault.get("name") == _TRAP]
     if not before:
@@ -113,7 +122,9 @@ def last_fault(run: Run, member: str, at_ns: int, snapshots: Sequence[int] = ())
 
 
 def lost_changes(run: Run, member: str, at_ns: int) -> Iterator[str]:
-    """Yields a sentence if the member's last restart before that time has destroyed changes of its files."""
+    """Yields a sentence for the report if the member's last restart before `at_ns` was a power loss that
+    destroyed unsynced changes to its files.
+    """
     restarts = [fault for fault in restarts_of(run.faults, member) if fault["start_ns"] <= at_ns]
     if not restarts or restarts[-1].get("name") != "power":
         return
@@ -125,7 +136,9 @@ def lost_changes(run: Run, member: str, at_ns: int) -> Iterator[str]:
 
 
 def interrupted_defragmentations(run: Run, members: Iterable[str], at_ns: int) -> Iterator[str]:
-    """Yields a sentence for the last one of each member. It leaves a file that outlasts later restarts."""
+    """Yields a sentence about each member's last defragmentation that a restart interrupted by `at_ns`. Such
+    an interruption leaves a file behind that outlasts later restarts.
+    """
     unanswered = [
         operation
         for operation in run.history
@@ -166,7 +179,9 @@ def _restarts(fault: Fields, member: str) -> bool:
 
 
 def _functions(trap: Fields) -> list[str]:
-    """Returns those of its stack, the innermost first."""
+    """Returns the names of the functions on the stack of the goroutine that a trap (a breakpoint) held,
+    innermost first.
+    """
     frames = str(trap.get("evidence", {}).get("proof") or "").split(" < ")
     return [frame.partition(" ")[0] for frame in frames if frame]
 
@@ -174,7 +189,9 @@ def _functions(trap: Fields) -> list[str]:
 def _activities(
     run: Run, member: str, faults: Sequence[Fields], at_ns: int
 ) -> Iterator[tuple[int, Activity]]:
-    """Yields those that went on at that time or had just ended, each with its end."""
+    """Yields (end time, activity) for each compaction, defragmentation or snapshot recovery of the member
+    that was running at `at_ns` or had just ended.
+    """
     for operation in run.history:
         until = operation.return_time_ns or NEVER
         if operation.is_unknown:  # its client may have given up, while the member went on

@@ -1,5 +1,6 @@
-"""What an explanation needs so that somebody who was not there can read it: of every operation that it names
-who, where, what and when, and the faults that were active then."""
+"""Makes a finding readable by itself. It adds the client, member, content and times of each operation that
+the finding names, and the faults that were active then.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +31,7 @@ _OF_SUMS = (Code.SUM_TOO_SMALL.id, Code.SUM_TOO_LARGE.id)  # they rest on more o
 
 
 def describe(operation: Operation) -> str:
-    """The operation and its answer in words, whatever model it is for."""
+    """Formats an operation and its response as text, whichever model it belongs to."""
     call = operation.call
     if isinstance(call, Other):
         return other_words(operation)
@@ -44,7 +45,7 @@ def describe(operation: Operation) -> str:
 
 
 def subject(operation: Operation) -> tuple[str, Hashable]:
-    """(what was done, on which key)."""
+    """Returns (the operation's name, its key). The key is None if the operation has no single key."""
     call: Any = operation.call
     if is_txn(operation):
         return "txn", None
@@ -63,9 +64,12 @@ def subject(operation: Operation) -> tuple[str, Hashable]:
 
 
 def tell(explanation: Explanation, run: Run) -> None:
-    """Adds ``story`` (its operations, the first called first), ``headline`` (all of it in one short sentence)
-    and ``faults``, and names the faults in its text. One about members, alarms or permissions also gets the
-    earlier ``changes`` of those."""
+    """Completes a finding's explanation in place, for display.
+
+    It adds ``story`` (the operations, in the order of their calls),
+    ``headline`` (a summary in one short sentence) and ``faults``, and names the faults in the text. A finding
+    about members, alarms or permissions also gets the earlier ``changes`` to them.
+    """
     wanted = set(explanation.get("operations") or ())
     every = (*run.history, *run.objects) if wanted else ()
     named = [operation for operation in every if operation.id in wanted]
@@ -97,7 +101,9 @@ def _told(operation: Operation, faults: Sequence[Mapping[str, Any]]) -> dict[str
 
 
 def what_was_due(explanation: Explanation) -> str:
-    """The heading of its expectations: of a search they are what it could not place."""
+    """Returns the heading for an explanation's list of expectations. For a linearizability search, they are
+    the operations that it could not place next.
+    """
     searched = "explained_operations" in explanation
     return (
         "what could have come next, and why it could not" if searched else "what was due, and what was given"
@@ -105,8 +111,9 @@ def what_was_due(explanation: Explanation) -> str:
 
 
 def in_words(explanation: Explanation) -> list[str]:
-    """The explanation as lines of text: the headline, a table of the operations, and what was expected. The
-    long text comes only where neither the headline nor the table tells the same."""
+    """Formats an explanation as lines of text: the headline, a table of the operations, and what was
+    expected. The long text is included only where it adds to the headline and the table.
+    """
     label = explanation.get("damage") or explanation.get("label", "no label")
     if of_a_log := _OF_LOGS.get(explanation.get("code", "")):  # whose label repeats its headline
         label = explanation.get("damage") or of_a_log
@@ -148,7 +155,9 @@ def _table(told: Sequence[Mapping[str, Any]], wrong: int | None = None, mark: st
 
 
 def _when(row: Mapping[str, Any]) -> str:
-    """Returns the time from the call to the return. Seconds are given to a tenth of a millisecond."""
+    """Formats an operation's call and return times as a range. Seconds are given to a tenth of a
+    millisecond.
+    """
     called, returned = row["called"], row["returned"]
     if not called.endswith(" s"):  # the numbers of lines or events
         return f"{called} to {returned}" if returned else f"from {called}"
@@ -157,7 +166,9 @@ def _when(row: Mapping[str, Any]) -> str:
 
 
 def explained(explanation: explain.Explanation) -> Explanation:
-    """An explanation of porcupine as JSON: operations by their ids."""
+    """Converts an explanation from the linearizability checker `porcupine` to JSON, with operations given by
+    their IDs.
+    """
     return {
         "code": explanation.label.replace(" ", "-"),
         "label": explanation.label,

@@ -1,8 +1,8 @@
-"""The circumstances of etcd's known bugs.
+"""Recognizes the circumstances of etcd's known bugs in the violations that checks report.
 
 A rule reports the plain violation, with typed evidence. If that shows the circumstances of a known bug, the
-finding gets a code that names them. Which release has which bug is for `gauntlet.harness.known_bugs`, which
-matches these codes.
+finding gets a code that names them. `gauntlet.harness.known_bugs` matches these codes, and knows which
+release has which bug.
 """
 
 from __future__ import annotations
@@ -51,7 +51,9 @@ _PLAIN_LABEL: Final = (
 
 
 def refine(finding: Finding) -> None:
-    """For `Run.refine`. It uses the evidence up."""
+    """Gives the finding a more specific code if its evidence shows the circumstances of a known etcd bug, and
+    clears the evidence. It is the callback for `Run.refine`.
+    """
     evidence, finding.evidence = finding.evidence, None
     if type(evidence) in _CIRCUMSTANCES and (code := _CIRCUMSTANCES[type(evidence)](evidence, finding)):
         finding.code, finding.label = code.id, finding.label if code in _PLAIN_LABEL else str(code)

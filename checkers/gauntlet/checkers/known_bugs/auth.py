@@ -1,4 +1,4 @@
-"""The circumstances in which etcd is known to serve a user without the permission."""
+"""Recognizes etcd's known bugs in which it serves a user who lacks the permission."""
 
 from __future__ import annotations
 
@@ -39,7 +39,9 @@ def listed(evidence: Listed, _finding: Finding) -> Code | None:
 
 
 def _is_new(run: Run, key: bytes, operation: Operation) -> bool:
-    """May the key have come to its lease after the member had checked who may read its keys?"""
+    """Returns whether the key may have been attached to its lease after the member had checked the user's
+    permission to read the lease's keys.
+    """
     known, member = known_store(run), operation.tags.get("member")
     before = (header for header in run.headers if header.back < operation.call_time_ns)
     reached = max((header.revision for header in before if header.member == member), default=0)
@@ -48,7 +50,9 @@ def _is_new(run: Run, key: bytes, operation: Operation) -> bool:
 
 
 def _unchecked_part(txn: c.Txn, missing: Sequence[Needed | None]) -> Code | None:
-    """Names the part of a txn that alone needs the missing permissions."""
+    """Returns the code of a known bug if the missing permissions are needed only by `prev_kv` in the txn's
+    puts, or only by its nested txns. Otherwise returns None.
+    """
     outer = [each for each in (*txn.success, *txn.failure) if not isinstance(each, c.Txn)]
     if set(missing).isdisjoint(needs_of_call(_without_prev_kv(txn))):
         return Code.TXN_PREV_KV_WITHOUT_PERMISSION

@@ -39,7 +39,9 @@ def took_space(evidence: TookSpace, _finding: Finding) -> Code | None:
 
 
 def wrong_members(evidence: WrongMembers, finding: Finding) -> Code | None:
-    """May a member have read a refused update from its log again?"""
+    """Returns the `AFTER_RESTART` variant of the finding's code if a restarted member may have replayed a
+    refused MemberUpdate from its log, or else None.
+    """
     updates = (update.call_time_ns for update in evidence.refused if URLS_TAKEN in error_text(update))
     logged, listed = min(updates, default=NEVER), returned_at(evidence.operation)
     again = logged < listed and evidence.restarts.touches(logged, listed)
@@ -52,7 +54,10 @@ def _without_keys(run: Run, revision: int) -> bool:
 
 
 def called_corrupt(evidence: CalledCorrupt, _finding: Finding) -> Code | None:
-    """What kind of store, by the compactions that it has had. It may have been emptied during the last."""
+    """Returns the code of a known false CORRUPT alarm if the store had been compacted at revision 0, or had
+    no keys at a compaction. Otherwise returns None. The store may also have been emptied during the last
+    compaction.
+    """
     run, told = evidence
     compacted = [
         each.call.revision

@@ -1,8 +1,9 @@
-"""The circumstances in which etcd's leases are known to end at the wrong time.
+"""Recognizes etcd's known bugs in which leases end at the wrong time.
 
-A leader that is deposed while it stands still keeps its own timers until it learns of that (`lessor.Demote`).
-Until then it acknowledges renewals that its successor never sees, tells TTLs by those timers, and revokes the
-leases that have run out by them (`revokeExpiredLeases`). It does nothing to any other lease.
+A leader that is deposed while it is paused or stalled keeps its own timers until it learns of that
+(`lessor.Demote`). Until then it acknowledges renewals that its successor never sees, reports TTLs by those
+timers, and revokes the leases that have run out by them (`revokeExpiredLeases`). It does nothing to any other
+lease.
 """
 
 from __future__ import annotations
@@ -25,7 +26,9 @@ def ended_early(evidence: EndedEarly, finding: Finding) -> Code | None:
 
 
 def _at_the_successor(line: Timeline) -> Timeline:
-    """Returns the lease's life without the responses that may have come from a deposed leader."""
+    """Returns the lease's timeline as the new leader knows it, without the responses that may have come from
+    a deposed leader.
+    """
     return line.without(lambda operation: operation.id in line.lease.overslept)
 
 
@@ -49,7 +52,8 @@ def _end_at_the_deposed(deposal: Deposal, line: Timeline) -> int:
 
 
 def _may_have_revoked(deposal: Deposal, line: Timeline, gone_by: int) -> bool:
-    """Returns whether the lease ran out by the deposed leader's timer, and ended when that could revoke it.
+    """Returns whether a deposed leader may have revoked the lease by `gone_by`: the lease ran out by that
+    leader's own timer, and ended while that leader could still revoke it.
 
     The leader steps down within two election timeouts after it wakes, even in isolation. It proposes 16
     revocations at a time. If those are lost, the rest follow when they have timed out, without a new check of
@@ -65,7 +69,7 @@ def _may_have_revoked(deposal: Deposal, line: Timeline, gone_by: int) -> bool:
 
 
 def _last_sighting(line: Timeline, before: int) -> int:
-    """Returns the last moment before this one at which the lease is known to have been there."""
+    """Returns the last time, up to `before`, at which the lease is known to have existed, or 0."""
     lease = line.lease
     moments = [
         *(grant.call for grant in line.grants if grant.sure),
@@ -76,8 +80,11 @@ def _last_sighting(line: Timeline, before: int) -> int:
 
 
 def _granted_at_an_end(line: Timeline, call: int, back: int) -> bool:
-    """Did a client revoke an earlier lease with its ID about when that ran out, and grant this one? And was
-    this one never seen again, once the leader had had the time to revoke the other?"""
+    """Returns whether the lease may have been ended by the expiry of an earlier lease with the same ID.
+
+    That requires that a client revoked the earlier lease at about the time when it ran out and then granted
+    this one, and that this one was never seen again once the leader had had time to revoke the earlier one.
+    """
     late, lease = line.bounds.late, line.lease
     earlier = (grant for grant in line.grants if grant.call <= call)
     if (grant := max(earlier, key=lambda grant: grant.call, default=None)) is None:
@@ -94,7 +101,11 @@ def _granted_at_an_end(line: Timeline, call: int, back: int) -> bool:
 
 
 def outlived(evidence: Outlived, finding: Finding) -> Code | None:
-    """A change of members renews the leases that exist while it is applied, although it should not."""
+    """Returns the `AFTER_MEMBER_CHANGE` variant of the finding's code if a membership change may explain why
+    the lease lived too long, or else None.
+
+    etcd wrongly renews the leases that exist while it applies such a change.
+    """
     line, until = evidence
     longest = int((line.ttl or 0) * SECOND * (1 + line.bounds.drift))
     granted = min((grant.call for grant in line.grants), default=-NEVER)
@@ -104,7 +115,11 @@ def outlived(evidence: Outlived, finding: Finding) -> Code | None:
 
 
 def too_short(evidence: TooShort, _finding: Finding) -> Code | None:
-    """A deposed leader told the TTL by its own timer, or acknowledged a renewal that its successor lacks."""
+    """Returns `TTL_TOO_SHORT_AFTER_PAUSE` if a deposed leader explains a remaining TTL that is too short, or
+    else None.
+
+    That leader either reported the TTL by its own timer, or acknowledged a renewal that its successor lacks.
+    """
     line, question, renewal = evidence
     assert isinstance(question.response, c.TimeToLiveAnswer)
     back, ends = question.return_time_ns or question.call_time_ns, []

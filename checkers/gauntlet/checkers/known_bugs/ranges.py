@@ -1,4 +1,6 @@
-"""Ranges that are wrong in the two ways of etcd#22209 and etcd#22612."""
+"""Recognizes two known etcd bugs in ranges (etcd#22209 and etcd#22612): sorting after the limit is applied,
+and missing leases in keys-only responses.
+"""
 
 from __future__ import annotations
 
@@ -30,19 +32,24 @@ def _only_without_leases(wrong: WrongRange) -> bool:
 
 
 def _fits(call: c.Range, found: Sequence[c.KV], kvs: tuple[c.KV, ...]) -> bool:
-    """In which keys it has, and in their order. A wrong field is a finding of its own."""
+    """Returns whether `kvs` has the keys, in the right order, that the range request should select from
+    `found`. Wrong fields are ignored, because they are reported separately.
+    """
     wrong = differences(call, select(call, found, None), c.RangeAnswer(None, kvs))
     return all(difference.code is Code.RANGE_WRONG_FIELD for difference in wrong)
 
 
 def _cut_then_sorted(call: c.Range, found: Sequence[c.KV], kvs: tuple[c.KV, ...]) -> bool:
-    """etcd reads one pair more than the limit, and sorts only those."""
+    """Returns whether `kvs` matches etcd's known bug of reading one pair more than the limit, and sorting
+    only those pairs.
+    """
     return 0 < call.limit < len(found) and _fits(call, found[: call.limit + 1], kvs)
 
 
 def _by_piece(wrong: WrongRange) -> bool:
-    """Is it the stream that results if each piece is such a range, and begins after the last key of the piece
-    before?"""
+    """Returns whether a streamed range is what results if etcd sorts each piece separately, after applying
+    the limit, and begins each piece after the last key of the previous one.
+    """
     call, left, response = wrong.call, wrong.found, wrong.response
     sent, more = 0, True
     for size in wrong.pieces:

@@ -65,8 +65,11 @@ def _starts_at_a_compaction(context: Context, watcher: Watcher, revision: int) -
 
 
 def while_created(watcher: Watcher, event: Event, began_by: BeganBy | None) -> bool:
-    """Can it have happened before the watch was confirmed? Where nothing tells the time of a write, the
-    confirmation's header decides. Events can be one ahead of that, because the server reads it first."""
+    """Returns whether the event's write may have happened before the watch's creation was confirmed.
+
+    If the time of the write is unknown, the revision in the confirmation's header decides. An event can be
+    one revision ahead of that header, because the server reads the header first.
+    """
     first = watcher.deliveries[0]
     if began_by is not None and (began := began_by(event.mod_revision, first.at_ns)) is not None:
         return began
@@ -74,7 +77,9 @@ def while_created(watcher: Watcher, event: Event, began_by: BeganBy | None) -> b
 
 
 def rarely_without_prev(watchers: Sequence[Watcher], began_by: BeganBy | None) -> bool:
-    """False if five or more watches began with events that need a previous value, and none got one."""
+    """Returns whether missing `prev_kv` values at the start of watches are rare enough to come from a race.
+    It is False if five or more watches began with events that need a previous value, and no watch got one.
+    """
     lacking = 0
     for watcher in (each for each in watchers if each.request.prev_kv):
         early = [

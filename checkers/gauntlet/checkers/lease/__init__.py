@@ -1,4 +1,4 @@
-"""What etcd promises about leases, and whether it kept to it."""
+"""Checks etcd's guarantees about leases."""
 
 from gauntlet.checkers import aliases
 

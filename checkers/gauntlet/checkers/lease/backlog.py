@@ -12,7 +12,11 @@ BATCH: Final = 500 * EACH
 
 
 class Backlog:
-    """due: when each lease that no client revoked ran out. revoked: when any was seen gone. In ns."""
+    """A model of the queue in which expired leases wait for the leader to revoke them.
+
+    `due` holds the expiry time of each lease that no client revoked, and `revoked` the times at which any
+    lease was seen to be gone, in ns.
+    """
 
     def __init__(self, due: Iterable[int] = (), revoked: Iterable[int] = ()) -> None:
         self._due, self._revoked = sorted(due), sorted(revoked)
@@ -21,7 +25,9 @@ class Backlog:
             self._done.append(max([at, *self._done[-1:]]) + EACH)
 
     def wait(self, due: int, slack: int) -> int:
-        """For a lease that runs out then, behind all that do up to `slack` ns later."""
+        """Returns how many ns a lease that expires at `due` may wait for its revocation, behind all leases
+        that expire up to `slack` ns later. A wait of less than one batch counts as 0.
+        """
         place = bisect_right(self._due, due + slack)
         queue = self._done[place - 1] - max(due, self._due[place - 1]) if place else 0
         return queue if queue >= BATCH else 0

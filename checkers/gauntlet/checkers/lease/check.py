@@ -1,4 +1,6 @@
-"""The lease check: grants, renewals, revocations, questions, and the keys that are attached to leases."""
+"""The `lease` check. It judges grants, renewals, revocations, TTL queries, and the keys attached to
+leases.
+"""
 
 from __future__ import annotations
 
@@ -46,9 +48,12 @@ def judge_leases(
     tally: Tally | None = None,
     run: Run | None = None,
 ) -> CheckResult:
-    """operations: of a run's history. leader_changes: when new leaders were seen,
-    ns; None when nobody wrote that down, and then one change that nobody saw is allowed for. store: what it
-    held, where somebody watched it. run: for the rules that need to know its members."""
+    """Checks the lease guarantees on the operations of a history.
+
+    `leader_changes` holds the times, in ns, at which new leaders were seen. It is None if they were not
+    recorded, and one unseen change is then allowed for. `store` gives the store's contents, where a watch
+    recorded them. `run` is for the rules that need to know the members.
+    """
     bounds = bounds or (bounds_of(run) if run else Bounds())
     evidence, lines = timelines(operations, faults, leader_changes, bounds, run)
     tally = tally or Tally(GUARANTEES)
@@ -88,7 +93,9 @@ def judge_leases(
 
 
 def bounds_of(run: Run) -> Bounds:
-    """By the members' election timeout. etcd's own timeout of a request is 5 s and two of those."""
+    """Returns the lease check's timing tolerances for the run, derived from the members' election timeout.
+    etcd's own request timeout is 5 s plus two election timeouts.
+    """
     usual = Bounds(begin=run.begin_ns, least_ttl=max(Bounds().least_ttl, run.model.min_ttl))
     election_ms = environment(run).settings.election_ms
     if election_ms is None:
@@ -114,7 +121,9 @@ def timelines(
     bounds: Bounds,
     run: Run | None = None,
 ) -> tuple[Evidence, dict[int, Timeline]]:
-    """What is known of each lease, by id. run: the one that the first three are from, if there is one."""
+    """Returns the evidence about all leases, and each lease's `Timeline` by its ID. `run`, if given, is the
+    run that the first three arguments come from.
+    """
     around = environment(run or Run(operations, faults=faults, leader_changes=leader_changes, direct=True))
     bounds = replace(_under_faults(bounds, around), transfers=_transfers(operations, bounds, around))
     evidence = gather(operations, around, bounds)
@@ -145,7 +154,11 @@ def _may_grant(operation: Operation) -> bool:
 def _transfers(
     operations: Sequence[Operation], bounds: Bounds, around: Environment
 ) -> tuple[tuple[int, int], ...]:
-    """Raft gives a transfer up after an election timeout. One that succeeds is an election like any other."""
+    """Returns the (start, end) times in which a MoveLeader of unknown outcome may have been in progress.
+
+    Raft abandons a leadership transfer after an election timeout. A successful transfer counts as an ordinary
+    election.
+    """
     return tuple(
         sorted(
             (each.call_time_ns, around.leader_delays.after(back, bounds.extension))
@@ -194,7 +207,7 @@ def _deposals(around: Environment) -> Iterator[Deposal]:
     granted="every lease that appears was granted",
 )
 def check_leases(run: Run, tally: Tally) -> CheckResult:
-    """The run's leases."""
+    """Checks the lease guarantees on all of the run's leases."""
     store = watched_store(run)
     return judge_leases(run.history, run.faults, run.leader_changes, store=store, tally=tally, run=run)
 
