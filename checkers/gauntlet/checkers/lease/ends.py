@@ -1,7 +1,8 @@
-"""Leases that ended, by what those who watched the store were told.
+"""Infers when leases ended from the key deletions that watchers of the store received.
 
-A lease takes its keys along, all in one revision that holds nothing else. Where a revision deletes the keys
-of one lease, and no client can have done it, the lease was gone by then; nobody needs to have asked for it.
+When a lease ends, all its keys are deleted in one revision that contains nothing else. So if a revision
+deletes the keys of one lease, and no client can have done that, the lease was gone by then, even if no
+request asked about it.
 """
 
 from __future__ import annotations
@@ -27,7 +28,9 @@ class Ends:
         self._taken = {answer.revision for answer in answers if c.effective(answer)}
 
     def add(self) -> None:
-        """To what is known of the leases."""
+        """Adds an observation to the evidence that a lease was gone, for each revision that deleted only that
+        lease's keys and that no client can have caused.
+        """
         for revision, changes in self.known.store.changes.items():
             if revision in self._taken or not self.known.tells(revision):
                 continue
@@ -44,7 +47,9 @@ class Ends:
             self.evidence.of(lease).gone.append(Observation(end, begun, seen[0], True))
 
     def _deleted(self, key: bytes, begun: int, back: int) -> bool:
-        """May a client have done it, whose answer does not tell?"""
+        """Returns whether a client may have deleted the key between the times `begun` and `back`, by a call
+        whose response does not show the revision.
+        """
 
         def fits(touch: Touch) -> bool:
             return touch.revision is None and touch.call <= back and touch.back >= begun
@@ -56,7 +61,7 @@ class Ends:
         )
 
     def left_behind(self, tally: Tally) -> None:
-        """Keys that were still there when their lease was gone."""
+        """Reports each key that was still in the store at the revision at which its lease ended."""
         store = self.known.store
         for lease in self.evidence.leases.values():
             told: set[bytes] = set()

@@ -1,4 +1,4 @@
-"""What a history says about leases: when each could have been renewed, and when it was seen alive or gone.
+"""Collects from a history when each lease could have been renewed, and when it was seen alive or gone.
 
 All of it is interval knowledge from the client's side: an operation took effect between its call and its
 return. An operation of unknown outcome may still do so until `linger` after the client gave up. A call that
@@ -28,35 +28,39 @@ NEVER = 1 << 62
 
 
 class Deposal(NamedTuple):
-    """A leader stood still in a pause or a stall, and another member won that election meanwhile."""
+    """The replacement of a leader: it was paused or stalled (`standstill`), and another member won `election`
+    meanwhile.
+    """
 
     standstill: Cause
     election: Span
 
 
 def is_frozen(standstill: Cause) -> bool:
-    """Returns whether the member did nothing from start to end. In a stall it may go on now and then."""
+    """Returns whether the member did nothing at all during the fault, as in a pause with exact times. A
+    stalled member may run now and then.
+    """
     return standstill.effect is Effect.PAUSE and standstill.exact
 
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """How exact time is. Times in ns.
+    """The timing tolerances of the lease check. Times are in ns.
 
-    late: how long after its end a lease may still be there: the leader looks twice a second, and its
-        revocation must be committed. Its backlog comes on top.
-    linger: how long an operation without an answer may still take effect.
-    settle: how long a deposed leader may go on answering from memory.
-    drift: by how much the clocks of client and member may run apart, as a share of the time.
-    leaps: from when to when a member's clock ran slow, and by how much it jumped ahead as it was put right.
-    deposals: the leaders that were replaced while they stood still.
-    least_ttl: in seconds, the most to which servers raise a shorter TTL: one and a half election time-outs.
+    late: how long after its expiry a lease may still exist: the leader checks twice a second, and its
+        revocation must be committed. The wait in its backlog is added to this.
+    linger: how long an operation without a response may still take effect.
+    settle: how long a deposed leader may go on responding from memory.
+    drift: by how much the clocks of client and member may diverge, as a fraction of the elapsed time.
+    leaps: from when to when a member's clock ran slow, and by how much it jumped ahead when it was corrected.
+    deposals: the leaders that were replaced while they were paused or stalled.
+    least_ttl: in seconds, the most to which servers raise a shorter TTL: one and a half election timeouts.
     extension: what a new leader adds to every lease: an election timeout.
-    unknown_extension: how much more it may add, where that timeout is unknown.
-    spread: by how much it may put off the end of a lease besides, so that not too many end at once.
-    begin: from when on the history has every call.
-    retry: after how long the leader proposes a revocation again: its own timeout of a request.
-    transfers: from when to when a leader may have dropped proposals, as it tried in vain to hand over.
+    unknown_extension: how much more a new leader may add, where that timeout is unknown.
+    spread: by how much a new leader may also postpone an expiry, so that not too many leases end at once.
+    begin: the time from which the history has every call.
+    retry: after how long the leader proposes a revocation again: its own request timeout.
+    transfers: from when to when a leader may have dropped proposals during a failed leadership transfer.
     """
 
     late: int = 5_000_000_000
@@ -76,7 +80,9 @@ class Bounds:
 
 @dataclass(slots=True)
 class Observation:
-    """The lease was there, or was gone, at a moment between `call` and `back`."""
+    """Evidence from one operation that a lease existed, or was gone, at some moment between the times `call`
+    and `back`. `firm` says whether the evidence is reliable.
+    """
 
     operation: Operation
     call: int
@@ -88,11 +94,14 @@ class Observation:
 
 @dataclass(slots=True)
 class Renewal:
-    """A grant or keep-alive: the TTL (seconds) counts from a moment between `call` and `back`. `overslept`:
-    it may come from a leader that was deposed in a pause; then it is not `sure`.
+    """A grant or keep-alive, which starts the lease's TTL (in seconds) at some moment between `call` and
+    `back`.
+
+    `overslept` means that the response may come from a leader that was deposed during a pause; the renewal is
+    then not `sure`.
 
     A grant's TTL begins when the leader applies it, which can be after a follower's response. `applied` is
-    the time by which the leader had done so, if the history can tell.
+    the time by which the leader had done so, if the history shows that.
     """
 
     operation: Operation
@@ -125,7 +134,9 @@ class Lease:
 
     @property
     def ttl(self) -> int | None:
-        """The longest that it can have had, under any of its grants; None when no answer told one."""
+        """The longest TTL, in seconds, that the lease can have had under any of its grants, or None if no
+        response showed one.
+        """
         if self.sighted is None and not any(renewal.sure for renewal in self.renewals):
             return None
         return max(renewal.ttl or 0 for renewal in self.renewals)
@@ -156,7 +167,7 @@ class Evidence:
 
 
 def back_of(operation: Operation, bounds: Bounds) -> int:
-    """The last moment at which it can have taken effect."""
+    """Returns the last time at which the operation can have taken effect, or NEVER if it never returned."""
     returned = operation.return_time_ns
     if operation.is_ok and returned is not None:
         return returned
@@ -170,7 +181,7 @@ def _renewed_by(operation: Operation, environment: Environment, bounds: Bounds) 
 
 
 def gather(operations: Sequence[Operation], environment: Environment, bounds: Bounds) -> Evidence:
-    """`operations`: of a run's history."""
+    """Collects the evidence about every lease and its keys from the operations of a run's history."""
     evidence = Evidence()
     for operation in operations:
         if isinstance(operation.call, c.Other):
@@ -184,8 +195,12 @@ def gather(operations: Sequence[Operation], environment: Environment, bounds: Bo
 
 
 def _session(operation: Operation, evidence: Evidence, environment: Environment, bounds: Bounds) -> None:
-    """The lock and election services begin with a session, which may renew its lease once, whatever becomes
-    of the call. They orphan the session before they wait (`v3lock/lock.go`, `v3election/election.go`)."""
+    """Adds a call of the lock or election service to the evidence: the keys that it may write, and a possible
+    renewal of its lease.
+
+    These services begin with a session, which may renew its lease once, whatever the call's outcome. They
+    orphan the session before they wait (`v3lock/lock.go`, `v3election/election.go`).
+    """
     rpc, request = cast(c.Other, operation.call)
     about = request.get("leader", request)
     number = about.get("lease", 0)
@@ -264,9 +279,10 @@ def _lease_call(operation: Operation, evidence: Evidence, environment: Environme
 def _deposal_behind(
     member: str, call: int, back: int, environment: Environment, bounds: Bounds
 ) -> Deposal | None:
-    """Returns the deposal of a leader from whose memory the member may have responded.
+    """Returns the replacement of a paused or stalled leader from whose stale memory the member's response may
+    have come, or None.
 
-    The member is that leader, or has stood still too and forwards requests to the leader that it knew.
+    The member is that leader, or was paused too and forwards requests to the leader that it last knew.
     """
     for deposal in bounds.deposals:
         standstill, election = deposal
@@ -315,7 +331,9 @@ def _leaves_nothing_out(call: c.Range) -> bool:
 
 
 def _writes(call: Any, answer: Any) -> Iterator[tuple[c.Put | c.Delete, bool]]:
-    """(put or delete, is it certain that it was carried out if the call was?)."""
+    """Yields (put or delete, is_certain) for each write that the call may have made. `is_certain` says
+    whether the write must have run if the call took effect.
+    """
     if isinstance(call, (c.Put, c.Delete)):
         yield call, True
     elif isinstance(call, c.Txn):
@@ -329,7 +347,7 @@ def _writes(call: Any, answer: Any) -> Iterator[tuple[c.Put | c.Delete, bool]]:
 
 
 def words(operation: Operation) -> str:
-    """Who asked what of whom, and when."""
+    """Describes an operation for a violation's text: its request, client, member, times and response."""
     call: Any = operation.call
     answer: Any = operation.response if operation.is_ok else None
     match call:

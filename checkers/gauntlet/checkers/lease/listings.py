@@ -1,4 +1,4 @@
-"""The list of leases, and the keys of a lease.
+"""Checks the responses that list all leases (LeaseLeases) or the keys of one lease (LeaseTimeToLive).
 
 Both come from one member's memory, which may lag. But a member that has shown a revision has applied all that
 came before it, unless it has restarted since. If it then lacks a lease, either its list is wrong or the lease
@@ -46,7 +46,9 @@ class Listings:
                         self.tally.saw("listed", excuse=excuse)
 
     def _peers(self, member: int) -> list[int]:
-        """With itself. A restore makes another cluster."""
+        """Returns the IDs of all members with the same cluster ID as this one, itself included. A restore
+        from a backup creates a different cluster.
+        """
         return [each for each, cluster in self._cluster.items() if cluster == self._cluster[member]]
 
     def _reached(self, member: int, before: int) -> int:
@@ -54,7 +56,9 @@ class Listings:
         return shown[bisect_left(shown, (before, 0)) - 1][1]
 
     def _applied(self, change: Operation, listing: Operation) -> bool:
-        """Had the member applied that grant or revocation when it was asked for the list?"""
+        """Returns whether the member that served `listing`, a list of leases, had certainly applied `change`,
+        a grant or revocation, before that request.
+        """
         member, revision = self._member[listing.id], getattr(change.response, "revision", None)
         if not revision or (change.return_time_ns or 0) >= listing.call_time_ns:
             return False
@@ -86,7 +90,9 @@ class Listings:
                 self.tally.accuse("listed", Code.LEASE_NOT_LISTED, text, grant, listing)
 
     def _keys(self, listing: Operation, answer: c.TimeToLiveAnswer, back: int) -> None:
-        """Any member may be the leader that answers, so the slowest bounds how old the keys can be."""
+        """Checks the keys that a time-to-live response lists against the store. The response comes from the
+        leader, which may be any member, so the slowest member bounds how stale the list can be.
+        """
         known, line = known_store(self.run), self.lines.get(answer.id)
         if not (self.run.alone and line and answer.ttl > 0 and getattr(listing.call, "keys", False)):
             return

@@ -1,7 +1,7 @@
-"""Leases whose grant got no response. They have to expire too.
+"""Infers a TTL for leases whose grant got no response, so that their expiry can be checked too.
 
-Where the history has every grant, such a lease comes from one of the requests that may have made it. It had
-been granted by the time it was first seen, and for no longer than the longest of them asked.
+If the history has every grant request, such a lease comes from one of those that may have succeeded. It had
+been granted by the time it was first seen, for no longer than the longest TTL among those requests.
 """
 
 from __future__ import annotations
@@ -22,7 +22,9 @@ SESSION_TTL: Final = 60  # s, of a lease that the lock or election service grant
 def add_lost_grants(
     evidence: Evidence, operations: Sequence[Operation], bounds: Bounds, leader_delays: Windows
 ) -> None:
-    """Gives a renewal to each lease that was seen although no response tells its TTL."""
+    """Adds an assumed `Renewal`, with the longest possible TTL, to each lease that was seen alive although no
+    response shows its TTL.
+    """
     without_id: list[tuple[int, Operation]] = []
     for operation in operations:
         call = operation.call

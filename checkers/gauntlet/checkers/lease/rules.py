@@ -54,7 +54,9 @@ Timed = TypeVar("Timed", Observation, Touch)
 
 
 def last_called(items: Sequence[Timed]) -> list[Timed]:
-    """For each prefix of what is sorted by its end: the one of it that was called last."""
+    """Returns, for each prefix of `items` (which are sorted by end time), the item in that prefix with the
+    latest call time.
+    """
     found: list[Timed] = []
     for item in items:
         found.append(item if not found or item.call >= found[-1].call else found[-1])
@@ -62,7 +64,9 @@ def last_called(items: Sequence[Timed]) -> list[Timed]:
 
 
 class Timeline:
-    """What is certain of one lease's life."""
+    """The history of one lease, indexed to answer when it was certainly alive and when it must have
+    expired.
+    """
 
     def __init__(
         self,
@@ -95,7 +99,9 @@ class Timeline:
         self._latest = list(accumulate(map(self._end, self._by_call), max))
 
     def without(self, left_out: Callable[[Operation], bool]) -> Timeline:
-        """As if these operations had told nothing."""
+        """Returns a copy of the timeline without the evidence from the operations for which `left_out` is
+        true.
+        """
         lease = self.lease
         rest = replace(
             lease,
@@ -108,7 +114,9 @@ class Timeline:
         return self._with(rest, self.windows)
 
     def if_member_changes_renewed(self) -> Timeline:
-        """As if every request to change the members had been an election."""
+        """Returns a copy of the timeline in which every membership change counts as an election, and so may
+        restart the TTL.
+        """
         changes = (Span(start, end + self.bounds.settle) for start, end, _ in self.members.spans)
         return self._with(self.lease, Windows([*self.windows.spans, *changes]))
 
@@ -121,7 +129,9 @@ class Timeline:
         return other if self.earliest_end(other) >= self.earliest_end(one) else one
 
     def earliest_end(self, renewal: Renewal) -> int:
-        """What was renewed by a slow clock loses the time that this makes up later."""
+        """Returns the earliest time at which the lease can expire after this renewal. If the member's clock
+        was running slow, the lease loses the time by which the clock later jumps ahead.
+        """
         lost = sum(
             by for start, end, by in self.bounds.leaps if start <= renewal.back and renewal.call <= end
         )
@@ -136,24 +146,32 @@ class Timeline:
         return min(NEVER, since + int(ttl * SECOND * (1 + self.bounds.drift)))
 
     def kept_by(self, call: int) -> Renewal | None:
-        """The renewal, returned by then, that keeps the lease longest."""
+        """Returns the renewal that keeps the lease alive longest, among the certain ones that had returned by
+        the time `call`. Returns None if there is none.
+        """
         place = bisect_left(self._backs, call + 1)
         return self._longest[place - 1] if place else None
 
     def may_be_revoked(self, after: int, before: int) -> bool:
-        """Could a revocation have happened between these moments?"""
+        """Returns whether a client's revocation of the lease could have taken effect between the two
+        times.
+        """
         place = bisect_left(self._revoked_backs, after)
         return place < len(self._revoked) and self._revoke_calls[place] < before
 
     def certainly_alive(self, call: int, back: int) -> Renewal | None:
-        """The renewal that shows that the lease lives from `call` to `back`."""
+        """Returns the renewal that proves that the lease is alive from time `call` to time `back`, or None if
+        there is no such proof.
+        """
         renewal = self.kept_by(call)
         if renewal is None or self.earliest_end(renewal) <= back:
             return None
         return None if self.may_be_revoked(renewal.call, back) else renewal
 
     def runs_out(self, before: int) -> int:
-        """When its TTL is over at the latest, going by the renewals that were called before this moment."""
+        """Returns the latest time at which the lease's TTL runs out, given the renewals called before
+        `before` and no leader change. Returns NEVER if that is unknown.
+        """
         place = bisect_left(self._calls, before)
         sighted = self.lease.sighted is not None and self.lease.sighted.back <= before
         if not place or self.ttl is None or not (sighted or self.kept_by(before)):
@@ -161,7 +179,11 @@ class Timeline:
         return self._latest[place - 1]
 
     def due(self, before: int, unknown: int = 0) -> int:
-        """The same under new leaders. unknown: ns that each adds beyond `Bounds.extension`."""
+        """Returns the latest time at which the lease's TTL runs out, given the renewals called before
+        `before` and that each new leader restarts the TTL.
+
+        `unknown` is the ns that each new leader may add beyond `Bounds.extension`.
+        """
         if (end := self.runs_out(before)) == NEVER:
             return NEVER
         anew = self.bounds.extension + unknown + int((self.ttl or 0) * SECOND * (1 + self.bounds.drift))
@@ -181,11 +203,15 @@ class Timeline:
         return self.backlog.wait(due, self.bounds.late) if self.backlog else 0
 
     def latest_end(self, before: int, unknown: int = 0) -> int:
-        """The last moment at which it can still be there, going by what was called before this one."""
+        """Returns the last time at which the lease can still exist, given the renewals called before `before`
+        and allowing for leader changes and a late revocation.
+        """
         return min(NEVER, self._deadline(self.due(before, unknown)))
 
     def extended(self, call: int, back: int) -> str:
-        """Why it may have more time than its last renewal gave it. A keep-alive undoes what came before."""
+        """Returns the election or fault because of which the lease may have more time left than its last
+        renewal gave it, or "". A keep-alive cancels any earlier extension.
+        """
         done = (
             each for each in reversed(self._by_call[: bisect_left(self._calls, call)]) if each.back < call
         )
@@ -194,7 +220,7 @@ class Timeline:
         return self.windows.cause(since, back) or self.delays.cause(last, back)
 
     def undisturbed(self, until: int) -> bool:
-        """No leader can have changed from the grant on."""
+        """Returns whether the leader certainly did not change from the lease's grant to the time `until`."""
         return bool(self._calls) and not self.windows.touches(self._calls[0] - self.bounds.settle, until)
 
     def may_be_granted(self, after: int, before: int) -> bool:
@@ -209,8 +235,11 @@ class Timeline:
         )
 
     def seen_to_expire(self) -> bool:
-        """Was it gone after its grant without a revocation? A keep-alive does not show that: it is refused
-        once the time is up, whether or not the lease is ever removed."""
+        """Returns whether the lease was seen gone after its grant, without any revocation by a client.
+
+        A refused keep-alive does not count: etcd refuses it once the TTL is over, whether or not the lease is
+        ever removed.
+        """
         return any(
             self.is_ours(each.call) and not self.may_be_revoked(0, each.back)
             for each in self.lease.gone
@@ -218,14 +247,18 @@ class Timeline:
         )
 
     def is_ours(self, call: int) -> bool:
-        """Until a grant is answered, its id may be that of a lease from before the history began."""
+        """Returns whether a grant within this history had been acknowledged by the time `call`. Until then,
+        the ID may belong to a lease from before the history began.
+        """
         return any(
             grant.sure and self.bounds.begin <= grant.call and grant.back <= call for grant in self.grants
         )
 
 
 class EndedEarly(NamedTuple):
-    """Evidence: a lease or its key was gone at a moment from `call` to `back`, in spite of `renewal`."""
+    """Evidence for a violation: a lease or its key was gone at some moment from `call` to `back`, although
+    `renewal` should have kept it alive.
+    """
 
     line: Timeline
     call: int
@@ -234,14 +267,18 @@ class EndedEarly(NamedTuple):
 
 
 class Outlived(NamedTuple):
-    """Evidence: at that moment a lease had more time than its renewals give it."""
+    """Evidence for a violation: at the time `until`, a lease had lived longer, or had more time left, than
+    its renewals allow.
+    """
 
     line: Timeline
     until: int
 
 
 class TooShort(NamedTuple):
-    """Evidence: that response leaves a lease less time than that renewal gave it."""
+    """Evidence for a violation: the response to `operation` reports a shorter remaining TTL than `renewal`
+    guarantees.
+    """
 
     line: Timeline
     operation: Operation
@@ -249,8 +286,13 @@ class TooShort(NamedTuple):
 
 
 def credible(line: Timeline, tally: Tally) -> Timeline:
-    """Rules 1 and 3 for answers from the leader's memory, against what went through the log. One that is
-    wrong is accused, and left out: else it would accuse every right answer after it."""
+    """Checks keep-alive and time-to-live responses against the operations that went through the Raft log, and
+    returns the timeline without the wrong responses.
+
+    These responses come from the leader's memory. One that shows the lease gone too early (rule 1) or alive
+    after its end (rule 3) is reported and dropped, because it would make every later correct response look
+    wrong.
+    """
     ended = min((each.back for each in line.lease.gone if each.firm), default=NEVER)
     for each in (*line.lease.gone, *line.lease.alive):
         if each.call > ended and (each.firm or each.excuse) and not line.may_be_granted(ended, each.back):
@@ -270,9 +312,13 @@ def credible(line: Timeline, tally: Tally) -> Timeline:
 
 
 def _renewed_after_its_revocation(line: Timeline) -> tuple[Observation, Observation] | None:
-    """A revocation that overlaps the grant may have ended an older lease with that id, so a keep-alive after
-    it may be right. If the lease is then gone too early, and nothing in the log shows that it outlived the
-    revocation, it is the keep-alive that is wrong. Gives the revocation and the keep-alive."""
+    """Finds a keep-alive that wrongly succeeded after the lease's revocation, and returns (revocation,
+    keep-alive) or None.
+
+    A revocation that overlaps the grant may have ended an older lease with that ID, so a keep-alive after it
+    may be right. If the lease is then gone too early, and nothing in the log shows that it outlived the
+    revocation, the keep-alive is wrong.
+    """
     lease = line.lease
     for gone, renewal in _renewed(line, lease.gone):
         if renewal.is_grant or gone.back >= line.earliest_end(renewal):
@@ -296,7 +342,9 @@ def _from_memory(operation: Operation) -> bool:
 
 
 def judge_lease(line: Timeline, tally: Tally) -> None:
-    """Rules 1 to 5 for one lease."""
+    """Checks that one lease ends neither early nor late, stays gone, has a unique ID and reports plausible
+    TTLs (rules 1 to 5 of this module).
+    """
     lease = line.lease
     _lives(line, lease.gone, tally)
     tally.saw("lives", sum(1 for _ in _renewed(line, lease.gone)))
@@ -322,7 +370,9 @@ def judge_lease(line: Timeline, tally: Tally) -> None:
 
 
 def _renewed(line: Timeline, observations: Iterable[Observation]) -> Iterator[tuple[Observation, Renewal]]:
-    """Where the lease was gone although nobody had revoked it, with the renewal that keeps it longest."""
+    """Yields each reliable observation that the lease was gone although no client had revoked it, paired with
+    the earlier renewal that keeps the lease alive longest.
+    """
     for gone in observations:
         revoked = isinstance(gone.operation.call, c.Revoke) and gone.operation.response != c.LEASE_NOT_FOUND
         renewal = line.kept_by(gone.call) if gone.firm and not revoked else None
@@ -331,7 +381,9 @@ def _renewed(line: Timeline, observations: Iterable[Observation]) -> Iterator[tu
 
 
 def _lives(line: Timeline, observations: Iterable[Observation], tally: Tally) -> list[Observation]:
-    """Accuses those that saw the lease gone too early, and gives them."""
+    """Reports each observation that shows the lease gone before its TTL had run out, and returns those
+    observations.
+    """
     wrong = []
     for gone, renewal in _renewed(line, observations):
         if gone.back < line.earliest_end(renewal):
@@ -341,8 +393,9 @@ def _lives(line: Timeline, observations: Iterable[Observation], tally: Tally) ->
 
 
 def _overslept(line: Timeline, tally: Tally) -> None:
-    """Rule 1 for what a leader promised that did not know of its successor. That is a mistake of its own, and
-    no other rule builds on such a renewal."""
+    """Reports a lease that ended early (rule 1) after a renewal by a deposed leader that did not yet know of
+    its successor. That is a separate bug, and no other rule relies on such a renewal.
+    """
     for renewal in (each for each in line.lease.renewals if each.overslept):
         for gone in line.lease.gone:
             early = gone.firm and renewal.back <= gone.call and gone.back < line.earliest_end(renewal)
@@ -352,7 +405,9 @@ def _overslept(line: Timeline, tally: Tally) -> None:
 
 
 def accuse_early_end(line: Timeline, renewal: Renewal, gone: Observation, tally: Tally) -> None:
-    """Reports a violation of rule 1: the lease was gone while that renewal should have kept it."""
+    """Reports that the lease ended early (rule 1): `gone` shows it missing while `renewal` should have kept
+    it alive.
+    """
     text = (
         f"Lease {line.lease.id:x} was gone by {words(gone.operation)}, although "
         f"{words(renewal.operation)} gave it {renewal.ttl} s and no client revoked it."
@@ -362,7 +417,9 @@ def accuse_early_end(line: Timeline, renewal: Renewal, gone: Observation, tally:
 
 
 def _expiry(line: Timeline, tally: Tally) -> None:
-    """Rule 2. A lease that ran out counts as judged if it was seen gone in time without any allowance."""
+    """Checks that the lease is gone soon after its TTL has run out (rule 2). An expiry counts as judged only
+    if the lease was seen gone in time, without any allowance for elections or faults.
+    """
     lease = line.lease
     for alive in lease.alive:
         _ends(line, alive, tally)
@@ -385,7 +442,9 @@ def _expiries(lease: Lease) -> Iterator[Observation]:
 
 
 def _unproven(line: Timeline, at: int) -> str:
-    """Why a lease that is still there after its latest end may be right."""
+    """Returns why it may be correct that the lease still exists at time `at`, after its latest expected end,
+    or "" if there is no such reason.
+    """
     if at <= line.latest_end(at, line.bounds.unknown_extension):
         return "the members' election timeout is unknown"
     if line.backlog is None:
@@ -422,7 +481,9 @@ def _ends(line: Timeline, alive: Observation, tally: Tally) -> None:
 
 
 def _final(line: Timeline, observations: Iterable[Observation], tally: Tally) -> list[Observation]:
-    """Gives those that saw the lease after its end, and accuses the firm ones."""
+    """Returns the observations that show the lease alive after it had ended, and reports the reliable
+    (`firm`) ones as violations.
+    """
     firm = sorted((each for each in line.lease.gone if each.firm), key=lambda each: each.back)
     backs = [each.back for each in firm]
     latest = last_called(firm)
@@ -469,7 +530,9 @@ def _unique(line: Timeline, tally: Tally) -> None:
 
 
 def _not_raised(line: Timeline, grant: Renewal, tally: Tally) -> None:
-    """Rule 5 for a grant. The server chooses the TTL (rpc.proto), and all other rules go by its choice."""
+    """Checks that a grant's TTL is no longer than the requested TTL or the server's minimum (rule 5). The
+    server chooses the TTL (rpc.proto), and all other rules use its choice.
+    """
     most = max(cast(c.Grant, grant.operation.call).ttl, line.bounds.least_ttl)
     if (grant.ttl or 0) > most:
         text = f"Lease {line.lease.id:x}: {words(grant.operation)} gave it more than {most} s."
@@ -477,7 +540,9 @@ def _not_raised(line: Timeline, grant: Renewal, tally: Tally) -> None:
 
 
 def _as_granted(line: Timeline, operation: Operation, told: int | None, tally: Tally) -> bool:
-    """Rule 5 for the whole TTL that an answer tells: can it be right?"""
+    """Returns whether `told`, the full TTL that a response reports, can match a grant of the lease, and
+    reports a violation if not (rule 5). Returns False without a report if `told` is None.
+    """
     if told is None or not line.is_ours(operation.call_time_ns):
         return told is not None
     tally.saw("ttl", isinstance(operation.call, c.KeepAlive))
@@ -498,7 +563,9 @@ def _as_granted(line: Timeline, operation: Operation, told: int | None, tally: T
 
 
 def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
-    """Rule 5 for a time-to-live answer about a lease that is there."""
+    """Checks the granted TTL, remaining TTL and keys in a time-to-live response for an existing lease (rule
+    5).
+    """
     answer = operation.response
     assert isinstance(answer, c.TimeToLiveAnswer)
     about = f"Lease {line.lease.id:x}: {words(operation)}"
@@ -538,10 +605,11 @@ def _answer(line: Timeline, operation: Operation, tally: Tally) -> None:
 
 
 def _latest_start(line: Timeline, moment: int) -> int:
-    """Returns the latest time from which the TTL can count at that moment, under an unchanged leader.
+    """Returns the latest time at which the lease's TTL can have been started or restarted, as of `moment` and
+    under an unchanged leader.
 
-    The leader starts a grant's TTL when it applies the grant (`lessor.Grant`). It has done so when it shows a
-    later revision or tells of the lease, and at most `late` after a follower's response.
+    The leader starts a grant's TTL when it applies the grant (`lessor.Grant`). It has done so once it shows a
+    later revision or responds about the lease, and at most `Bounds.late` after a follower's response.
     """
     renewals = [each for each in line.lease.renewals if each.call <= moment]
     latest = max(each.back for each in renewals)
@@ -557,8 +625,9 @@ def _latest_start(line: Timeline, moment: int) -> int:
 
 
 def _most_under_an_excuse(line: Timeline, operation: Operation, granted: int) -> int:
-    """Returns the seconds that a lease can have left if a new leader has started its TTL anew
-    (`lessor.Promote`). That was no later than the last election or delay of the leader."""
+    """Returns the most seconds that a lease can have left if a new leader has restarted its TTL
+    (`lessor.Promote`). That restart was no later than the last election or delay of the leader.
+    """
     bounds, called = line.bounds, operation.call_time_ns
     back = operation.return_time_ns or called
     anew = granted * SECOND + bounds.extension + bounds.unknown_extension + bounds.spread
@@ -571,7 +640,9 @@ def _most_under_an_excuse(line: Timeline, operation: Operation, granted: int) ->
 
 
 class Keys:
-    """Rules 6 and 7, for the keys that were ever attached to a lease."""
+    """Checks that keys attached to a lease are deleted when it ends, and not before (rules 6 and 7 of this
+    module).
+    """
 
     def __init__(self, evidence: Evidence, lines: dict[int, Timeline], tally: Tally) -> None:
         self.evidence = evidence
@@ -669,12 +740,16 @@ class _Touches:
         self._earliest.reverse()
 
     def last_before(self, call: int) -> Touch | None:
-        """The write that was called last, of those that had returned by then."""
+        """Returns the write with the latest call time among those that had returned before the time `call`,
+        or None.
+        """
         place = bisect_left(self._backs, call)
         return self._newest[place - 1] if place else None
 
     def others(self, put: Touch, before: int) -> bool:
-        """Could another write have come after this one and before the moment?"""
+        """Returns whether another write of the key could have taken effect after `put` and before the time
+        `before`.
+        """
         place = bisect_left(self._backs, put.call)
         if place == len(self._backs):
             return False
@@ -682,19 +757,25 @@ class _Touches:
 
 
 def grants_a_lease(call: c.Other) -> bool:
-    """The lock and election services grant a lease to who brings none."""
+    """Returns whether the call makes the lock or election service grant a lease itself, which it does if the
+    request names none.
+    """
     return call.rpc.startswith(SESSIONS) and not call.request.get("leader", call.request).get("lease", 0)
 
 
 def store_was_new(operations: Sequence[Operation]) -> bool:
-    """Does a response show the store before its first write?"""
+    """Returns whether some response shows that the store started at revision 1, with no writes before the
+    history.
+    """
     answered = (each for each in operations if each.is_ok and not isinstance(each.call, c.Other))
     pairs = ((c.call_of(each), c.answer_of(each)) for each in answered)
     return any(c.shown_revision(call, answer) == 1 + c.effective(answer) for call, answer in pairs)
 
 
 def strangers(operations: Sequence[Operation], tally: Tally, guarantee: str = "granted") -> None:
-    """Rule 8."""
+    """Reports each response that shows a lease that had never been granted (rule 8). It does nothing unless
+    the store was new when the history began.
+    """
     if not store_was_new(operations):
         return
     answered = [each for each in operations if each.is_ok and not isinstance(each.call, c.Other)]
@@ -717,7 +798,7 @@ def strangers(operations: Sequence[Operation], tally: Tally, guarantee: str = "g
 
 
 def _shown(call: Any, answer: Any) -> Iterable[int]:
-    """The leases that existed, by this response."""
+    """Returns the IDs of the leases whose existence this response proves."""
     if isinstance(answer, c.LeasesAnswer):
         return answer.ids
     if isinstance(answer, (c.KeepAliveAnswer, c.TimeToLiveAnswer)):

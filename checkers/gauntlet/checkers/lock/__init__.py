@@ -1,4 +1,6 @@
-"""What etcd promises to those who hold a lock, and what they only assume."""
+"""Checks the guarantees of etcd's locks, and remarks on behavior that users often assume but etcd does not
+guarantee.
+"""
 
 from gauntlet.checkers import aliases
 

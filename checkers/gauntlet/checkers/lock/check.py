@@ -16,7 +16,9 @@ NAME = "lock"
 
 
 def judge_locks(calls: Sequence[Operation], context: Context, tally: Tally | None = None) -> CheckResult:
-    """calls: of `lock.records`."""
+    """Checks the lock guarantees on `calls`, the lock and election operations that `lock.records` extracts
+    from a history.
+    """
     tally = tally or Tally(GUARANTEES)
     ours = [each for each in calls if isinstance(each.call, (Lock, Unlock))]
     holders, writes = Holders.judged(ours, tally, context)
@@ -45,7 +47,7 @@ def judge_locks(calls: Sequence[Operation], context: Context, tally: Tally | Non
     fencing="guarded writes are applied in the order of the holders, and none after its holder's release",
 )
 def check_locks(run: Run, tally: Tally) -> CheckResult:
-    """The run's locks."""
+    """Checks the lock guarantees on all of the run's locks."""
     return judge_locks(*recipes_in_context(run), tally)
 
 

@@ -1,21 +1,24 @@
-"""Those who hold a lock or lead an election, and what etcd promises about them.
+"""Checks the guarantees that lock holders and election leaders have in common.
 
-How it works in etcd (packages concurrency, v3lock and v3election of release 3.7): a contender writes a key
-``name/lease`` attached to its lease; whoever's key has the smallest create revision holds. So:
+In etcd (packages concurrency, v3lock and v3election of release 3.7), a contender writes a key ``name/lease``
+attached to its lease. The contender whose key has the smallest create revision holds the lock.
 
-What etcd promises:
+What etcd guarantees:
+
 1. granted: the holder's key existed when it was granted: it is the key of its name and lease, created at or
-   before the revision of the answer; by the history, where there is one, it was there at that revision.
-2. order: grants go in the order of the create revisions. Somebody is granted at revision r only when no older
+   before the revision of the response; by the history, where there is one, it was there at that revision.
+2. order: grants go in the order of the create revisions. A lock is granted at revision r only when no older
    key is left at r.
 3. kept: the key stays while its lease lives and nobody deletes it, so that a write guarded by it succeeds.
-4. fencing: guarded writes land in the order of the holders' create revisions; none lands after its release.
-5. exclusion: two do not hold at once while the leases of both live and neither has let go.
+4. fencing: guarded writes are applied in the order of the holders' create revisions, and none after its
+   holder's release.
+5. exclusion: two clients do not hold at once while the leases of both live and neither has released.
 
-What users assume beyond that is that nobody else holds between their acquiring and their releasing. It is
-not promised: when a lease runs out (its client was too slow to renew it, or cut off) the next one is granted,
-and the former holder may still think that it holds. Such an overlap is a remark, "as documented", and no
-violation; that is what fencing is for. So is what comes of it without fencing: an update that is lost.
+Users also tend to assume that nobody else holds between their acquiring and their releasing. That is not
+guaranteed: when a lease runs out (its client was too slow to renew it, or cut off) the next contender is
+granted the lock, and the former holder may still think that it holds. Such an overlap is a remark, "as
+documented", and no violation; that is what fencing is for. An update that is lost through such an overlap
+without fencing is a remark too.
 """
 
 from __future__ import annotations
@@ -46,7 +49,9 @@ NEVER = 1 << 62
 
 @dataclass(slots=True)
 class Hold:
-    """Held from the return of what acquired it to the call of what let it go."""
+    """One period in which a client held a lock or led an election, from the return of the acquiring call to
+    the start of the releasing call.
+    """
 
     operation: Operation
     name: bytes
@@ -64,7 +69,7 @@ class Hold:
 
 @dataclass(slots=True)
 class Guarded:
-    """A write that only happens while a lock's key has this create revision."""
+    """A fenced write: a txn that writes only if a lock holder's key still has the create revision `token`."""
 
     operation: Operation
     key: bytes
@@ -78,7 +83,9 @@ def fail(tally: Tally, guarantee: str, label: str, text: str, *operations: Opera
 
 
 def holds(operations: Sequence[Operation], others: Sequence[Operation]) -> list[Hold]:
-    """Who held what. `others`: the history's calls on keys, of which deletes may take a holder's key away."""
+    """Returns a `Hold` for each successful Lock or Campaign in `operations`. `others` are the history's calls
+    on keys, whose deletes may remove a holder's key.
+    """
     found: dict[tuple[bytes, bytes], list[Hold]] = {}
     held: list[Hold] = []
     for operation in operations:
@@ -120,8 +127,10 @@ def _gone(operation: Operation, ordered: Sequence[bytes], by_key: Mapping[bytes,
 
 
 def _released(hold: Hold, operation: Operation) -> None:
-    """What may have deleted the key, and the first release after the acquisition. One that names the create
-    revision of another key deletes nothing."""
+    """Notes an Unlock or Resign as a possible deletion of the holder's key, and as the hold's release if it
+    is the first after the acquisition. A call that names another create revision deletes nothing, and is
+    ignored.
+    """
     token = getattr(operation.call, "token", None)
     if None not in (token, hold.token) and token != hold.token:
         return
@@ -147,7 +156,9 @@ def _deleted(call: Any) -> list[tuple[bytes, bytes]]:
 
 
 def guarded_writes(operations: Iterable[Operation], held: Sequence[Hold]) -> list[Guarded]:
-    """The txns that compare the create revision of a holder's key, carried out or refused."""
+    """Returns the fenced writes: the txns that compare the create revision of a holder's key, whether they
+    succeeded or that compare failed.
+    """
     keys = {hold.key for hold in held}
     found = []
     for operation in operations:
@@ -167,8 +178,11 @@ def guarded_writes(operations: Iterable[Operation], held: Sequence[Hold]) -> lis
 
 @dataclass
 class Context:
-    """What holders are judged by. operations: the run's history, which tells of leases and guarded writes.
-    known: what the store held, where somebody watched it. leader_changes: of etcd's own leader."""
+    """The information against which lock holders and election leaders are checked.
+
+    `operations` is the run's history, which shows leases and guarded writes. `known` gives the store's
+    contents, where a watch recorded them. `leader_changes` refers to etcd's own Raft leader.
+    """
 
     operations: Sequence[Operation]
     known: Known | None = None
@@ -185,7 +199,9 @@ class Context:
 
 @once
 def recipes_in_context(run: Run) -> tuple[list[Operation], Context]:
-    """The run's calls on locks and elections, and what they are judged by. Made once, for both checks."""
+    """Returns the run's calls on locks and elections, and the `Context` for checking them. The result is
+    computed once and shared by both checks.
+    """
     known = watched_store(run)
     found = recipes(run, None if known is None else known.store)
     return found, Context(
@@ -194,7 +210,7 @@ def recipes_in_context(run: Run) -> tuple[list[Operation], Context]:
 
 
 class Holders:
-    """Checks the holds of all names."""
+    """Checks the guarantees on all periods in which a client held any lock or led any election."""
 
     def __init__(
         self, held: Sequence[Hold], lines: Mapping[int, Timeline], tally: Tally, known: Known | None
@@ -215,8 +231,11 @@ class Holders:
     def judged(
         cls, ours: Sequence[Operation], tally: Tally, context: Context
     ) -> tuple[Holders, list[Guarded]]:
-        """What locks and elections have in common: grants, exclusion, fencing, and keys that are kept.
-        `ours`: the calls of their own."""
+        """Checks what locks and elections have in common: grants, exclusion, fencing, and that holders keep
+        their keys. Returns the `Holders` and the guarded writes.
+
+        `ours` holds only the lock calls, or only the election calls.
+        """
         held = holds(ours, context.operations)
         writes = guarded_writes(context.operations, held)
         holders = cls(held, context.lines, tally, context.known)
@@ -229,7 +248,9 @@ class Holders:
         return holders, writes
 
     def certainly_there(self, hold: Hold, at: int) -> bool:
-        """Does the hold's key exist at this moment, by lease and by what may have deleted it?"""
+        """Returns whether the holder's key certainly exists at time `at`: its lease is alive, and no call can
+        have deleted it.
+        """
         line = self.lines.get(hold.lease)
         if line is None or line.certainly_alive(at, at) is None:
             return False
@@ -267,8 +288,11 @@ class Holders:
         return None
 
     def _in_its_turn(self, hold: Hold, known: Known) -> None:
-        """The answer to a campaign does not tell when it was won: what counts is then the last revision that
-        there can have been when it came. No older key comes later."""
+        """Checks that no older contender's key was left in the store when the lock or leadership was granted.
+
+        A Campaign's response does not show at which revision it was won, so the last revision that can have
+        existed at the response is used. No older key can appear later.
+        """
         revision = hold.revision if hold.revision is not None else known.shown.after(hold.start)
         if hold.token is None or not known.tells(revision, hold.name):
             return
@@ -284,7 +308,9 @@ class Holders:
     # ---- order ----
 
     def order(self) -> None:
-        """Nobody is granted at a revision at which an older key is known to have been there."""
+        """Checks that no lock is granted at a revision at which an older contender's key is known to have
+        existed.
+        """
         groups: dict[bytes, list[Hold]] = {}
         for hold in self.held:
             if hold.token is not None:
@@ -313,7 +339,8 @@ class Holders:
                 fail(self.tally, "order", Code.GRANTED_OUT_OF_ORDER, text, *evidence)
 
     def _is_of_another_epoch(self, hold: Hold) -> bool:
-        """Returns whether the epoch before or after this one has the revision of the grant, and judges it.
+        """Returns whether the lock's grant belongs to the previous or next epoch (part) of a long run, and is
+        judged there.
 
         The read that begins an epoch can be slow, so a later call may still get an earlier revision.
         """
@@ -370,7 +397,9 @@ class Holders:
             )
 
     def lost_updates(self, operations: Iterable[Operation]) -> int:
-        """How often a holder read a key, and then overwrote, unfenced, what it had not read."""
+        """Counts how often a lock holder read a key and then, without fencing, overwrote a different value
+        than it had read. Each case is recorded as a remark.
+        """
         by_client: dict[Hashable, list[Hold]] = {}
         for each in self.held:
             by_client.setdefault(each.operation.client, []).append(each)
@@ -396,7 +425,9 @@ class Holders:
     # ---- fencing and kept ----
 
     def shown(self, writes: Sequence[Guarded]) -> None:
-        """A guarded write that succeeded shows that the key was there at its revision."""
+        """Updates the last revision at which each holder's key is known to have existed. A guarded write that
+        succeeded proves that the key existed at its revision.
+        """
         holders = {(each.key, each.token): each for each in self.held}
         for write in writes:
             hold = holders.get((write.key, write.token))
@@ -463,12 +494,16 @@ class Holders:
         fail(self.tally, "kept", Code.HOLDER_LOST_KEY, text, hold.operation, operation)
 
     def kept(self, writes: Sequence[Guarded]) -> None:
-        """Each guarded write that succeeded showed that the key was kept."""
+        """Counts each guarded write that succeeded as an observation of the guarantee `kept`, that a holder
+        keeps its key.
+        """
         self.tally.saw("kept", sum(1 for write in writes if write.revision is not None))
 
 
 def holder_at(store: Store, name: bytes, revision: int) -> c.KV | None:
-    """The oldest key below the name: who held the lock, or led, at that revision."""
+    """Returns the key of the lock's holder or the election's leader at that revision, which is the oldest key
+    under `name/`. Returns None if there is no such key.
+    """
     queue = store.range(name + b"/", name + b"0", revision)
     return min(queue, key=lambda kv: kv.create_revision or 0, default=None)
 
@@ -483,8 +518,9 @@ def _overwrote_unread(read: Operation, write: Operation) -> bool:
 
 
 def _over(one: Operation, other: Operation) -> bool:
-    """Had the one surely taken all the effect it ever has before the other was called? A client's next call
-    may begin in the very moment in which its last one ended."""
+    """Returns whether `one` had certainly taken effect before `other` was called. A client's next call may
+    begin at the very moment at which its last one returned.
+    """
     if not one.is_ok or one.return_time_ns is None:
         return False
     return one.return_time_ns < other.call_time_ns + (one.client == other.client)
