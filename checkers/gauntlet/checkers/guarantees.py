@@ -287,7 +287,9 @@ class Tally:
     def _held(self, subject: str) -> str:
         held = [each for each in self.names if self.state(each) == "valid"]
         remarks = self.counts.get("remarks", 0)
-        more = f"; {remarks} remark{'s' * (remarks > 1)} on behavior that is not guaranteed" * bool(remarks)
+        more = ""
+        if remarks:
+            more = f"; {remarks} remark{'s' if remarks > 1 else ''} on behavior that is not guaranteed"
         more += self._shares()
         if idle := [each for each in self.names if self.state(each) == "not exercised"]:
             more += f"; not exercised: {', '.join(idle)}"

@@ -88,7 +88,8 @@ def decide(
         loosened = relaxed(full)
         recorded = dict(zip(map(id, loosened), full, strict=True))
         plain = Etcd(start.state()).for_part(full)
-        budget = Budget(CONFIGURATIONS * (not flaw) + 4 * len(full), seconds if clock is not None else None)
+        configurations = (0 if flaw else CONFIGURATIONS) + 4 * len(full)
+        budget = Budget(configurations, seconds if clock is not None else None)
         for attempt, found in enumerate(_searches(loosened, plain, witness, budget, clock)):
             judgement.how = "search" if attempt else "witness"
             if flaw or found.verdict is Verdict.VALID:

@@ -41,7 +41,7 @@ def write_watches(watchers: Sequence[Watcher]) -> Iterator[dict[str, Any]]:
                 "key": _plain(request.key),
                 "range_end": _plain(request.range_end),
                 "start_revision": request.start_revision,
-                "filters": ["noput"] * request.noput + ["nodelete"] * request.nodelete,
+                "filters": (["noput"] if request.noput else []) + (["nodelete"] if request.nodelete else []),
                 "prev_kv": request.prev_kv,
                 "progress_notify": request.progress_notify,
                 "fragment": request.fragment,

@@ -191,7 +191,7 @@ class _Election:
                     break
                 revision = (store.changed(old.key, revision) or 0) - 1
         count = last - (old.version or last)
-        return f"{count} value{'s' * (count > 1)}" if count > 0 else ""
+        return f"{count} value{'s' if count > 1 else ''}" if count > 0 else ""
 
     def _resign(self) -> None:
         gone: dict[int, Operation] = {}

@@ -112,7 +112,9 @@ def causes_of(record: Mapping[str, Any]) -> Iterator[Cause]:
     if (declared := record.get("effects")) is not None:
         effects = [Effect(name) if name in tuple(Effect) else Effect.UNDECLARED for name in declared]
     elif "effects" not in record and kind in _OF_LINKS:
-        effects = [_OF_LINKS[kind], *[Effect.RESTART] * bool(record.get("restarts"))]
+        effects = [_OF_LINKS[kind]]
+        if record.get("restarts"):
+            effects.append(Effect.RESTART)
     else:
         whole = whole._replace(declared=False)
         yield whole._replace(deposes=kind != "client" and not record.get("keeps_leader"))

@@ -116,7 +116,7 @@ class Leadership:
     @cached_property
     def changes(self) -> Windows:
         """The time spans in which a leader may have been deposed: all elections except the first leader's."""
-        return Windows(self.elections[bool(self._run.leader_changes) :])
+        return Windows(self.elections[1:] if self._run.leader_changes else self.elections)
 
     def while_leading(self, member: str, span: Span) -> list[Span]:
         """Returns the parts of the span in which the member may have been the leader. While no leader is
@@ -124,7 +124,7 @@ class Leadership:
         """
         parts = []
         for (start, leader), (end, _) in pairwise([(-NEVER, ANY), *self._run.leaders, (NEVER, ANY)]):
-            start, end = max(span.start, start - NOTICED * bool(leader)), min(span.end, end)
+            start, end = max(span.start, start - NOTICED if leader else start), min(span.end, end)
             if start <= end and (ANY in (member, leader) or member == leader):
                 parts.append(Span(start, end, span.cause))
         return parts

@@ -90,7 +90,9 @@ class Request:
             keys = f"all keys from {self.key!r} on"
         else:
             keys = f"keys from {self.key!r} to before {self.range_end!r}"
-        without = " without puts" * self.noput + " without deletes" * self.nodelete
+        without = " without puts" if self.noput else ""
+        if self.nodelete:
+            without += " without deletes"
         start = f" from revision {self.start_revision}" if self.start_revision else ""
         if self.from_negative:
             start = " from a negative revision"

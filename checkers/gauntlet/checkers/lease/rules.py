@@ -190,7 +190,7 @@ class Timeline:
         for start, stop in zip(self.windows.starts, self.windows.ends, strict=True):
             if stop >= self._calls[0] and start <= self._deadline(end):
                 end = max(end, self.delays.after(stop) + anew)
-        return min(NEVER, end + anew * (not self.all_changes))
+        return min(NEVER, end if self.all_changes else end + anew)
 
     def _deadline(self, due: int) -> int:
         deadline = self.delays.after(due, self.bounds.late + self.wait(due))
