@@ -1,4 +1,4 @@
-"""Operations of any model in words, with large collections by their size."""
+"""Describes operations of any model as text, abbreviating large collections to their size."""
 
 from __future__ import annotations
 

@@ -8,7 +8,9 @@ from typing import Final
 
 
 class Property(StrEnum):
-    """The value is the name in results.json and for `--require`."""
+    """A property of a store, such as durability, for which a run gives a result. The value is its name in
+    results.json and for `--require`.
+    """
 
     LINEARIZABILITY = "linearizability"
     REVISIONS = "revisions"

@@ -1,4 +1,4 @@
-"""`Run` and `load` of release 00ec67c."""
+"""A compatibility module that keeps `Run` and `load` importable from where release 00ec67c had them."""
 
 from gauntlet.checkers import aliases
 

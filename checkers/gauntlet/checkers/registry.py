@@ -1,5 +1,6 @@
-"""The checks by name: those that come with Gauntlet, those that are installed, and those in anybody's module;
-and the one way in which all of them are run."""
+"""Finds checks by name (built in, installed as plugins, or given as `module:Class`) and runs them all in the
+same way.
+"""
 
 from __future__ import annotations
 
@@ -58,11 +59,15 @@ BESIDE: Final = ("cluster", "responses", "watch")
 
 
 class UnknownCheck(ValueError):
-    """A name that no check has; the message says which was meant, or which there are."""
+    """Raised when no check has the given name. The message suggests a similar name or lists the available
+    ones.
+    """
 
 
 def find(name: str) -> Checker:
-    """The check of that name; `module:Class` names any."""
+    """Returns the check with the given name, or imports one named `module:Class`. Raises UnknownCheck if
+    there is none.
+    """
     if name in CHECKERS:
         return CHECKERS[name]
     points = entry_points(group=GROUP)
@@ -78,20 +83,23 @@ def find(name: str) -> Checker:
 
 
 def installed() -> dict[str, Checker]:
-    """The checks of other packages."""
+    """Returns the checks that other installed packages register as entry points, by name."""
     return {point.name: find(point.name) for point in entry_points(group=GROUP)}
 
 
 def by_name(name: str) -> Callable[[Run], CheckResult]:
-    """What judges a run by that name."""
+    """Returns a function that runs the named check on a run and returns its result."""
     return partial(_isolated, find(name), refusal=ValueError)
 
 
 def judge(
     run: Run, names: Iterable[str], tell: Callable[[str], object] | None = None
 ) -> tuple[Verdict, list[CheckResult]]:
-    """Run the named checks, and always `stats`: it knows whether the run proves anything. `tell` gets the
-    name of each check before it begins."""
+    """Runs the named checks and returns the overall verdict with each check's result.
+
+    `stats` always runs too, because it decides whether the run proves anything. The callback `tell` receives
+    the name of each check before that check begins.
+    """
     results = []
     for name in dict.fromkeys((*names, "stats")):
         if tell is not None:
@@ -101,13 +109,19 @@ def judge(
 
 
 def judge_one(name: str, run: Run) -> CheckResult:
-    """ValueError where a built-in check finds that the history is not of its kind."""
+    """Runs the named check and returns its result. Raises ValueError if a built-in check finds that the
+    history is not of the kind it handles.
+    """
     return apply(find(name), run, ValueError)
 
 
 def apply(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -> CheckResult:
-    """One check, with its cost, what stands behind its verdict, and an explanation that explains itself.
-    refusal: by which a built-in check says that the input is wrong. No other exception gets out."""
+    """Runs one check and returns its result, completed with its cost, its certificate and a self-contained
+    explanation.
+
+    `refusal` is the exception type with which a built-in check rejects its input. That exception propagates;
+    any other error in the check makes the verdict unknown.
+    """
     begun = run.clock() if run.clock is not None else 0.0
     result = _isolated(check, run, refusal)
     seconds = run.clock() - begun if run.clock is not None else None
@@ -118,8 +132,11 @@ def apply(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -> 
 
 
 def applied(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -> CheckResult:
-    """A user's check may expect only the workload's writes, so it does not see the liveness trials, nor what
-    the harness reads and deletes of earlier epochs."""
+    """Runs one check like `apply`, but hides the harness's own traffic if the check is a user's.
+
+    A user's check may expect only the workload's writes. So it sees neither the liveness trials nor the
+    harness's reads and deletes of data from earlier epochs of a long run.
+    """
     if not check.module:
         return apply(check, run, refusal)
     load = run.load or Load("", (), False)
@@ -147,7 +164,9 @@ def applied(check: Checker, run: Run, refusal: type[Exception] = HistoryError) -
 
 
 def _isolated(check: Checker, run: Run, refusal: type[Exception]) -> CheckResult:
-    """A check that fails or runs out of time is unknown, and the results of the others are not lost."""
+    """Runs a check and turns an exception or a timeout into an unknown verdict, so that the results of other
+    checks are not lost. A `refusal` raised by a built-in check propagates.
+    """
 
     def work() -> CheckResult:
         run.refine = known_bugs.refine
@@ -188,7 +207,9 @@ def is_from_a_signal_handler(error: BaseException) -> bool:
 
 
 def _incomplete(result: CheckResult, run: Run) -> CheckResult:
-    """What a history lacks can hide a violation, or look like one."""
+    """Replaces a check's result with an unknown verdict because some recorded traffic could not be decoded. A
+    gap in a history can hide a violation or look like one.
+    """
     first, more = run.undecoded[0], len(run.undecoded) - 1
     why = f"traffic of {first.process} to {first.member} at {first.at_ns / 1e9:.1f} s could not be decoded"
     summary = f"{why}: {first.reason}" + (f" (and {more} more)" if more else "")
@@ -198,7 +219,9 @@ def _incomplete(result: CheckResult, run: Run) -> CheckResult:
 
 
 def _without_order(result: CheckResult) -> dict[str, str]:
-    """Of checks that hold a history against rules: they know of no order, and need none to refute."""
+    """Returns the certificate summary for a rule-based check. Such a check produces no order of the
+    operations, and needs none to show a violation.
+    """
     if result.verdict is Verdict.VALID:
         but = ", apart from known bugs" if result.known_bugs else ""
         return {"kind": "rules", "text": f"every rule of this check held{but}; it gives no order"}

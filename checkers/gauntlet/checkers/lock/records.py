@@ -1,12 +1,13 @@
-"""Locks and elections, by the lock and election services (v3lock, v3election), or by clients themselves.
+"""Extracts lock and election operations from a history, for the lock checks.
 
-`recipes` takes their calls out of a history. A key ``name/lease in hex`` stands for a holder; its create
-revision is the token that fences. The lock service does not tell it: it is the revision at which the store
-got the key, where somebody watched the store, and otherwise unknown. Each message of an Observe stream is an
-`Observe` of its own, whose call and return time are both the arrival.
+`recipes` finds both the calls to etcd's services (v3lock, v3election) and the recipes that clients carry out
+themselves. A key ``name/lease in hex`` stands for a holder; its create revision is the fencing token. The
+lock service does not return the token. It is looked up in the store's contents if the store was watched, and
+is otherwise unknown. Each message of an Observe stream is an `Observe` of its own, whose call and return time
+are both the arrival.
 
-A client that carries out the recipe itself says what its calls mean together, as operations on an object of
-the kind "recipe" whose key is the name:
+A client that carries out the recipe itself records what its calls mean together, as operations on an object
+of the kind "recipe" whose key is the name:
 
     ["lock", lease]                    -> [revision at which it saw that it holds, key, token]
     ["campaign", lease, value]         -> [revision, key, token]
@@ -69,7 +70,7 @@ class Observe(NamedTuple):
 
 
 class Held(NamedTuple):
-    """The answer to a lock or a campaign."""
+    """The response to a successful lock or campaign request: the holder's key and fencing token."""
 
     revision: int | None
     key: bytes
@@ -81,7 +82,7 @@ class Done(NamedTuple):
 
 
 class Seen(NamedTuple):
-    """The answer to leader, and a message of observe."""
+    """The response to an election's Leader request, or one message of its Observe stream."""
 
     revision: int | None
     kv: KV
@@ -91,7 +92,9 @@ Recipe = Lock | Unlock | Campaign | Proclaim | Resign | Leader | Observe
 
 
 def recipes(run: Run, store: Store | None = None) -> list[Operation]:
-    """The operations on locks and elections, with calls and answers of this module."""
+    """Returns the run's lock and election operations in the order of their calls, with requests and responses
+    converted to this module's types.
+    """
     found = [_composed(each) for each in run.objects if each.tags.get("object") == "recipe"]
     for operation in run.history:
         call = operation.call
@@ -108,7 +111,9 @@ _COMPOSED: Final[Mapping[str, Callable[..., Recipe]]] = {
 
 
 def _composed(operation: Operation) -> Operation:
-    """ValueError for one that is none of a recipe."""
+    """Converts an operation that a client recorded for its own lock or election recipe to this module's
+    types. Raises ValueError if it is not a valid recipe operation.
+    """
 
     def fields(values: Any) -> list[Any]:
         return [each.encode() if isinstance(each, str) else each for each in values]
@@ -169,14 +174,14 @@ def _answer(call: Recipe, response: Any, store: Store | None) -> Held | Done | S
 
 
 def name_of(operation: Operation) -> bytes:
-    """Of the lock or election that it is about."""
+    """Returns the name of the lock or election that the operation acts on."""
     call: Any = operation.call
     name: bytes = call.name
     return name
 
 
 def words(operation: Operation) -> str:
-    """Who asked what of whom, and when."""
+    """Describes a lock or election operation in one line: kind, client, member, times and result."""
     call: Any = operation.call
     kind = type(call).__name__.lower()
     name = repr(call.name.decode("utf-8", "replace")) if hasattr(call, "name") else ""

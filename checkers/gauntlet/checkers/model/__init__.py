@@ -1,5 +1,6 @@
-"""What etcd returns: an executable specification.
+"""An executable specification of what etcd returns.
 
-`state` says what a store is, `specification` what a request does to it, `requests` what can be told from a
-request alone, and `compare` when a recorded response is the specified one. All of it is pure.
+`state` defines the state of a store, `specification` the effect of a request on that state, `requests` the
+properties of a request that need no state, and `compare` whether a recorded response matches the specified
+one. All of it is pure.
 """

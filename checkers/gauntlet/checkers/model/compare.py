@@ -1,7 +1,8 @@
-"""Where a recorded response differs from the specified one.
+"""Compares a recorded response with the one that the model of etcd specifies.
 
-Every choice that the specification leaves open is right. A field that was not recorded, or is not known, is
-None and agrees with anything. Headers are not compared: the caller chose the state by them.
+Where the specification leaves a choice open, every choice is accepted. A field that was not recorded, or is
+not known, is None and matches anything. Headers are not compared, because the caller has used them to choose
+the state.
 """
 
 from __future__ import annotations
@@ -17,8 +18,12 @@ from gauntlet.checkers.model.state import Change
 
 
 class WrongRange(NamedTuple):
-    """Evidence: a range, all that it held, and its response. `fields`: those of a pair that are wrong.
-    `pieces`: how many pairs each message had, if it was a stream."""
+    """The evidence for a wrong range response: the request, all key-value pairs that were in the range, and
+    the response.
+
+    `fields` names the wrong fields of a pair. For a streamed range, `pieces` is the number of pairs in each
+    message.
+    """
 
     call: c.Range
     found: Sequence[c.KV]
@@ -28,7 +33,10 @@ class WrongRange(NamedTuple):
 
 
 class Difference(NamedTuple):
-    """`expected` and `got` are words; `label` is that of the code, or a more exact one."""
+    """One way in which a recorded response differs from the specified response.
+
+    `expected` and `got` are text for a report. `label` is the label of `code`, or a more exact one.
+    """
 
     code: Code
     label: str
@@ -38,12 +46,12 @@ class Difference(NamedTuple):
 
 
 def agrees(one: c.KV, other: c.KV) -> bool:
-    """Equal in all that both have."""
+    """Returns whether two key-value pairs are equal in every field that is known (not None) in both."""
     return one == other or all(a is None or b is None or a == b for a, b in zip(one, other, strict=True))
 
 
 def same_changes(one: Sequence[Change], other: Sequence[Change]) -> bool:
-    """Equal in all that both have, and in their order."""
+    """Returns whether two lists have the same changes in the same order, ignoring unknown (None) fields."""
     return len(one) == len(other) and all(
         a == b or (a.kv is not None and b.kv is not None and agrees(a.kv, b.kv))
         for a, b in zip(one, other, strict=True)
@@ -51,7 +59,10 @@ def same_changes(one: Sequence[Change], other: Sequence[Change]) -> bool:
 
 
 def differences(call: Any, expected: Any, got: Any, pieces: Sequence[int] = ()) -> list[Difference]:
-    """Between two responses to the call, neither an error. One kind of difference hides no other."""
+    """Returns the differences between the expected and the recorded response to `call`.
+
+    Neither response may be an error. One kind of difference does not hide another.
+    """
     if expected == got:
         return []
     if isinstance(call, c.Txn):
@@ -107,7 +118,9 @@ def _wrong_count(evidence: WrongRange) -> Difference:
 
 
 def _by_numbers(code: Code, evidence: WrongRange) -> Difference:
-    """Says how many keys the range has and should have, and names one that it lacks."""
+    """Returns a difference that states how many keys the range response has and should have, and names a
+    missing key if possible.
+    """
     call, found, got = evidence[:3]
     listed = {kv.key for kv in got.kvs or ()}
     lost = (f", among them {text(kv.key)}" for kv in found if kv.key not in listed)

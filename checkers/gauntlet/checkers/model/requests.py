@@ -1,4 +1,7 @@
-"""What can be told from a request alone. Source: etcd's `v3rpc/key.go` and `v3rpc/watch.go`."""
+"""Properties of an etcd request that do not depend on the store's state, such as its size.
+
+Source: etcd's `v3rpc/key.go` and `v3rpc/watch.go`.
+"""
 
 from __future__ import annotations
 
@@ -10,8 +13,10 @@ from gauntlet.checkers.etcd.requests import each_of, inside, puts
 
 
 class Collision(NamedTuple):
-    """Two operations of one branch that can change the same key: one puts it, and `write`, a part of the
-    other, puts or deletes it."""
+    """Two operations in one txn branch that can change the same key.
+
+    `putting` puts the key. `write`, which is `other` or a part of it, puts or deletes the key.
+    """
 
     putting: c.Request
     other: c.Request
@@ -20,7 +25,11 @@ class Collision(NamedTuple):
 
 
 def collisions(txn: c.Txn) -> Iterator[Collision]:
-    """At any depth, whichever way the comparisons go. The two branches of one txn exclude each other."""
+    """Yields the pairs of operations in a txn that can change the same key.
+
+    Nested txns are included, whatever the results of the comparisons. The two branches of one txn exclude
+    each other, so they never collide.
+    """
     for branch in (txn.success, txn.failure):
         for operation in branch:
             if isinstance(operation, c.Txn):
@@ -41,14 +50,19 @@ def collisions(txn: c.Txn) -> Iterator[Collision]:
 
 
 def txn_size(call: object) -> int:
-    """The least `--max-txn-ops` that admits it: a nested txn has what the one around it leaves over."""
+    """Returns the smallest `--max-txn-ops` that allows the request, or 0 if it is not a txn.
+
+    A nested txn may use only what the enclosing txn leaves of the limit.
+    """
     if not isinstance(call, c.Txn):
         return 0
     return max(map(len, call)) + max(map(txn_size, (*call.success, *call.failure)), default=0)
 
 
 def payload(call: c.Request | c.Compare) -> int:
-    """The bytes of its keys and values. Its encoding is a little longer."""
+    """Returns the total size in bytes of the request's keys and values. The encoded request is a little
+    longer.
+    """
     if isinstance(call, c.Txn):
         return sum(map(payload, (*call.compare, *call.success, *call.failure)))
     size = len(call.key) + (len(call.value) if isinstance(call, c.Put) else len(call.end))
@@ -56,12 +70,14 @@ def payload(call: c.Request | c.Compare) -> int:
 
 
 def is_logged(call: c.Request) -> bool:
-    """Does it go through the log? All but ranges do, and txns that consist of ranges."""
+    """Returns whether the request goes through the Raft log. All requests do, except ranges and txns that
+    contain only ranges.
+    """
     parts = (*call.success, *call.failure) if isinstance(call, c.Txn) else (call,)
     return not all(isinstance(part, c.Range) for part in parts)
 
 
 def invalid_watch(create: Mapping[str, Any]) -> bool:
-    """Does it start at a negative revision, or cover no key?"""
+    """Returns whether a watch create request starts at a negative revision or has an empty key range."""
     key, end = c.data(create.get("key", "")), c.data(create.get("range_end", ""))
     return create.get("start_revision", 0) < 0 or (end not in (b"", c.FROM_KEY) and end <= key)

@@ -1,4 +1,4 @@
-"""One etcd that serves one request at a time.
+"""The sequential model of etcd: the response and effect of each request, served one at a time.
 
 Source: etcd's API documentation. Where that is silent, `v3rpc/key.go`, `etcdserver/txn`, `storage/mvcc` and
 `lease` of release 3.7.
@@ -41,14 +41,18 @@ class Effect(NamedTuple):
 
 
 class Selection(c.RangeAnswer):
-    """The response to a range that filters, sorts or cuts. `found`: all that the range holds."""
+    """The model's response to a range request that filters, sorts or limits its results. `found` holds all
+    pairs in the key range, before any of that.
+    """
 
     found: Sequence[c.KV]
 
 
 @dataclass(frozen=True, slots=True)
 class Model:
-    """The fields are what a store may differ in; the defaults are etcd's. TTLs are in seconds."""
+    """The sequential model of etcd. Its fields are the limits in which stores may differ, with etcd's
+    defaults. TTLs are in seconds.
+    """
 
     max_txn_ops: int = 128
     max_request_bytes: int = 1536 << 10
@@ -56,19 +60,21 @@ class Model:
     max_ttl: int = 9_000_000_000
 
     def step(self, state: State, call: c.Call) -> tuple[State, c.Answer]:
-        """The next state, and the response or the error. The state's keys must be `Snapshots`."""
+        """Executes `call` and returns the next state with the response or error. `state.keys` must be a
+        `Snapshots`.
+        """
         for error in self.errors(state, call):
             return state, error
         effect = self.apply(state, call)
         return commit(state, call, effect), effect.response
 
     def errors(self, state: State, call: c.Call) -> Iterator[c.Refused]:
-        """All that apply. etcd 3.7 returns the first."""
+        """Yields every error that applies to `call` in `state`. etcd 3.7 returns the first of them."""
         yield from self.request_errors(call)
         yield from state_errors(state, call)
 
     def request_errors(self, call: c.Call) -> Iterator[c.Refused]:
-        """Those that apply in every state."""
+        """Yields the errors that `call` causes regardless of the state, such as an empty key."""
         if isinstance(call, c.REQUESTS):
             yield from _malformed(call, self.max_txn_ops)
             if isinstance(call, c.Txn) and any(map(self.rejects, collisions(call))):
@@ -79,11 +85,15 @@ class Model:
             yield c.TTL_TOO_LARGE
 
     def rejects(self, _collision: Collision) -> bool:
-        """A txn may change a key only once."""
+        """Returns whether a txn with this collision is rejected. Always True here, because a txn may change a
+        key only once.
+        """
         return True
 
     def apply(self, state: State, call: c.Call) -> Effect:
-        """What the call does if it is served, whether or not an error applies."""
+        """Returns the response and key changes that `call` would produce in `state`, without checking for
+        errors.
+        """
         if isinstance(call, c.REQUESTS):
             execution = _Execution(state)
             response = execution.run(call)
@@ -113,7 +123,7 @@ class Model:
 
 
 def commit(state: State, call: c.Call, effect: Effect) -> State:
-    """The state after a call that was served."""
+    """Returns the state that results from a successful `call` with the given effect."""
     keys, revision, compacted, leases = state
     if effect.changes:
         assert isinstance(keys, Snapshots)
@@ -156,7 +166,9 @@ def _malformed(call: c.Request, max_ops: int) -> Iterator[c.Refused]:
 
 
 def state_errors(state: State, call: c.Call, in_txn: bool = False) -> Iterator[c.Refused]:
-    """Those that follow from what the store holds."""
+    """Yields the errors of `call` that depend on the store's state, such as a missing lease or a compacted
+    revision.
+    """
     if isinstance(call, c.Range):
         if call.revision > state.revision:
             yield c.FUTURE_REVISION
@@ -187,12 +199,15 @@ def state_errors(state: State, call: c.Call, in_txn: bool = False) -> Iterator[c
 
 
 def succeeds(state: State, txn: c.Txn) -> bool:
-    """Does the txn take its first branch?"""
+    """Returns whether all comparisons of the txn hold, so that it takes its success branch."""
     return all(holds(state, compare) for compare in txn.compare)
 
 
 def holds(state: State, compare: c.Compare) -> bool:
-    """A comparison must hold for every key of its range. Without a key it sees zeros, and no value."""
+    """Returns whether a txn comparison holds for every key in its range.
+
+    If the range is empty, numeric fields count as zero and a comparison of the value fails.
+    """
     found = state.keys.range(compare.key, compare.end, state.revision)
     if not found and compare.target == "value":
         return False
@@ -207,7 +222,9 @@ def holds(state: State, compare: c.Compare) -> bool:
 
 
 def field(kv: c.KV, target: str) -> Any:
-    """What a comparison or a sort looks at. What is not known counts as zero."""
+    """Returns the field of `kv` that a comparison or sort target names. An unknown field counts as zero or
+    empty.
+    """
     return getattr(kv, _FIELDS.get(target, target)) or (b"" if target == "value" else 0)
 
 
@@ -215,7 +232,9 @@ def field(kv: c.KV, target: str) -> Any:
 
 
 def written(previous: c.KV | None, put: c.Put, revision: int) -> c.KV:
-    """The pair that a put leaves. What is not known of the previous one stays unknown."""
+    """Returns the key-value pair that results from `put` at `revision`. Fields derived from unknown fields of
+    `previous` stay unknown.
+    """
     if previous is None:
         return c.KV(put.key, put.value, revision, revision, 1, put.lease)
     return c.KV(
@@ -229,7 +248,7 @@ def written(previous: c.KV | None, put: c.Put, revision: int) -> c.KV:
 
 
 def passing(call: c.Range, found: Sequence[c.KV]) -> Sequence[c.KV]:
-    """The pairs that the filters of a range let through. A bound of 0 is none."""
+    """Returns the pairs that pass the range request's revision filters. A bound of 0 means no bound."""
     if not call.filters:
         return found
 
@@ -245,7 +264,9 @@ def passing(call: c.Range, found: Sequence[c.KV]) -> Sequence[c.KV]:
 
 
 def select(call: c.Range, found: Sequence[c.KV], revision: int | None) -> c.RangeAnswer:
-    """The response to a range that holds these pairs."""
+    """Builds the response to a range request by filtering, sorting and limiting `found`, the pairs in its key
+    range.
+    """
     kvs = () if call.count_only else passing(call, found)
     descending = call.sort_order == "descend"
     if call.sort_target in c.SORT_TARGETS and (descending or call.sort_target != "key"):
@@ -262,7 +283,7 @@ def select(call: c.Range, found: Sequence[c.KV], revision: int | None) -> c.Rang
 
 
 class _Execution:
-    """A request under way: the state before it, and its changes so far."""
+    """Executes one request in the model, keeping the state before it and the changes made so far."""
 
     __slots__ = ("changed", "changes", "state")
 

@@ -10,18 +10,18 @@ from porcupine.tree import Tree
 
 
 class Change(NamedTuple):
-    """What a revision did to a key. kv: None for a delete."""
+    """The change that one revision made to a key. `kv` is the new pair, or None for a delete."""
 
     key: bytes
     kv: KV | None
 
 
 class Keys(Protocol):
-    """The keys at each revision. Results are in the order of the keys."""
+    """Read access to a store's keys at each revision. Results are sorted by key."""
 
     @property
     def first(self) -> int:
-        """Nothing is known of earlier revisions."""
+        """The earliest revision at which the keys are known."""
 
     def get(self, key: bytes, revision: int) -> KV | None: ...
 
@@ -31,7 +31,10 @@ class Keys(Protocol):
 
 
 class Snapshots(NamedTuple):
-    """`Keys` as an immutable value. `kept`: the earlier revisions that will be read; None: any."""
+    """An immutable implementation of `Keys`, with a snapshot of the keys for each revision.
+
+    `kept` lists the earlier revisions to keep because they will be read. None keeps all of them.
+    """
 
     first: int = 1
     last: int = 1
@@ -42,11 +45,11 @@ class Snapshots(NamedTuple):
 
     @classmethod
     def of(cls, revision: int, kvs: Iterable[KV]) -> Snapshots:
-        """A store whose past is not known."""
+        """Returns a store that holds `kvs` at `revision` and has no known earlier revisions."""
         return cls(revision, revision - 1).after([Change(kv.key, kv) for kv in kvs])
 
     def after(self, changes: Sequence[Change]) -> Snapshots:
-        """With one more revision."""
+        """Returns a copy with one more revision, which applies `changes`."""
         first, last, kept, newest, earlier, by_lease = self
         if kept is None or last in kept:
             earlier = earlier.put(_sortable(last), newest)
@@ -78,14 +81,19 @@ def _sortable(number: int) -> bytes:
 
 
 class Leases(dict[int, int]):
-    """The granted TTL in seconds by lease ID; 0 where it is not known. Never changed, so it can be hashed."""
+    """A map from lease ID to granted TTL in seconds (0 if unknown). It is never modified, so it can be
+    hashed.
+    """
 
     def __hash__(self) -> int:  # type: ignore[override]  # dict has none
         return hash(frozenset(self.items()))
 
 
 class State(NamedTuple):
-    """By default a new store. `compacted` begins at -1, as in etcd: a compaction at 0 succeeds once."""
+    """The state of the etcd model. The defaults describe a new, empty store.
+
+    `compacted` begins at -1, as in etcd, so a compaction at revision 0 succeeds once.
+    """
 
     keys: Keys = Snapshots()
     revision: int = 1

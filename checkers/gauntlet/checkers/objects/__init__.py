@@ -1,8 +1,9 @@
-"""What the one-pass checkers of sets, counters and queues share: how operations are read, and how they
-answer.
+"""Shared code of the one-pass checkers for sets, counters and queues: reading operations and reporting
+results.
 
-Operations are those of porcupine's models, ``("add", 3)``. In a run's history they say what kind of object
-they are on, and which one: the tags `object` and `key`.
+Operations have the form that porcupine's models use, such as
+``("add", 3)``. In a run's history, the tag `object` gives the kind of object and the tag `key` says which
+one.
 """
 
 from __future__ import annotations
@@ -40,9 +41,12 @@ _OK, _UNKNOWN, _FAILED = Outcome.OK, Outcome.UNKNOWN, Outcome.FAILED
 
 
 class Op:
-    """An operation on one object. `argument` and `answer` are None where there is none; `end` is when it is
-    certainly over: never, for one of unknown outcome. A check may find out what became of such a one, and
-    changes the outcome and the end here."""
+    """An operation on one set, counter or queue.
+
+    `argument` and `answer` are None if the operation has none. `end` is the time by which it is certainly
+    over, which is infinite if its outcome is unknown. A check that infers the real outcome of such an
+    operation updates the outcome and `end` here.
+    """
 
     __slots__ = ("answer", "argument", "call", "end", "failed", "name", "ok", "operation", "unknown")
 
@@ -63,7 +67,11 @@ by_end = attrgetter("end")
 
 @dataclass(slots=True)
 class Report:
-    """Of one object. `unsuitable` says why it cannot be judged. `exact`: no violation means linearizable."""
+    """The result of checking one set, counter or queue.
+
+    `unsuitable` gives the reason if the object cannot be judged. If `exact` is true, having no violations
+    means that the history is linearizable.
+    """
 
     violations: list[Finding] = field(default_factory=list)
     labels: Counter[str] = field(default_factory=Counter)
@@ -73,7 +81,9 @@ class Report:
     searched: Result | None = None
 
     def add(self, label: str, text: Callable[[], str], *operations: Operation) -> None:
-        """Counts a violation; the text is made for the first of each label only."""
+        """Counts a violation. Only the first `KEPT` violations of each label are stored, and `text` is called
+        only for those.
+        """
         self.labels[str(label)] += 1
         if self.labels[label] <= KEPT:
             self.violations.append(Finding.of("", label, text(), *dict.fromkeys(operations)))
@@ -84,7 +94,9 @@ def say(operation: Operation) -> str:
 
 
 def failed_writes(ops: Sequence[Op], name: str) -> dict[Hashable, Op]:
-    """Returns the first failed operation of that name for each element, even if its error made it a read."""
+    """Returns, for each element, the first failed operation called `name`, including those that were
+    converted to reads because of their error.
+    """
     failed: dict[Hashable, Op] = {}
     for op in ops:
         if op.failed and op.name == name:
@@ -95,8 +107,9 @@ def failed_writes(ops: Sequence[Op], name: str) -> dict[Hashable, Op]:
 
 
 def objects(operations: Iterable[Operation], kind: str, names: Collection[str]) -> dict[Hashable, list[Op]]:
-    """The operations on objects of that kind, by key, in the order of their calls. ValueError for one that
-    has none of the names."""
+    """Groups the operations on objects of the given kind by key, each group sorted by call time. Raises
+    ValueError for an operation whose name is not in `names`.
+    """
     found: dict[Hashable, list[Op]] = {}
     for operation in operations:
         call: Any = operation.call
@@ -122,11 +135,12 @@ def judge_objects(
     check: Callable[[Sequence[Op]], Report],
     model_of: Callable[[Sequence[Op]], Model[Any] | None],
 ) -> CheckResult:
-    """All keys of the run, each checked by itself. Where the rules are not exact and found nothing, an order
-    is searched with the model that the operations have, if they have one.
+    """Runs `check` on each of the run's objects of kind `name` separately, and returns the combined result.
 
-    A search that gives up makes it unknown, unless the store was watched: then the revisions give the order
-    of the calls that the operations consist of, and the check `etcd` decides it."""
+    If the one-pass rules are not exact and found no violation, a linearizability search follows, provided
+    that `model_of` returns a model. A search that gives up makes the verdict unknown, unless the store was
+    watched. In that case the revisions order the underlying etcd calls, and the `etcd` check decides.
+    """
     with gc_paused():
         found = objects(run.objects, name, names)
         reports = {key: check(ops) for key, ops in found.items()}
@@ -201,7 +215,9 @@ def _search_details(results: Sequence[Result]) -> dict[str, Any]:
 def _look_for_order(
     report: Report, ops: Sequence[Op], model_of: Callable[[Sequence[Op]], Model[Any] | None], run: Run
 ) -> None:
-    """What the rules miss, the search finds, where it is not too much."""
+    """Runs a linearizability search with a limited budget if the one-pass rules were inconclusive, and
+    records the result in `report`.
+    """
     if report.exact or report.violations or report.unsuitable:
         return
     model = model_of(ops)
@@ -225,7 +241,11 @@ def _look_for_order(
 def _locate(
     ops: Sequence[Op], model_of: Callable[[Sequence[Op]], Model[Any] | None], run: Run
 ) -> Result | None:
-    """How far an order gets, where a rule is broken. The verdict is certain, so this may fail."""
+    """Searches for the longest linearizable prefix of a history that broke a rule, to locate the violation.
+
+    Returns None if the search is skipped or runs out of resources. That is harmless, as the verdict is
+    already certain.
+    """
     if not run.locate or len(ops) > SEARCHED or (model := model_of(ops)) is None:
         return None
     seconds = min(LOCATE_SECONDS, run.seconds or LOCATE_SECONDS)
@@ -237,7 +257,9 @@ def _locate(
 
 
 def _for_model(op: Op, model: Model[Any]) -> Operation:
-    """As the models of porcupine name it."""
+    """Converts `op` to the operation that a porcupine model expects, with any outcome that the check
+    inferred.
+    """
     name = "get" if op.name == "read" and model.name == "counter" else op.name
     call = (name,) if op.argument is None else (name, op.argument)
     plain = replace(op.operation, call=call, response=op.answer)

@@ -1,21 +1,21 @@
-"""A counter: adds of any amount, and reads, each held against the sums that were possible. O(n log n).
+"""Checks a counter's history by comparing each read with the sums that were possible. O(n log n).
 
     ["add", amount]    answered by the new sum, or by nothing
     ["get"]            answered by the sum; ["read"] is the same
 
 Rules:
-1. A read lies between two sums. Certain are the adds that returned before it was called; possible, one by
-   one, are those called before it returned, those of unknown outcome included. The least sum takes the
-   negative of the possible ones, the greatest the positive ones. An add that tells the new sum is a read that
-   includes itself.
+1. A read lies between two sums. It must include the adds that returned before it was called. It may include
+   any of those called before it returned, also those of unknown outcome. The least sum takes the negative of
+   the possible ones, the greatest the positive ones. An add that returns the new sum is a read that includes
+   itself.
 2. Where no amount is negative (or none is positive), the sum never goes back: a read called after another one
    returned is not smaller (not greater).
-3. Where no amount is zero either, no two adds tell the same new sum.
+3. Where no amount is zero either, no two adds return the same new sum.
 
-Promise: what is reported cannot be explained by any order. Missed: sums within the bounds that no choice of
-the possible adds makes (bounds 0 to 10 made of one add of 10, and a read of 3), and reads that contradict
-each other without going back (two reads during the same two adds, one showing only the first, one only the
-second). The search then decides these (objects.py).
+No order of the operations can explain a reported violation. The rules miss sums within the bounds that no
+choice of the possible adds makes (bounds 0 to 10 made of one add of 10, and a read of 3), and reads that
+contradict each other without going back (two reads during the same two adds, one showing only the first, one
+only the second). The linearizability search in `judge_objects` decides these.
 """
 
 from __future__ import annotations
@@ -39,13 +39,14 @@ NAMES = ("add", "get", "read")
 
 @checker(NAME, "Every number read is a sum of adds that were possible by then.", STRICT)
 def check_counters(run: Run, tally: Tally) -> CheckResult:
-    """Every counter of the run. ValueError for amounts and values that are no integers."""
+    """Checks every counter of the run. Raises ValueError if an amount or a value is not an integer."""
     return judge_objects(NAME, run, tally, NAMES, check_counter, lambda ops: Counter())
 
 
 class _Sums(NamedTuple):
-    """Adds in the order of a time, and the running sums of their amounts: of the positive, of the
-    negative."""
+    """A counter's adds sorted by call or return time, with separate running sums of the positive and the
+    negative amounts.
+    """
 
     times: list[float]
     positive: list[int]
@@ -62,7 +63,7 @@ class _Sums(NamedTuple):
 
 
 def check_counter(ops: Sequence[Op]) -> Report:
-    """One counter; `ops` in the order of their calls."""
+    """Checks the history of one counter. `ops` must be sorted by call time."""
     report = Report()
     adds = [op for op in ops if op.name == "add" and (op.ok or op.unknown)]
     for add in adds:
@@ -99,7 +100,9 @@ def _integer(op: Op, value: object) -> None:
 
 
 def _within(report: Report, reading: Op, ended: _Sums, called: _Sums, failed: Sequence[Op]) -> int:
-    """Rule 1; gives the distance of the bounds."""
+    """Reports a read that is outside the smallest and largest possible sums (rule 1). Returns the distance
+    between those bounds.
+    """
     certain = bisect_left(ended.times, reading.call)
     possible = bisect_right(called.times, reading.end)
     own = reading.argument if reading.name == "add" else 0
@@ -136,13 +139,17 @@ def _within(report: Report, reading: Op, ended: _Sums, called: _Sums, failed: Se
 
 
 def _to_blame(reading: Op, adds: Sequence[Op], small: bool) -> list[Op]:
-    """The last adds that the sum lacks, as far as one can tell; else the last of them."""
+    """Picks the adds to cite for an out-of-bounds read: up to two recent ones whose sign could explain the
+    error, or else the last add.
+    """
     others = [add for add in adds[-8:] if add is not reading]
     return [add for add in others if (add.argument > 0) == small][-2:] or others[-1:]
 
 
 def _forward(report: Report, readings: Sequence[Op], sign: int) -> None:
-    """Rule 2."""
+    """Reports reads that show an older sum than a read that returned before they were called (rule 2). `sign`
+    is 1 if the counter only grows, and -1 if it only shrinks.
+    """
     ends = sorted(readings, key=by_end)
     position = 0
     best: Op | None = None
@@ -167,7 +174,7 @@ def _went_back(report: Report, earlier: Op, later: Op) -> None:
 
 
 def _distinct(report: Report, readings: Sequence[Op]) -> None:
-    """Rule 3."""
+    """Reports adds that returned the same new sum (rule 3)."""
     told: dict[int, Op] = {}
     for reading in readings:
         if reading.name == "add":

@@ -1,4 +1,4 @@
-"""A first-in first-out queue, in one pass (after Jepsen's total-queue, and the order as well). O(n log n).
+"""Checks a FIFO queue's history in one pass, like Jepsen's total-queue but also for order. O(n log n).
 
     ["enqueue", element]
     ["dequeue"]             answered by the element, null when the queue was empty
@@ -11,19 +11,19 @@ the four ways in which a queue can be wrong):
 3. Lost: a queue that was found empty (or drained) holds nothing. Elements whose enqueue had returned before
    and that are never dequeued are more than the dequeues of unknown outcome could have taken.
 4. Order: when one enqueue returned before another was called, and the second element's dequeue returned
-   before the first's was called (or the first is never dequeued), the queue was no queue. Elements that are
+   before the first's was called (or the first is never dequeued), FIFO order was violated. Elements that are
    never dequeued count once they are more than the dequeues of unknown outcome could have taken.
 5. Empty: at every moment of a dequeue that found nothing, some element was certainly in the queue.
 
 An enqueue of unknown outcome is settled first: what was dequeued was enqueued by then, and what never was
 need not have been.
 
-Promise: what is reported cannot be explained by any order. Exact where each element is enqueued once, no
-dequeue is of unknown outcome, and there is no drain: then no report means linearizable. Missed: the order of
-elements that are enqueued more than once; which element a dequeue of unknown outcome took (rules 3 to 5 give
-it whatever excuses most); that a drain took its elements one after the other. Without drains what is missed
-is then left to porcupine's model (objects.py). With ``fifo=False`` rule 4 is left
-out: a bag. An element that is in the queue at the end is no loss.
+No order of the operations can explain a reported violation. The rules are exact where each element is
+enqueued once, no dequeue is of unknown outcome, and there is no drain: then no report means linearizable.
+They miss the order of elements that are enqueued more than once; which element a dequeue of unknown outcome
+took (rules 3 to 5 assume the most lenient choice); that a drain took its elements one after the other.
+Without drains what is missed is then left to porcupine's model (see `judge_objects`). With ``fifo=False``
+rule 4 is left out: a bag. An element that is in the queue at the end is no loss.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ NAMES = ("enqueue", "dequeue", "drain")
 
 @checker(NAME, "Elements leave in the order in which they came, each once, and none is lost.", STRICT)
 def check_queues(run: Run, tally: Tally, fifo: bool = True) -> CheckResult:
-    """Every queue of the run."""
+    """Checks every queue of the run. With `fifo=False`, the order of the elements is not checked."""
 
     def model_of(ops: Sequence[Op]) -> Queue | None:
         return Queue() if fifo and not any(op.name == "drain" for op in ops) else None
@@ -56,7 +56,9 @@ def check_queues(run: Run, tally: Tally, fifo: bool = True) -> CheckResult:
 
 @dataclass(slots=True)
 class _Element:
-    """`added`: enqueues that may have happened; `taken`: dequeues that were answered with it."""
+    """The operations on one queue element: the enqueues that may have taken effect (`added`) and the dequeues
+    that returned it (`taken`).
+    """
 
     added: list[Op] = field(default_factory=list)
     taken: list[Op] = field(default_factory=list)
@@ -72,7 +74,7 @@ class _History:
 
 
 def check_queue(ops: Sequence[Op], fifo: bool = True) -> Report:
-    """One queue; `ops` in the order of their calls."""
+    """Checks the history of one queue. `ops` must be sorted by call time."""
     report = Report()
     history = _read(ops)
     for each in history.elements.values():
@@ -140,7 +142,9 @@ def _of(elements: dict[Hashable, _Element], element: Hashable) -> _Element:
 
 
 def _settle(each: _Element) -> None:
-    """What became of an enqueue of unknown outcome, where no other enqueue had the same element."""
+    """Resolves an element's only enqueue if its outcome is unknown: it counts as successful if the element
+    was dequeued, and as failed otherwise.
+    """
     if len(each.added) == 1 and each.added[0].unknown:
         add = each.added[0]
         add.unknown = False
@@ -152,7 +156,9 @@ def _settle(each: _Element) -> None:
 
 
 def _taken(report: Report, history: _History, element: Hashable, each: _Element) -> None:
-    """Rules 1 and 2."""
+    """Reports a dequeued element that had not been enqueued, or was dequeued more often than enqueued (rules
+    1 and 2).
+    """
     if not each.taken:
         return
     first = min(each.taken, key=by_end) if len(each.taken) > 1 else each.taken[0]
@@ -194,8 +200,10 @@ def _taken(report: Report, history: _History, element: Hashable, each: _Element)
 
 
 def _never_taken(history: _History) -> list[Op]:
-    """Answered enqueues of elements that nobody was given, by their ends. Of an element enqueued more than
-    once the earliest enqueues are taken to be the dequeued ones."""
+    """Returns the acknowledged enqueues whose elements were never dequeued, sorted by return time.
+
+    If an element was enqueued more than once, the earliest enqueues count as the dequeued ones.
+    """
     left: list[Op] = []
     for each in history.elements.values():
         added, taken = each.added, len(each.taken)
@@ -208,7 +216,7 @@ def _never_taken(history: _History) -> list[Op]:
 
 
 def _lost(report: Report, history: _History, lost: Sequence[Op]) -> None:
-    """Rule 3, told of the first dequeue that found nothing after each loss."""
+    """Reports lost elements (rule 3), each with the first later dequeue that found the queue empty."""
     ends = [op.end for op in lost]
     told = 0
     for empty in history.empty:
@@ -240,7 +248,11 @@ def _lose(report: Report, add: Op, empty: Op, excused: int) -> None:
 
 
 def _order(report: Report, single: Sequence[_Element], sure: bool) -> None:
-    """Rule 4: in the order of enqueue calls, the latest dequeue call among the enqueues that had returned."""
+    """Reports elements that were dequeued ahead of an element that was certainly enqueued earlier (rule 4).
+
+    Goes through the enqueues by call time, and tracks the latest dequeue call among the enqueues that had
+    already returned.
+    """
     ended = sorted(
         (each for each in single if each.added[0].end is not NEVER and (each.taken or sure)),
         key=lambda each: each.added[0].end,
@@ -259,7 +271,9 @@ def _order(report: Report, single: Sequence[_Element], sure: bool) -> None:
 
 
 def _passed_over(report: Report, history: _History, single: Sequence[_Element], lost: Sequence[Op]) -> None:
-    """Rule 4, told of the first element that overtook more than the dequeues of unknown outcome explain."""
+    """Reports the first element that overtook more never-dequeued elements than the dequeues of unknown
+    outcome can explain (rule 4).
+    """
     ends = [op.end for op in lost]
     for each in sorted((each for each in single if each.taken), key=_taken_at):
         before = bisect_left(ends, each.added[0].call)
@@ -289,8 +303,11 @@ def _overtaken(report: Report, first: _Element, second: _Element, but: str = "")
 
 
 def _empty(report: Report, history: _History, single: Sequence[_Element], sure: bool) -> None:
-    """Rule 5: the times at which some element was certainly there, merged; elements that overlap by a moment
-    leave no moment in between."""
+    """Reports dequeues that found the queue empty although it certainly held an element the whole time (rule
+    5).
+
+    The intervals in which each element was certainly in the queue are merged wherever they overlap.
+    """
     spans = sorted(
         (
             (each.added[0].end, _taken_at(each), each)
@@ -319,7 +336,9 @@ def _empty(report: Report, history: _History, single: Sequence[_Element], sure: 
 
 
 def _held(report: Report, op: Op, there: Sequence[_Element]) -> None:
-    """Names elements that together cover the dequeue."""
+    """Reports a dequeue that wrongly found the queue empty, citing elements whose times in the queue together
+    span the dequeue.
+    """
     cover: list[_Element] = []
     for each in there:
         if cover and _taken_at(cover[-1]) > op.end:

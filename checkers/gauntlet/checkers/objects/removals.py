@@ -1,4 +1,4 @@
-"""A set from which elements are taken out again: what each element certainly was, in one sweep through time.
+"""Checks the history of a set with removals, by tracking when each element was certainly present or absent.
 
     ["add", element]
     ["remove", element]      answered by whether it was there, or by nothing
@@ -7,16 +7,17 @@
 
 Rules, for each element by itself:
 1. An element is certainly *there* from the return of an add that was answered, or of an answer that shows it,
-   if no remove can stand behind that: each one that was called by then had returned before the add (or the
-   question) was called. It stays so until the next remove is called, one of unknown outcome included.
+   if no remove can be ordered after that operation: each one that was called by then had returned before the
+   add (or the query) was called. It stays so until the next remove is called, one of unknown outcome
+   included.
 2. It is certainly *gone* from the return of a remove, or of an answer that shows that it is not there, if no
-   add can stand behind that, until the next add is called; and before the first add is called.
+   add can be ordered after that operation, until the next add is called; and before the first add is called.
 3. An answer called while the element was there, and returned before the next remove was called, shows it. One
    called while it was gone, and returned before the next add was called, does not.
 
-Promise: what is reported cannot be explained by any order. Missed: contradictions in which several answers
-would need one concurrent add or remove to have happened at different moments, and those between elements. The
-search then decides these, in histories that are not too large (objects.py).
+No order of the operations can explain a reported violation. The rules miss contradictions in which several
+answers would need one concurrent add or remove to have happened at different moments, and those between
+elements. The linearizability search in `judge_objects` decides these, in histories that are not too large.
 
 The sets of all that is there or gone are kept as a whole, so that a read of all is compared with them at
 once.
@@ -38,7 +39,10 @@ MOST_SUSPECTS: Final = 1000  # elements of one read
 
 
 def check_removals(ops: Sequence[Op], report: Report) -> None:
-    """One set; `ops` in the order of their calls, reads with a frozenset for an answer."""
+    """Checks the history of one set with removals, and adds the violations to `report`.
+
+    `ops` must be sorted by call time, and the response of each read must be a frozenset.
+    """
     events: list[tuple[float, bool, int]] = []
     for number, op in enumerate(ops):
         if op.ok or (op.unknown and op.name in (ADD, REMOVE)):
@@ -60,8 +64,13 @@ def check_removals(ops: Sequence[Op], report: Report) -> None:
 
 
 class _Side:
-    """What is certainly so, and by which operation. `ends`: of what makes it otherwise, the last one called.
-    `suspects`: the running operations, by the elements that they answer otherwise."""
+    """The set elements that are certainly present (or, in a second instance, certainly absent) at the current
+    time.
+
+    `holder` maps each element to the operation that established this. `ends` maps it to the latest end of the
+    operations called so far that could reverse it. `suspects` maps it to the pending operations whose
+    responses contradict it.
+    """
 
     __slots__ = ("ends", "holder", "sure", "suspects")
 
@@ -78,7 +87,9 @@ class _Side:
                 self.holder[element] = op
 
     def shake(self, op: Op, element: Hashable) -> None:
-        """An operation was called that may make it otherwise: whoever is running is excused."""
+        """Marks `element` as uncertain because `op`, which may add or remove it, was called. Pending
+        operations are no longer suspected of being wrong about it.
+        """
         self.sure.discard(element)
         self.suspects.pop(element, None)
         self.ends[element] = max(op.end, self.ends.get(element, -1))
@@ -109,7 +120,9 @@ class _Sweep:
         self.suspected: dict[int, tuple[list[Hashable], list[Hashable]]] = {}
 
     def called(self, op: Op, number: int) -> None:
-        """Rule 3: who would be wrong if nothing happened meanwhile."""
+        """Processes the call of `op`, and notes the elements for which its response is wrong unless a
+        concurrent add or remove explains it (rule 3).
+        """
         if op.name == READ:
             missing: Iterable[Hashable] = self.there.sure - op.answer
             extra: Iterable[Hashable] = self.gone.sure & op.answer
@@ -176,6 +189,8 @@ class _Sweep:
 
 
 def _told(op: Op) -> bool | None:
-    """Was the element there, by the answer? For a remove: until then."""
+    """Returns whether the response says that the element was in the set (for a remove, just before it), or
+    None if the response does not say.
+    """
     answer: Any = op.answer
     return answer if isinstance(answer, bool) and op.name != ADD and op.ok else None

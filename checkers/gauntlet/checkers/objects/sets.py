@@ -1,4 +1,4 @@
-"""A set that only grows: adds and reads of the whole, in one pass (after Jepsen's set-full).
+"""Checks the history of a grow-only set (adds and full reads) in one pass, like Jepsen's set-full.
 
     ["add", element]
     ["read"]            answered by a list of all elements
@@ -12,11 +12,11 @@ Rules:
 4. The reads, ordered by what they show, put every add in its place: before the first read that shows it and
    after the last that does not. No operation is placed before one that returned before it was called.
 
-Promise: exact. For adds and reads these rules fail if and only if the history is not linearizable. (By rule 3
+The rules are exact: for adds and reads they fail if and only if the history is not linearizable. (By rule 3
 the reads form groups in a strict order and each add falls between two; an order of that kind agrees with real
 time unless two operations alone contradict it.) An element may be added more than once: one of its adds has
-to be in the place of rule 4, none may be before it. A set with removes, or with questions for single
-elements, is judged by `removals` instead.
+to be in the place of rule 4, none may be before it. A set with removes, or with queries for single elements,
+is judged by `removals` instead.
 
 Details per key: attempts, acknowledged, stable, lost, stale (stable after having been missed), never_read,
 recovered (seen although the add was of unknown outcome), and quantiles in ms of the time from being known
@@ -49,7 +49,7 @@ Elements = frozenset[Hashable]
 
 @checker(NAME, "No element that was added is lost, and none appears that was never added.", STRICT)
 def check_sets(run: Run, tally: Tally) -> CheckResult:
-    """Every set of the run. ValueError for an answer that is no collection."""
+    """Checks every set of the run. Raises ValueError if the response to a read is not a collection."""
     return judge_objects(NAME, run, tally, NAMES, check_set, lambda ops: Set())
 
 
@@ -62,7 +62,9 @@ class _Read:
 
 
 def _elements(op: Op, report: Report) -> Elements:
-    """What a read shows, each element once; the operation's answer from now on."""
+    """Returns the elements of a read as a frozenset, and replaces `op.answer` with that set. Reports an
+    element that the read shows twice.
+    """
     shown = op.answer
     if not isinstance(shown, frozenset | tuple):
         raise ValueError(f"operation {op.operation.id}: {say(op.operation)} is no read of a set")
@@ -83,7 +85,7 @@ class _History:
 
 
 def check_set(ops: Sequence[Op]) -> Report:
-    """One set; `ops` in the order of their calls."""
+    """Checks the history of one set. `ops` must be sorted by call time."""
     report = Report()
     if any(op.name not in ("add", "read") for op in ops):
         for op in ops:
@@ -109,7 +111,9 @@ def check_set(ops: Sequence[Op]) -> Report:
 
 
 def _shown(history: _History, report: Report) -> None:
-    """Rule 1."""
+    """Reports reads that show an element whose add failed, or was not called before the read returned (rule
+    1).
+    """
     calls = {element: adds[0].call for element, adds in history.adds.items()}  # by call
     ordered = sorted(calls, key=calls.__getitem__)
     called: set[Hashable] = set()
@@ -150,7 +154,9 @@ def _unfounded(history: _History, report: Report, read: _Read, element: Hashable
 
 
 def _missed(history: _History, report: Report) -> None:
-    """Rule 2: sweep in the order of calls, with the elements known by then."""
+    """Reports reads that lack an element whose add was acknowledged, or that another read had returned,
+    before they were called (rule 2).
+    """
     events: list[tuple[float, Hashable, _Read | None]] = []
     for element, adds in history.adds.items():
         end = _known_by(adds)
@@ -179,7 +185,7 @@ def _missed(history: _History, report: Report) -> None:
 
 
 def _last_seen(history: _History) -> dict[Hashable, _Read]:
-    """The last read, by its call, that shows each element."""
+    """Maps each element to the last read, by call time, that shows it."""
     found: dict[Hashable, _Read] = {}
     seen: set[Hashable] = set()
     for read in reversed(history.reads):
@@ -213,7 +219,10 @@ def _stale_or_lost(
 
 
 def _groups(history: _History, report: Report) -> list[_Read] | None:
-    """Rule 3: one read of each group, in order; None when there is no order."""
+    """Returns one read for each distinct result, ordered so that each contains the previous one.
+
+    If two reads each show an element that the other lacks, reports that (rule 3) and returns None.
+    """
     groups: list[_Read] = []
     for read in sorted(history.reads, key=lambda read: len(read.elements)):
         if not groups:
@@ -242,7 +251,10 @@ def _split(report: Report, first: _Read, second: _Read) -> None:
 
 
 def _places(history: _History, groups: Sequence[_Read], report: Report) -> None:
-    """Rule 4. Places: 2g + 1 for the reads of group g, 2g for adds between the groups g - 1 and g."""
+    """Reports operations whose position in the order implied by the reads contradicts real time (rule 4).
+
+    The reads of group g have position 2g + 1, and the adds between groups g - 1 and g have position 2g.
+    """
     place: dict[Hashable, int] = {}
     before: Elements = frozenset()
     number = {}
@@ -332,7 +344,7 @@ def _known_by(adds: Sequence[Op]) -> float:
 
 
 def _known(history: _History) -> dict[Hashable, float]:
-    """When each element was known, by an add or by a read."""
+    """Maps each element to the earliest time at which its add was acknowledged or a read returned it."""
     known = {element: _known_by(adds) for element, adds in history.adds.items()}
     seen: set[Hashable] = set()
     for read in sorted(history.reads, key=lambda read: read.op.end):
@@ -346,7 +358,9 @@ def _known(history: _History) -> dict[Hashable, float]:
 def _last_missed(
     history: _History, known: dict[Hashable, float]
 ) -> Iterator[tuple[Hashable, tuple[_Read | None, float]]]:
-    """For each known element the last read, by its call, that does not show it."""
+    """Yields each known element with the last read, by call time, that lacks it (or None) and the time since
+    which it was known.
+    """
     left = set(known)
     for read in reversed(history.reads):
         missing = left - read.elements

@@ -1,4 +1,4 @@
-"""The check `responses`, which every run has."""
+"""The entry point of the `responses` check, which judges errors and response fields in every run."""
 
 from __future__ import annotations
 
@@ -22,7 +22,9 @@ NAME = "responses"
     "the request and with each other",
 )
 def check_responses(run: Run, tally: Tally) -> CheckResult:
-    """Only histories of format 2 record what it needs."""
+    """Checks that every error and cancellation has a possible cause, and that the fields of responses are
+    consistent. Only histories of format 2 record the data for this.
+    """
     conditions = Conditions(run)
     judge_failures(conditions, tally)
     if run.headers:

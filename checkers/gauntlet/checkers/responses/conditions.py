@@ -1,4 +1,7 @@
-"""What may have been true of the cluster when it responded. Whatever the run cannot rule out is possible."""
+"""Decides which conditions (a restart, an alarm, a missing lease) may have held when a member responded.
+
+A condition counts as possible unless the run's records rule it out.
+"""
 
 from __future__ import annotations
 
@@ -53,14 +56,20 @@ class Conditions:
                 self._requests[each.call.rpc].append((each.call_time_ns, each.call.request))
 
     def requested(self, rpc: str, before: int, **fields: object) -> bool:
-        """May such a request have taken effect by then? A member that lags may not know what undid it."""
+        """Returns whether a request to `rpc` with these field values may have taken effect by the time
+        `before`.
+
+        Later requests that undid it are ignored, because a lagging member may not have applied them.
+        """
         return not began_new(self.run) or any(
             at <= before and all(request.get(name) == value for name, value in fields.items())
             for at, request in self._requests[rpc]
         )
 
     def stopped(self, member: str, call: int, back: int) -> str:
-        """Why the member may have been stopping or starting."""
+        """Returns why the member may have been stopping or starting between the times `call` and `back`, or
+        "" if there is no reason.
+        """
         windows = self.environment.windows
         cause = windows({Effect.RESTART}, member).cause(call, back)
         cause = cause or windows({Effect.UNDECLARED}).cause(call - SETTLE, back)
@@ -71,7 +80,11 @@ class Conditions:
         return cause
 
     def _removed(self, member: str, before: int) -> bool:
-        """By the ID that it showed last; by any, if it has shown none."""
+        """Returns whether the member may have been removed from the cluster by the time `before`.
+
+        The removal must name the ID that the member last reported. If it has reported none, any removal
+        counts.
+        """
         if not self.requested("Cluster/MemberRemove", before):
             return False
         shown = self._ids[member]
@@ -80,7 +93,7 @@ class Conditions:
 
     @cached_property
     def _ids(self) -> dict[str, list[tuple[int, int]]]:
-        """By the name of a member: when it showed which ID."""
+        """The (time, member ID) pairs that each member reported in its response headers, by member name."""
         ids = defaultdict(list)
         for each in self.run.headers:
             if each.member_id:
@@ -88,24 +101,30 @@ class Conditions:
         return ids
 
     def interrupted(self, member: str, call: int, back: int) -> str:
-        """The same, or why it may have lost its leader or a connection."""
+        """Returns why the member may have been stopping or starting, or may have lost its leader or a
+        connection, between the times `call` and `back`. Returns "" if there is no reason.
+        """
         return self.stopped(member, call, back) or self.environment.interrupted(member, call, back)
 
     # ---- members ----
 
     @cached_property
     def listed(self) -> list[tuple[Operation, Fields]]:
-        """Every member of every list of members."""
+        """Every entry of every member list in the history, paired with the operation that returned the
+        list.
+        """
         listings = members_of(self.run).listings
         return [(listing.operation, member) for listing in listings for member in listing.members.values()]
 
     @cached_property
     def first_seen(self) -> dict[int, int]:
-        """By member ID: when a header or a list first had it."""
+        """The time at which each member ID first appeared in a response header or a member list."""
         return members_of(self.run).first_seen
 
     def learner(self, member: int, back: int) -> bool:
-        """May it have joined as a learner? A voter never becomes one."""
+        """Returns whether the member with this ID may have joined as a learner. A voter never becomes a
+        learner.
+        """
         return self.requested("Cluster/MemberAdd", self.first_seen.get(member, back), isLearner=True)
 
     def restarted(self, member: int, since: int, until: int) -> bool:
@@ -137,8 +156,11 @@ class Conditions:
         )
 
     def lacks_its_lease(self, failure: Failure) -> bool:
-        """Returns whether the put of a lock or an election may have missed its lease. For a request without
-        one the service grants its own, which the history does not have."""
+        """Returns whether a failed lock or election request may have used a lease that did not exist.
+
+        Always True for a request without a lease: the service then grants its own, which is not in the
+        history.
+        """
         owner = failure.request.get("leader", failure.request)
         lease = owner.get("lease", 0)
         key = c.data(owner.get("key", "")) or b"%s/%x" % (c.data(owner.get("name", "")), lease)
@@ -152,7 +174,9 @@ class Conditions:
 
     @cached_property
     def _accepted(self) -> dict[Any, tuple[int, int]]:
-        """By member: the most operations and bytes of a request that it served."""
+        """For each member, the largest txn operation count and the most written bytes of any request that it
+        served.
+        """
         most: dict[Any, tuple[int, int]] = defaultdict(lambda: (0, 0))
         for each in self.run.history if self.run.knows_members else ():
             if isinstance(each.response, (c.PutAnswer, c.TxnAnswer)):
@@ -176,7 +200,10 @@ class Conditions:
         return self._raised("NOSPACE", failure)
 
     def corrupt(self, failure: Failure) -> bool:
-        """Whether members that compare their hashes were right to raise it is for the check `cluster`."""
+        """Returns whether a CORRUPT alarm may have been active during the failed request.
+
+        The `cluster` check judges whether members that compare their hashes were right to raise the alarm.
+        """
         return self._raised("CORRUPT", failure)
 
     def _raised(self, alarm: str, failure: Failure) -> bool:
@@ -191,7 +218,9 @@ class Conditions:
         return not self.run.private or rights_of(self.run).is_enabled(window).is_possible
 
     def by_rights(self, error: str, failure: Failure) -> bool:
-        """Returns whether the users, roles and tokens of that time can have given the error."""
+        """Returns whether the users, roles and tokens at the time of the failed request can explain
+        `error`.
+        """
         run, attempt = self.run, Attempt.of_failure(failure)
         if not run.private:
             return True
@@ -204,7 +233,7 @@ class Conditions:
         return may_get(error, chain(caller_refusals(run, attempt), store_refusals(run, attempt)))
 
     def by_members(self, error: str, failure: Failure) -> bool:
-        """Returns whether the members of that time can have given the error."""
+        """Returns whether the cluster's membership at the time of the failed request can explain `error`."""
         return not self.run.private or may_get(error, member_refusals(self.run, Attempt.of_failure(failure)))
 
     def as_a_learner(self, failure: Failure) -> bool:

@@ -1,16 +1,17 @@
-"""Every error, every end of a stream and every cancellation of a watch needs a cause.
+"""Checks that every error, every end of a stream and every cancellation of a watch has a possible cause.
 
-1. An error in etcd's words (`CAUSES`) comes only from the RPCs that have it, and only if its cause may have
-   held during the call: for keys and leases by `timeline.errors`, for users, roles and tokens by
-   `auth.refusals`, and for members by `cluster.refusals`.
+1. An error with one of etcd's messages (`CAUSES`) comes only from the RPCs that have it, and only if its
+   cause may have held during the call: for keys and leases by `timeline.errors`, for users, roles and tokens
+   by `auth.refusals`, and for members by `cluster.refusals`.
 2. A time-out, a lost connection, a missing leader and overload can come at any moment on a slow machine. A
    store may also say that it does not offer something (`messages`). None of these is a violation here; see
    `silence`. Those that a member sent count as excused, unless an election is what they report.
-3. An error in other words, for keys, leases or watches: a refusal needs one of the causes of rule 1, and an
-   internal error needs a fault of that member or of its link to a backend. So does one of a lock or an
-   election, and a stream that ends without an error while it owes responses. A store with a part of etcd's
-   API may also say in its own words that it has lost its leader, so there a fault of that leader counts too.
-   etcd ends a WebSocket by closing its connection, so whatever can break a connection counts for that end.
+3. An error with any other message, for keys, leases or watches: a refusal needs one of the causes of rule 1,
+   and an internal error needs a fault of that member or of its link to a backend. So does one of a lock or an
+   election, and a stream that ends without an error while responses are pending. A store with a part of
+   etcd's API may also say in its own words that it has lost its leader, so there a fault of that leader
+   counts too. etcd ends a WebSocket by closing its connection, so whatever can break a connection counts for
+   that end.
 4. A watch is refused only for its request, and cancelled only by its client or a compaction, unless the
    reason given is allowed by rule 1 or 2, or a fault hit that member's link to a backend.
 """
@@ -177,8 +178,11 @@ _STREAMS: Final = ("Watch/Watch", "Lease/LeaseKeepAlive")
 
 
 class _Explained(NamedTuple):
-    """`impossible`: why it has no cause. `excuse`: why it was not judged. A client's own error is no
-    response."""
+    """The result of looking for the cause of one error.
+
+    `impossible` says why the error cannot have had a cause, and `excuse` why it was not judged. Both are
+    empty if it has a cause. `is_response` is False for an error that the client produced itself.
+    """
 
     impossible: str = ""
     excuse: str = ""
@@ -235,7 +239,9 @@ def _explain(conditions: Conditions, failure: Failure) -> _Explained:
 
 
 def _transient(conditions: Conditions, failure: Failure, text: str) -> _Explained:
-    """Rule 2."""
+    """Classifies an error that may occur at any time, such as a timeout, a lost leader or an unsupported call
+    (rule 2).
+    """
     if messages.is_a_lack(failure):
         of_kubernetes = conditions.run.load is not None and conditions.run.load.name == "kubernetes"
         if of_kubernetes and failure.rpc == "KV/RangeStream" and failure.code != "UNIMPLEMENTED":
@@ -258,7 +264,11 @@ def _ruled_out(cause: Cause, conditions: Conditions, failure: Failure) -> str:
 
 
 def _in_other_words(conditions: Conditions, failure: Failure) -> _Explained:
-    """Rule 3. The JSON gateway has errors of its own, and so has a call that is cut off at once."""
+    """Looks for the cause of an error whose message is not one of etcd's (rule 3).
+
+    Calls through the JSON gateway and calls that were cancelled at once are excused, because they have errors
+    of their own.
+    """
     if failure.tags.get("gateway") or failure.tags.get("hurried"):
         return _Explained(
             excuse="the JSON gateway" if failure.tags.get("gateway") else "a call given up at once"

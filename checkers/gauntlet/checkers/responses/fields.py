@@ -1,4 +1,4 @@
-"""Fields of responses that must agree with their request, with each other or with other responses.
+"""Checks that the fields of responses agree with their request, with each other and with other responses.
 
 A store may leave out what it does not have: kine's headers carry a revision and nothing else.
 """
@@ -50,7 +50,9 @@ def judge_fields(conditions: Conditions, tally: Tally) -> None:
 
 
 def _headers(conditions: Conditions) -> Wrong:
-    """A member that fills a field of the header does so in every unary response about keys and leases."""
+    """Yields a violation for each unary KV or lease response that lacks a header field that the same member
+    fills in other such responses.
+    """
     run = conditions.run
     headers = {each.id: each for each in run.headers}
     unary = [
@@ -63,7 +65,9 @@ def _headers(conditions: Conditions) -> Wrong:
     with_term = {each.member_id: each.back for each in reversed(run.headers) if each.raft_term}
 
     def starting(operation: Operation) -> bool:
-        """etcd's term is that of the last entry applied since the member started."""
+        """Returns whether the member may have just started, so that its header may lack a term. etcd reports
+        the term of the last entry applied since the member started.
+        """
         call, back = operation.call_time_ns, operation.return_time_ns or NEVER
         member = getattr(headers.get(operation.id), "member_id", 0)
         new = with_term.get(member, NEVER) > call and conditions.environment.windows(Effect).touches(0, back)
@@ -101,7 +105,9 @@ def _inner(answer: c.TxnAnswer) -> Iterator[c.Answer]:
 
 
 def _repeated(call: Any, answer: Any) -> Iterator[tuple[str, object, object]]:
-    """(field, its value, the value that follows from the request)."""
+    """Yields (field name, actual value, expected value) for the response fields that the request determines,
+    such as a lease ID.
+    """
     if isinstance(answer, c.GrantAnswer):
         yield "ID", answer.id, call.id or answer.id
         yield "TTL", answer.ttl or 0, max(call.ttl, answer.ttl or 0)
@@ -129,7 +135,9 @@ def _repeated(call: Any, answer: Any) -> Iterator[tuple[str, object, object]]:
 
 
 def _leader_keys(conditions: Conditions) -> Wrong:
-    """The election service reports keys of the store, whatever other clients do to them."""
+    """Yields a violation for each election response whose leader key does not match the store's contents.
+    This must hold whatever other clients do to those keys.
+    """
     run = conditions.run
     for operation, _, answer in run.answered("Election/Campaign"):
         leader, known = answer.get("leader", {}), known_store(run)
@@ -157,7 +165,9 @@ def _leader_keys(conditions: Conditions) -> Wrong:
 
 
 def _members(conditions: Conditions) -> Wrong:
-    """A member publishes its name and client URLs when it starts."""
+    """Yields a violation where a member's name or client URLs differ between member lists without a restart
+    in between. A member publishes both when it starts.
+    """
     run = conditions.run
     restarts = environment(run).windows({Effect.RESTART})
     last: dict[tuple[int, str], tuple[Any, int]] = {}

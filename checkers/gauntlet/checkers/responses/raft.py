@@ -1,4 +1,4 @@
-"""Terms, log indexes and roles in headers and statuses.
+"""Checks the Raft terms, log indexes and roles that members report in headers and Status responses.
 
 etcd reports the term of the last entry that it applied ("the raft term when the request was applied",
 rpc.proto), and other stores their current term. These rules hold for both.
@@ -39,7 +39,10 @@ def _rebuilds(run: Run) -> list[int]:
 
 
 def _by_log(run: Run) -> Iterable[list[Header]]:
-    """In the order of their arrival, without those that may be of either of two logs."""
+    """Groups the response headers by Raft log, each group in order of arrival.
+
+    Each disaster recovery starts a new log. Headers of calls that overlap a recovery are left out.
+    """
     rebuilds = _rebuilds(run)
     logs: dict[int, list[Header]] = defaultdict(list)
     for each in sorted(run.headers, key=lambda each: each.back) if run.private else ():
@@ -49,7 +52,10 @@ def _by_log(run: Run) -> Iterable[list[Header]]:
 
 
 def judge_terms(conditions: Conditions, tally: Tally) -> None:
-    """Messages of streams have terms too, so these findings name lines of the history."""
+    """Checks the Raft terms in headers and Status responses, and records violations in `tally`.
+
+    Stream messages have terms too, so the findings cite lines of the history instead of operations.
+    """
     statuses = {each.id: status.get("raftTerm", 0) for each, _, status in conditions.run.answered(STATUS)}
     for log in _by_log(conditions.run):
         for code, header, what in _terms(log, statuses, conditions.restarts.writes):
@@ -61,7 +67,11 @@ def judge_terms(conditions: Conditions, tally: Tally) -> None:
 def _terms(
     log: list[Header], statuses: Mapping[int, int], writes: Mapping[int, list[Header]]
 ) -> Iterator[tuple[Code, Header, str]]:
-    """Rules 3 and 4. etcd responds to a write before it notes its term, so only the next one must have it."""
+    """Yields violations for a term that went back too far, or a Status response whose two terms differ too
+    much (rules 3 and 4).
+
+    etcd responds to a write before it records the write's term, so only the next write must show that term.
+    """
     lines = {each.id for each in log if each.raft_term}
     for member, acknowledged in writes.items():
         own = [each for each in acknowledged if each.id in lines]
@@ -80,7 +90,9 @@ def _terms(
 
 
 def indexes(conditions: Conditions) -> Wrong:
-    """Rules 1 and 2."""
+    """Yields violations for Status responses whose commit or applied index went back or is impossible (rules
+    1 and 2).
+    """
     statuses = {each.id: (each, status) for each, _, status in conditions.run.answered(STATUS)}
     written = {each.id for some in conditions.restarts.writes.values() for each in some}
     for log in _by_log(conditions.run):

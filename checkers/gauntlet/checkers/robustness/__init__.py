@@ -1,9 +1,9 @@
-"""Reports of etcd's own robustness tests: what clients asked (`operations`) and what they were told
+"""Readers for the reports of etcd's own robustness tests: client requests (`operations`) and watch responses
 (`watches`).
 
-A report is a folder with a folder for each client; times are ns from a common start. So all files of a report
-together are one history. Values of 20 bytes and more appear as their 32-bit FNV-1a hash, in requests not
-always; here they do everywhere, in one form (`shown`).
+A report is a folder with a subfolder for each client. Times are in ns from a common start, so all files of a
+report together form one history. Reports replace values of 20 bytes or more with their 32-bit FNV-1a hash,
+though not always in requests. These readers replace them everywhere, in one form (`shown`).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ HASHED_FROM: Final = 20  # bytes
 
 
 def int64(value: Any) -> int:
-    """A time or revision of a report. ValueError for one that Go cannot have written."""
+    """Parses a time or revision from a report. Raises ValueError if it does not fit in Go's int64."""
     number = int(value)
     if abs(number) >= 1 << 63:
         raise ValueError("a number does not fit in 64 bits")
@@ -22,7 +22,7 @@ def int64(value: Any) -> int:
 
 
 def shown(value: bytes) -> bytes:
-    """A value as such a file shows it: itself when it is short, else its hash."""
+    """Returns a value as a robustness report records it: unchanged if it is short, otherwise as its hash."""
     return value if len(value) < HASHED_FROM else hash_text(fnv1a(value))
 
 

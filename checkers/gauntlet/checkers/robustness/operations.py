@@ -1,13 +1,13 @@
-"""The `operations.json` of each client of a report.
+"""Reads a client's `operations.json` from a report of etcd's robustness tests.
 
 A file is one JSON object after another, each spread over many lines. What upstream's records leave out is not
 recorded here either: create_revision, lease, `more`.
 
-- A put, delete or get that upstream wrapped into a txn without conditions is itself again, but for gets.
-- An error leaves a write unknown and a read without effect, unless the store said something by it, or had
-  not looked at the request yet.
-- A request that lost its answer but stands in the servers' logs ("Persisted") was carried out before its
-  Return, at the revision that is told, if any.
+- A single put or delete that upstream wrapped in a txn without conditions is unwrapped. A get stays wrapped.
+- After an error, a write has an unknown outcome and a read has failed. The exceptions are errors that are a
+  definite response of the store, and errors returned before the store looked at the request.
+- A request whose response was lost but that is in the servers' logs ("Persisted") took effect before its
+  Return time, at the recorded revision if there is one.
 - Defragmentation changes nothing and is left out.
 """
 
@@ -23,7 +23,9 @@ from porcupine.json_stream import JsonStream
 
 
 def read(lines: Iterable[str]) -> list[Operation]:
-    """The operations of one file, or of several one after the other. HistoryError names a broken line."""
+    """Parses the operations of one `operations.json`, or of several concatenated, and returns them sorted by
+    call time. Raises HistoryError with the line number of a malformed record.
+    """
     operations = []
     stream = JsonStream(lines)
     for number in stream.objects():
@@ -81,7 +83,9 @@ def _outcome(
 
 
 def _persisted(call: c.Call, revision: int | None) -> c.Answer:
-    """Of a request that the servers' logs hold: it was carried out, and its answer was lost."""
+    """Builds a minimal response for a request that the servers' logs show as executed but whose real response
+    was lost.
+    """
     match call:
         case c.Put():
             return c.PutAnswer(revision)

@@ -1,12 +1,12 @@
-"""The ``watch.json`` of each client of a report: what its watches were told.
+"""Reads a client's ``watch.json``, its watch responses, from a report of etcd's robustness tests.
 
 The file is a sequence of JSON objects, not separated by commas, each indented over many lines: one for each
-watch, with ``Request`` (Key, Revision, WithPrefix, WithProgressNotify, WithPrevKV) and ``Responses``
-(Events, IsProgressNotify, Revision, Time in ns, Error). Fields with an empty value are mostly left out, and a
-watch that was told nothing has null for its responses.
+watch, with ``Request`` (Key, Revision, WithPrefix, WithProgressNotify, WithPrevKV) and ``Responses`` (Events,
+IsProgressNotify, Revision, Time in ns, Error). Fields with an empty value are mostly left out, and a watch
+that received nothing has null for its responses.
 
 - An event has Type ("put-operation" or "delete-operation"), Key, Value, Revision, IsCreate and PrevValue
-  (Value, ModRevision, Version). It tells no version, create revision or lease.
+  (Value, ModRevision, Version). It has no version, create revision or lease.
 - The recorder writes down no "created" answer, no start time and no compaction: compact notices appear as the
   Error of a response, without their revision.
 """
@@ -24,8 +24,11 @@ from porcupine.json_stream import JsonStream
 
 
 def read(lines: Iterable[str], client: Hashable) -> list[Watcher]:
-    """The watches of one file, which is read as a stream: what is held is what becomes of it. HistoryError
-    names the line, and the watch and response, where something is broken."""
+    """Parses the watches of one ``watch.json``. The file is streamed, so only the parsed result is held in
+    memory.
+
+    Raises HistoryError, naming the line, watch and response, if the file is malformed.
+    """
     stream = JsonStream(lines)
     watchers: list[Watcher] = []
     for number, line in enumerate(stream.objects(), start=1):
