@@ -1,4 +1,6 @@
-"""A run as checks see it: its calls, watches, headers and errors, and what is known of its cluster."""
+"""Defines `Run`, the input of every check: a run's calls, watches, headers and errors, and what is known
+about its cluster.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +26,9 @@ REBUILD: Final = "rebuild"  # its key for a disaster recovery; the response is t
 
 
 class Header(NamedTuple):
-    """What an answer, or a message of a stream, says of the member that gave it, at a moment between `call`
-    and `back`. 0: it does not tell."""
+    """The header of one response or stream message, describing the member at some moment between the times
+    `call` and `back`. A field is 0 if the member did not report it.
+    """
 
     id: int  # of the line in the history
     member: str
@@ -42,10 +45,12 @@ WATCH_REFUSED, WATCH_CANCELLED = "watch refused", "watch cancelled"
 
 
 class Failure(NamedTuple):
-    """An error of a call, the end of a stream that owes responses, or a watch that the server ended.
+    """A recorded error: a failed call, a stream that ended with responses pending, or a watch that the server
+    ended.
 
-    For such a watch `code` is one of the two above, and `request` has `pending`, the create requests that may
-    be meant, and `provoked`: whether the client had cancelled it, or chosen an ID that was in use.
+    For such a watch, `code` is `WATCH_REFUSED` or `WATCH_CANCELLED`, and `request` has two fields. `pending`
+    lists the create requests that the failure may refer to. `provoked` is whether the client had cancelled
+    the watch or chosen an ID that was in use.
     """
 
     id: int  # of the line in the history
@@ -61,14 +66,16 @@ class Failure(NamedTuple):
 
 
 class Process(NamedTuple):
-    """A copy of an application. `life`: how often it had been restarted."""
+    """One process of the application under test. `life` counts how often it had been restarted."""
 
     name: str
     life: int
 
 
 class Undecoded(NamedTuple):
-    """Traffic whose meaning the history does not have."""
+    """A record of an application's traffic that could not be decoded, so that its requests are missing from
+    the history.
+    """
 
     member: str
     process: str
@@ -77,7 +84,9 @@ class Undecoded(NamedTuple):
 
 
 class Load(NamedTuple):
-    """The workload among all who asked."""
+    """Describes the workload's share of a history: which clients are the workload's and which are the
+    harness's, and whether the workload's calls succeeded.
+    """
 
     name: str
     clients: Collection[Hashable]
@@ -89,7 +98,7 @@ class Load(NamedTuple):
 
 
 class ScenarioClients(NamedTuple):
-    """The clients of a test that wrote its calls itself."""
+    """Identifies the clients that belong to a scenario, a test that makes its own requests step by step."""
 
     own: Collection[Hashable]
     unnamed: str
@@ -102,11 +111,11 @@ class ScenarioClients(NamedTuple):
 class Run:
     """The records of a run, which a check reads. Times are ns since the run began.
 
-    `history`: the calls on an etcd, by the time of the call. `objects`: operations that clients composed of
-    them. `headers`: of all answers, in the order in which they came. `leader_changes`: when etcd elected
-    leaders, None where nobody wrote that down. `clock` gives seconds (`time.monotonic`); with one, a check
-    gives up after `seconds` and says unknown.
-    `memory` gives the most bytes that the process has held so far.
+    `history`: the etcd calls, sorted by call time. `objects`: higher-level operations that clients composed
+    of those calls. `headers`: the headers of all responses, in order of arrival. `leader_changes`: when etcd
+    elected leaders, or None if that was not recorded. `clock` gives seconds (`time.monotonic`); with one, a
+    check gives up after `seconds` and says unknown. `memory` gives the most bytes that the process has held
+    so far.
     """
 
     history: Sequence[Operation] = ()
@@ -189,7 +198,9 @@ class Run:
     """The results of the functions with `once`."""
 
     def limit(self, flag: str, default: int) -> tuple[int, int]:
-        """The least and the greatest value of that flag that a member can have."""
+        """Returns the smallest and the largest value that any member may have for a numeric flag, or (0,
+        UNLIMITED) if that is unknown.
+        """
         setting, facts = flag.lstrip("-").replace("-", "_"), current_facts(self)
         if facts and setting in NUMBERS and default == getattr(DEFAULTS, setting):
             return facts.bounds(setting)
@@ -200,8 +211,12 @@ class Run:
         return min(values), max(values)
 
     def models(self) -> tuple[Model, Model]:
-        """With the narrowest and with the widest limits that a member can have. Limits that `model` declares
-        stand. A subclass of `Model` may accept more, and never has to."""
+        """Returns two etcd models, with the strictest and the most lenient request limits that any member may
+        have.
+
+        Limits that `self.model` sets explicitly are kept. If it is a subclass of `Model`, only the lenient
+        model uses that subclass, so the store may accept what the subclass accepts but does not have to.
+        """
         narrowest, widest = {}, {}
         for name in ("max_txn_ops", "max_request_bytes"):
             if getattr(self.model, name) == (default := getattr(Model(), name)):
@@ -210,7 +225,9 @@ class Run:
 
     @property
     def knows_members(self) -> bool:
-        """Whether a call's `member` is one process. Behind a load balancer may be any."""
+        """Whether the `member` tag of a call identifies one server process. Behind a load balancer it does
+        not.
+        """
         return self.direct or self.distinct_members
 
     @property
@@ -224,12 +241,17 @@ class Run:
         return self.private and not self.continued
 
     def is_at_a_border(self, operation: Operation) -> bool:
-        """Did it begin in an earlier epoch, or end in the next? Then that may know what this one does not."""
+        """Returns whether the operation began in an earlier epoch of a long run or ends in the next. The
+        other epoch may then have evidence that this one lacks.
+        """
         return operation.call_time_ns < self.begin_ns or (operation.return_time_ns or 0) >= self.end_ns
 
     def of_workload(self) -> Run:
-        """With only the calls and watches of the workload or the application, and not Gauntlet's own: probes,
-        administration, faults, trials and final reads. All, where the history does not say whose they are."""
+        """Returns a copy of the run with only the calls and watches of the workload or the application.
+
+        Gauntlet's own probes, administration, faults, trials and final reads are left out. If the history
+        does not record which clients are the workload's, everything is kept.
+        """
         own = None if self.load is None else set(map(str, self.load.clients))
 
         def is_own(client: Hashable) -> bool:
@@ -243,9 +265,12 @@ class Run:
         )
 
     def answered(self, what: type | str) -> Iterator[tuple[Operation, Any, Any]]:
-        """(operation, call, answer) of each call of a kind that was answered and not refused. what: a class
-        of `etcd.calls`; or the name of an RPC that has none there, as "Cluster/MemberList": its call and its
-        answer are then as they stand in the history."""
+        """Yields (operation, request, response) for each successful call of the given kind.
+
+        `what` is a class of `etcd.calls`, or the name of an RPC that has no class there, such as
+        "Cluster/MemberList". For an RPC name, the request and the response are the raw fields from the
+        history.
+        """
         kind = what if isinstance(what, type) else c.Other
         for operation in self.history:
             if not (isinstance(operation.call, kind) and operation.is_ok):
@@ -260,7 +285,9 @@ class Run:
 
 
 def current_facts(run: Run) -> Facts | None:
-    """Returns the run's facts, unless a program has since described the members by other `flags`."""
+    """Returns the run's facts about its cluster, or None if it has none or if `run.flags` was changed so that
+    they no longer match.
+    """
     flags = None if run.flags is None else tuple(run.flags)
     return run.facts if isinstance(run.facts, Facts) and run.facts.flags == flags else None
 
@@ -271,13 +298,15 @@ def began_new(run: Run) -> bool:
 
 
 def error_of(operation: Operation) -> Fields:
-    """The `code` and the `message` with which it failed; empty if it did not."""
+    """Returns the `code` and `message` of the operation's error, or an empty mapping if it had none."""
     error = operation.tags.get("error")
     return error if isinstance(error, Mapping) else {}
 
 
 def once(derive: Callable[[Run], T]) -> Callable[[Run], T]:
-    """For what several checks need of a run. The first to ask computes it, so their order does not matter."""
+    """Decorates a function of a run so that its result is cached in `run.derived`. Several checks can then
+    share the result, whichever runs first.
+    """
 
     @wraps(derive)
     def remembered(run: Run) -> T:

@@ -1,1 +1,1 @@
-"""Whether the cluster served its clients."""
+"""Checks and statistics on availability: whether the cluster served its clients."""

@@ -1,16 +1,17 @@
-"""The outages of a cluster: the times in which it took no write, or served no call that needs a quorum.
+"""Finds a cluster's outages: the periods in which it accepted no write, or served no call that needs a
+quorum.
 
 Rules:
 1. A write is a put, or a transaction with one. Deletes, grants and linearizable reads need a quorum too, but
    a store can serve those and still take no write. A status or a serializable read needs none.
 2. An outage lies between two successes in a row. It lasts from the first call that waited or failed there to
-   the end of the last, so a time in which nobody asked is none.
-3. Its resolution is the time in which nobody asked: at its two ends together, or in its longest pause.
+   the end of the last, so a period without requests is not an outage.
+3. Its resolution is the time without requests: at its two ends together, or in its longest pause.
 4. A write that waits says nothing of the cluster once a later one has been served.
 5. A write is also served if its request or its user explains the refusal, or an alarm that the run has
    raised, or a small quota that it has set. On an external cluster, a user who could write must stay able to.
-6. A write of Gauntlet's own is no service where the load's writes at that member, before and after it, got
-   no response or were refused, and no fault explains that.
+6. A write of Gauntlet's own does not count as served where the load's writes at that member, before and after
+   it, got no response or were refused, and no fault explains that.
 7. The final checks ask one member at a time, and do not count.
 """
 
@@ -72,8 +73,11 @@ def _silences(run: Run) -> list[Outage]:
 
 
 def seconds_with_a_quorum(run: Run, outage: Outage) -> float:
-    """Returns the part of an outage in which the endpoints still spoke for a quorum, and only writes failed.
-    In the rest, they may have been cut off from a cluster that served."""
+    """Returns the seconds of an outage in which only writes failed, while the endpoints still served calls
+    that need a quorum.
+
+    For the rest of the outage, the endpoints may have been cut off from a working cluster.
+    """
     silent = (
         min(outage.end_ns, silence.end_ns) - max(outage.start_ns, silence.start_ns)
         for silence in _silences(run)
@@ -102,7 +106,9 @@ def usual_error(run: Run, outage: Outage) -> str:
 
 
 def _of_writes(run: Run, writes: list[Operation], total: list[Outage]) -> list[Outage]:
-    """An outage of all calls, from `total`, becomes a part of one of writes that it borders on."""
+    """Returns the outages in which no write was served. An outage of all calls (from `total`) is merged into
+    a write outage that it adjoins.
+    """
     served, held_up, writers = [], [], set()
     stand_ins = _stand_ins(run, writes)
     for write in writes:
@@ -135,7 +141,9 @@ def _of_writes(run: Run, writes: list[Operation], total: list[Outage]) -> list[O
 
 
 def _stand_ins(run: Run, writes: list[Operation]) -> set[int]:
-    """Returns the IDs of the successful writes that rule 6 leaves out."""
+    """Returns the IDs of Gauntlet's own successful writes that do not count as service, because the
+    workload's writes to the same member failed before and after them without a fault (rule 6).
+    """
     if run.load is None:
         return set()
     faults = environment(run).windows(Effect)
@@ -158,9 +166,11 @@ def _stand_ins(run: Run, writes: list[Operation]) -> set[int]:
 
 
 def is_full_on_purpose(*, is_managed: bool, quota_bytes: int, has_raised_the_alarm: bool) -> bool:
-    """Returns whether the run itself is why writes get NOSPACE, by rule 5. A quota of 0 is not known.
+    """Returns whether the run itself caused NOSPACE errors, by raising the alarm or setting a small quota
+    (rule 5). A quota of 0 means unknown.
 
-    The engine asks this during the run, and the check afterwards. Only the check knows when an alarm ended.
+    The engine calls this during the run, and the check calls it afterwards. Only the check knows when an
+    alarm ended.
     """
     return has_raised_the_alarm or (is_managed and 0 < quota_bytes < DEFAULT_QUOTA)
 

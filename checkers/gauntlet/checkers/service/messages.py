@@ -1,7 +1,8 @@
-"""The errors that say nothing about the request: each is a whole message under its status code.
+"""Recognizes errors that do not depend on the request, such as timeouts, lost connections and unsupported
+calls.
 
-etcd passes an error that it has no status for on as UNKNOWN, and so do its lock and election services with
-the errors of their own requests.
+Each pattern must match the whole message, under its status code. etcd returns an error for which it has no
+status as UNKNOWN. Its lock and election services do the same with the errors of their own requests.
 """
 
 from __future__ import annotations
@@ -52,7 +53,9 @@ _LACK: Final = re.compile(_LACKED, re.DOTALL)
 
 
 def text_of(failure: Failure) -> str:
-    """Its message without the names of the packages that passed it on."""
+    """Returns the failure's message without prefixes such as "etcdserver: " or "rpc error: code = ... desc =
+    ".
+    """
     text = failure.message
     for prefix in (_PASSED_ON, _PACKAGES):
         text = prefix.sub("", text, count=1)
@@ -60,13 +63,15 @@ def text_of(failure: Failure) -> str:
 
 
 def is_transient(failure: Failure) -> bool:
-    """A timeout, a lost connection or leader, overload; or a call that the store does not offer."""
+    """Returns whether the failure is a timeout, a lost connection or leader, overload, or a call that the
+    store does not support.
+    """
     pattern = _BY_CODE.get(failure.code)
     return failure.code in _AS_THEY_SAY or bool(pattern and pattern.fullmatch(text_of(failure)))
 
 
 def is_of_a_member(failure: Failure) -> bool:
-    """Of a transient one: did a member send it? The others are the client's own."""
+    """Returns whether a transient error was sent by a member, rather than produced by the client library."""
     text = text_of(failure)
     in_own_words = failure.code in _AS_THEY_SAY and not _OF_A_CLIENT.search(text)
     return bool(_MEMBER.fullmatch(text)) or (in_own_words and failure.code != "DEADLINE_EXCEEDED")

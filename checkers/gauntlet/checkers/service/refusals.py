@@ -1,8 +1,8 @@
-"""Refusals that last.
+"""Detects members that keep rejecting requests, so that such rejections do not count as availability.
 
-A member that says no has served the request, if the model explains why. Other refusals of calls on keys and
-leases are about the caller or the member: a token, a permission, an alarm. Any one of them may be right. But
-where a member gives a user nothing else for a kind of call, they count as service for a few seconds only.
+A rejected request counts as served if the model explains the error. Other rejections of KV and lease calls
+concern the caller or the member: a token, a permission, an alarm. Any single one may be correct. But if a
+member gives a user only such errors for a kind of call, they count as service for a few seconds only.
 """
 
 from __future__ import annotations
@@ -34,7 +34,9 @@ _OF_THE_REQUEST: Final = frozenset(error.message for error in (*c.REFUSALS, TOO_
 
 
 class _Kind(NamedTuple):
-    """Calls that a correct cluster treats alike at every member. An alarm refuses only those that write."""
+    """A class of calls that every member of a correct cluster treats alike: the call's type, its user, and
+    whether it writes (an alarm rejects only writes).
+    """
 
     call: type
     writes: bool
@@ -42,9 +44,12 @@ class _Kind(NamedTuple):
 
 
 class Refusals:
-    """operations: all, in the order of their calls. outside: the workload's outside faults; no other refusal
-    counts. on_purpose: does the workload grant permissions itself? Then it asks for denials, which the check
-    `auth` judges."""
+    """Finds streaks in which a member rejected every request of one kind from one user.
+
+    `operations` is the whole history, sorted by call time. `outside` holds the workload's operations outside
+    faults, and only their rejections count. `on_purpose` is true if the workload grants permissions itself.
+    It then provokes denials, which the `auth` check judges.
+    """
 
     def __init__(
         self, operations: Iterable[Operation], outside: Iterable[Operation], on_purpose: bool
@@ -74,7 +79,9 @@ class Refusals:
                 current[member, kind].append(operation)
 
     def lasting(self) -> set[int]:
-        """Returns the IDs of the refusals that no longer count as service."""
+        """Returns the IDs of rejected requests that do not count as served, because their streak of
+        rejections had gone on too long.
+        """
         return {
             operation.id
             for _, streak in self._streaks
@@ -83,7 +90,9 @@ class Refusals:
         }
 
     def of_one_member(self) -> str | None:
-        """Describes a member that kept refusing what the others served. A learner is meant to."""
+        """Returns a message about a member that kept rejecting requests that other members served, or None if
+        there is none. Learners are exempt.
+        """
         for kind, streak in self._streaks_of_one_cause():
             first, last = streak[0].call_time_ns, streak[-1].call_time_ns
             if len(streak) < TIMES or last - first <= PATIENCE or "learner" in _message(streak[-1]):
@@ -98,8 +107,11 @@ class Refusals:
         return None
 
     def _streaks_of_one_cause(self) -> Iterator[tuple[_Kind, list[Operation]]]:
-        """Divides the streaks where a client raises an alarm that explains the next refusals. The member may
-        have got no request while the others served between two alarms."""
+        """Yields the streaks of rejections, split wherever a client raised a NOSPACE alarm that explains the
+        following ones.
+
+        Between two alarms, the other members may have served requests while this member received none.
+        """
 
         def alarms_before(refusal: Operation) -> int:
             if _message(refusal) != c.NO_SPACE_MESSAGE:
@@ -126,7 +138,9 @@ def _is_refusal(operation: Operation) -> bool:
 
 
 def _was_asked_for(operation: Operation, on_purpose: bool) -> bool:
-    """Does the refusal follow from the request, or from what the workload chose to allow?"""
+    """Returns whether a rejection is expected, because of the request itself or of the permissions that the
+    workload chose.
+    """
     message = _message(operation)
     denied = message.endswith("permission denied") or not operation.tags.get("user")
     return message in _OF_THE_REQUEST or (on_purpose and denied)

@@ -1,4 +1,4 @@
-"""What nothing in a history explains: a watch that stops, lost responses, and claims to be unavailable.
+"""Detects unexplained liveness failures: stalled watches, lost responses, and needless "unavailable" errors.
 
 No rule goes by the clock alone. Time counts only in the ticks in which the same member promptly answered
 other requests, so a slow machine, a pause or a partition adds nothing. Nor does it count while a fault of
@@ -42,7 +42,9 @@ _STREAMS: Final = ("Watch/Watch", "Lease/LeaseKeepAlive")
 
 
 class Promptness:
-    """When each member was answering promptly."""
+    """Records the short time slices (ticks) in which each member responded promptly, to measure for how long
+    it was demonstrably healthy.
+    """
 
     def __init__(self, run: Run) -> None:
         ticks: dict[object, set[int]] = defaultdict(set)
@@ -79,8 +81,8 @@ def lost_responses(
 
     Only reads of one key count, and writes that took effect, since Raft may drop a proposal.
 
-    A member responds to a write when it applies the entry, and so never to one that reaches it in a snapshot.
-    `snapshots` returns the times at which a member installed one.
+    A member responds to a write when it applies the entry, so it never responds to a write that reaches it in
+    a snapshot. `snapshots` returns the times at which a member installed a snapshot.
     """
     interrupted, applied = environment(run).interrupted, observed_writes(run)
     lost: list[Operation] = []
@@ -105,12 +107,17 @@ def lost_responses(
 
 
 def _reached_a_member(operation: Operation) -> bool:
-    """A call for which the client had no connection was never sent."""
+    """Returns False if the call was never sent because the client had no connection, and True otherwise."""
     return not str(error_of(operation).get("message")).startswith("failed to connect")
 
 
 def needless_unavailability(run: Run, prompt: Promptness, tally: Tally) -> None:
-    """Calls refused at once, and ended streams. To lose its leader takes a member longer than NEARBY."""
+    """Reports calls that were rejected at once, and streams that were ended, as unavailable by a healthy
+    member.
+
+    A member counts as healthy if it served other requests within `NEARBY` before and after. Losing a leader
+    takes longer than that.
+    """
     interrupted, handovers = environment(run).interrupted, _handovers(run)
     needless = [
         each
@@ -134,8 +141,11 @@ def needless_unavailability(run: Run, prompt: Promptness, tally: Tally) -> None:
 
 
 def _handovers(run: Run) -> Windows:
-    """When a leader may have been handing over or taking over. Raft drops proposals during a transfer, and
-    gives it up after an election timeout. A leader that stops starts one without a request."""
+    """Returns the time windows in which leadership may have been transferred or taken over.
+
+    Raft drops proposals during a transfer, and aborts it after an election timeout. A leader that is stopping
+    starts a transfer without any request.
+    """
     around = environment(run)
     if not run.private or around.settings.election_ms is None:
         return Windows([Span(0, NEVER)])
@@ -159,8 +169,11 @@ def _claims_unavailability(failure: Failure, handovers: Windows) -> bool:
 
 
 def stalled_watches(run: Run, clients: Collection[Hashable], prompt: Promptness, tally: Tally) -> None:
-    """clients: those who read their streams without delay. An event is owed once the member has sent it to
-    any watcher."""
+    """Reports watches that stayed open but stopped receiving events while their member kept responding.
+
+    Only watches of `clients`, which read their streams without delay, are judged. An event is due once the
+    member has sent it to any watcher.
+    """
     sent: dict[str, dict[Event, int]] = defaultdict(dict)  # member -> event -> when it was first received
     of_client: dict[Hashable, list[Watcher]] = defaultdict(list)
     for watcher in run.watches:
@@ -194,7 +207,9 @@ def stalled_watches(run: Run, clients: Collection[Hashable], prompt: Promptness,
 
 
 def stalled_observers(run: Run, clients: Collection[Hashable], prompt: Promptness, tally: Tally) -> None:
-    """After the last value that an observer of an election was shown."""
+    """Reports election Observe streams that stayed open but received nothing more, although the leader
+    changed and their member kept responding.
+    """
     own = set(map(str, clients))
     for last in (each for each in run.history if "open_until" in each.tags):
         member, since = str(last.tags.get("member")), last.call_time_ns
@@ -217,7 +232,10 @@ def stalled_observers(run: Run, clients: Collection[Hashable], prompt: Promptnes
 
 
 def _news(last: Operation, known: Known, moment: int) -> int:
-    """When the key that it was shown had changed, if the election had a leader at that later moment; or 0."""
+    """Returns the time by which the leader key in an observer's `last` message was seen to have changed.
+
+    Returns 0 if it is not known to have changed by `moment`, or if the election had no leader at `moment`.
+    """
     call, response = cast(Other, last.call), cast(Fields, last.response)
     key, made = data(response.get("kv", {}).get("key", "")), response.get("kv", {}).get("mod_revision", 0)
     name, revision = data(call.request.get("name", "")), known.shown.reached(moment)
@@ -239,7 +257,9 @@ def _revision(event: Event) -> int:
 
 
 def _last_silence(watcher: Watcher) -> tuple[int, int, int] | None:
-    """The first revision that it still waited for, and from when to when it did."""
+    """Describes the wait between a watch's last message and its end, as (first revision still awaited, start
+    time, end time). Returns None if there is no such wait to judge.
+    """
     revision, since = watcher.request.start_revision, 0
     for each in watcher.deliveries if not watcher.request.from_negative else ():
         if each.kind in ("closed", "error", "canceled"):
@@ -251,7 +271,9 @@ def _last_silence(watcher: Watcher) -> tuple[int, int, int] | None:
 
 
 def _backlog(watchers: Sequence[Watcher], sent: dict[Event, int], until: int) -> int:
-    """When their connection was last busy with old events, behind which others may have waited."""
+    """Returns the last time, up to `until`, at which these watchers' connection delivered delayed events,
+    behind which newer ones may have been queued. Returns 0 if it never did.
+    """
     deliveries = (each for watcher in watchers for each in watcher.deliveries if each.events)
     late = (each.at_ns for each in deliveries if each.at_ns - sent.get(each.events[0], 0) > 5 * TICK)
     return max((at for at in late if at <= until), default=0)

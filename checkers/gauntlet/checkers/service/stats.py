@@ -1,12 +1,12 @@
-"""How the run went: counts, latencies, availability in and out of faults, and whether it proves anything.
+"""The `stats` check: counts, latencies and availability, and whether enough succeeded for a valid verdict.
 
 A cluster that refuses everything never contradicts itself. So when fewer than half of the operations that ran
-clear of every fault succeeded, the run is unknown, whatever the other checks say. A write without an answer
-succeeded as well when those who watched the store saw what it did: it was judged like the others. The same is
-asked of the workload's own calls, so that an administrator who is served cannot make up for them.
-Refusals count as successes only for a while (`refusals`), and no member may keep refusing what others serve.
-And every kind of call that the workload declares it needs must have succeeded in its own steps.
-A scenario's own calls may fail as often as its test likes: it has seen their errors.
+clear of every fault succeeded, the run is unknown, whatever the other checks say. A write without a response
+counts as successful if a watch saw its effect, since it was then judged like the others. The workload's own
+calls must reach the same share, so that successful administrative calls cannot make up for them. Refusals
+count as successes only for a while (`refusals`), and no member may keep refusing what others serve. And every
+kind of call that the workload declares it needs must have succeeded in its own steps. A scenario's own calls
+may fail any number of times, because its test has seen their errors.
 """
 
 from __future__ import annotations
@@ -64,7 +64,9 @@ def _latency_quantiles(latencies_ns: Sequence[int]) -> dict[str, float]:
 
 
 def _service(run: Run, operations: Sequence[Operation]) -> dict[str, float]:
-    """What clients got of the whole run: successes a second, the latency that 99 % kept to, and outages."""
+    """Returns the run's overall service figures: successful operations per second, 99th percentile latency,
+    and outages. Empty if nothing succeeded.
+    """
     succeeded = [each for each in operations if each.is_ok]
     ends = sorted(each.return_time_ns or each.call_time_ns for each in succeeded)
     if not ends:
@@ -87,7 +89,10 @@ VACANT_ELECTION = "election: no leader"  # what `Leader` responds; the check `el
 
 
 def _served(operation: Operation, lasting: Collection[int] = ()) -> bool:
-    """lasting: the IDs of refusals that have gone on for too long."""
+    """Returns whether the operation counts as served: it succeeded, or a working member rejected it.
+
+    `lasting` holds the IDs of rejections that have gone on for too long to count.
+    """
     error = error_of(operation)
     if error.get("message") == VACANT_ELECTION:
         return True
@@ -102,7 +107,9 @@ def _availability(operations: Sequence[Operation], lasting: Collection[int] = ()
 
 @checker("stats", "Enough operations succeeded outside faults for the run to prove anything.")
 def check_stats(run: Run, tally: Tally) -> CheckResult:
-    """Valid, or unknown when too little succeeded for the other checks to mean anything."""
+    """Computes the run's statistics. The verdict is valid, or unknown if too few operations succeeded for the
+    other checks to mean anything.
+    """
     windows = environment(run).windows(Effect)
     inside: list[Operation] = []
     outside: list[Operation] = []
@@ -181,7 +188,9 @@ def check_stats(run: Run, tally: Tally) -> CheckResult:
 
 
 def _usual_cause(codes: Iterable[str]) -> UnknownCause:
-    """Returns what the most common of these status codes means."""
+    """Returns the cause of an unknown verdict that corresponds to the most common of these gRPC status
+    codes.
+    """
     [(code, _)] = Counter(codes).most_common(1)
     return _CAUSES.get(code, UnknownCause.CALLS_REFUSED)
 
@@ -231,7 +240,9 @@ def _failures_of_the_test(run: Run) -> set[int]:
 
 
 def _elections(run: Run) -> int | None:
-    """After the first leader."""
+    """Returns the number of leader changes in this run or epoch, not counting the first leader, or None if
+    they were not recorded.
+    """
     if run.leader_changes is None:
         return None
     return sum(run.begin_ns <= at < run.end_ns for at in run.leader_changes[1:])
@@ -247,7 +258,9 @@ def _usual_error(load: Load, history: Sequence[Operation]) -> str:
 
 
 def _grants_permissions(load: Load | None, history: Sequence[Operation]) -> bool:
-    """A workload that grants permissions itself is refused on purpose."""
+    """Returns whether the workload grants roles to users itself, in which case its "permission denied" errors
+    are intended.
+    """
     grants = (operation for operation in history if _name(operation) == "Auth/UserGrantRole")
     return any(load is None or operation.client in load.clients for operation in grants)
 
@@ -264,14 +277,20 @@ def _unserved(
 
 
 def _no_write(load: Load, history: Sequence[Operation], seen: Collection[int]) -> str | None:
-    """A refusal counts as served, so reads and refusals alone could make up the share."""
+    """Returns a message if the workload attempted writes and none succeeded, otherwise None.
+
+    Rejections count as served, so reads and rejections alone could otherwise reach the required share of
+    successes.
+    """
     writes = [each for each in history if each.client in load.clients and _puts(each.call)]
     done = (each.id in seen or (each.is_ok and not isinstance(each.response, Refused)) for each in writes)
     return f"none of the workload's {len(writes)} writes succeeded" if writes and not any(done) else None
 
 
 def _missing(load: Load, run: Run, seen: Collection[int]) -> str | None:
-    """What the workloads declare that they need. A put that timed out counts if it took effect."""
+    """Returns a message naming the RPCs that a workload requires but that never succeeded, or None if there
+    are none. A put that timed out counts as successful if it took effect.
+    """
     late = any(each.id in seen and each.client in load.clients and _puts(each.call) for each in run.history)
     needs: dict[str, list[str]] = defaultdict(list)
     for workload, rpc in load.missing:
@@ -286,8 +305,12 @@ def _missing(load: Load, run: Run, seen: Collection[int]) -> str | None:
 
 
 def _never(outside: Sequence[Operation], inside: Sequence[Operation], seen: Collection[int]) -> str | None:
-    """A kind of call on keys or leases that one member never served, although it served writes: learners do
-    not. A store may say that it lacks the call, and an alarm may forbid it."""
+    """Returns a message if a member that served writes kept failing one kind of KV or lease call and never
+    served it, otherwise None.
+
+    Requiring served writes excludes learners. Errors that say that the call is unsupported, or that an alarm
+    forbids it, do not count.
+    """
     good = [each for each in (*outside, *inside) if _served(each) or each.id in seen]
     served = {(each.tags.get("member"), _name(each)) for each in good}
     voters = {each.tags.get("member") for each in good if each.is_ok and _puts(each.call)}

@@ -1,1 +1,1 @@
-"""The check `etcd`: every response against the model."""
+"""The `etcd` check, which compares every response with the model of etcd."""

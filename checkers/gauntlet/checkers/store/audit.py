@@ -1,4 +1,4 @@
-"""Every response against the model, at the revision that the response gives.
+"""Compares every response with what the model of etcd returns at the revision in the response's header.
 
 With the changes of every revision at hand (`timeline`), an etcd keeps its guarantees when
 
@@ -62,9 +62,13 @@ _MISSING_OF_READS: Final = {
 
 
 class Audit:
-    """`unjudged`: the responses at revisions that are not known. `applied`: the indeterminate writes that
-    made a revision, with the response that they would have had. `has_doubts`: whether a response is wrong
-    unless such writes explain it."""
+    """Compares each response of a run with the model at the response's revision, and records violations in a
+    tally.
+
+    After `judge`, `unjudged` counts the responses at revisions whose contents are unknown. `applied` lists
+    the indeterminate writes that created a revision, with the responses that they would have had.
+    `has_doubts` is true if some response is wrong unless such writes explain it.
+    """
 
     def __init__(self, run: Run, known: Known, tally: Tally) -> None:
         self.run, self.known, self.store, self.tally = run, known, known.store, tally
@@ -97,7 +101,11 @@ class Audit:
             self._indeterminate(revision, write, errors)
 
     def report(self, finding: Finding, *operations: Operation) -> None:
-        """Where it was guessed who made some revisions, only what no other guess explains is a violation."""
+        """Records a finding as a violation if it is proven and not excused.
+
+        If the contents of some revisions were guessed and another guess could explain the finding, it is
+        recorded only as a doubt.
+        """
         if self.tally.excuses(finding, *operations):
             return
         if self.known.inference.proves(finding, operations):
@@ -108,14 +116,20 @@ class Audit:
             self.has_doubts = True
 
     def _is_left_to_the_next(self, finding: Finding, operations: Sequence[Operation]) -> bool:
-        """Where an epoch is cut off, its last revisions are guesses. The next one knows them."""
+        """Returns whether the finding lies past the end of this epoch of a long run, and so is left to the
+        next epoch.
+
+        The last revisions before an epoch is cut off are only guessed, while the next epoch knows them.
+        """
         later = ((each.return_time_ns or 0) >= self.run.end_ns for each in operations)
         return (finding.revision or 0) > self.run.end_revision or any(later)
 
     def _fail(
         self, guarantee: str, label: str, why: str, *operations: Operation, certain: bool = False, **more: Any
     ) -> Finding:
-        """certain: it does not depend on what any revision did."""
+        """Builds a finding, reports it and returns it. `certain` means that it does not depend on the
+        contents of any revision, so it is a violation whatever was guessed.
+        """
         kind = RecodedFinding if "former_code" in more else Finding
         finding = kind.of(guarantee, label, f"{why}.", *operations, **more)
         (self.tally.fail if certain else self.report)(finding, *operations)
@@ -165,7 +179,9 @@ class Audit:
         )
 
     def _is_a_conflict(self, operation: Operation, call: Any, response: Any) -> bool:
-        """Did its comparison fail at some revision during the call, and is what it read right at some?"""
+        """Returns whether a failed txn is acceptable for a store with inexact conflicts: its comparison was
+        false at some revision during the call, and its reads are right at some such revision.
+        """
         shown, store = self.known.shown, self.store
         if getattr(response, "succeeded", None) is not False or not covered(store, call):
             return False
@@ -182,8 +198,12 @@ class Audit:
         return self.known.model.apply(self.store.at(revision), call)
 
     def _place(self, operation: Operation, call: c.Request, response: Any) -> bool:
-        """Whether the call made its revision. A write is applied to the revision before its own. One that
-        changes nothing is served from the revision itself, like a read. A txn may be either."""
+        """Checks a response against the model at its revision, and returns whether the call created that
+        revision.
+
+        A write is applied to the revision before its own. A write that changes nothing is served from the
+        revision itself, like a read. A txn may be either.
+        """
         revision, guarantee = response.revision, "reads" if isinstance(call, c.Range) else "writes"
         self.tally.saw(guarantee)
         changes = self.store.changes.get(revision, ())
@@ -213,7 +233,9 @@ class Audit:
         return False
 
     def _idle(self, call: c.Request, response: Any) -> bool:
-        """Is it the response of a txn that found nothing to change, right after another had done the same?"""
+        """Returns whether the response fits a txn that found nothing to change, because another request had
+        just made the same change.
+        """
         expected, due = self._apply(call, response.revision)
         return not due and not (c.effective(response) and differences(call, expected, response))
 
@@ -239,7 +261,11 @@ class Audit:
     def _wrong(
         self, guarantee: str, operation: Operation, found: Sequence[Difference], former: str = ""
     ) -> None:
-        """`former` is the code of the wrong field that has come with these differences, if there is one."""
+        """Reports a violation for each difference between the operation's response and the model's.
+
+        `former` is the code of a wrong `count` or `more` field that was already reported for the same
+        response, if any.
+        """
         call, revision, named = operation.call, c.answer_of(operation).revision or 0, [operation]
         if found and isinstance(call, c.Range) and not call.end:
             writer = self.owners.get(self.store.changed(call.key, revision) or 0)
@@ -262,7 +288,11 @@ class Audit:
     # ---- leases ----
 
     def _of_a_lease(self, operation: Operation, call: Any, response: Any) -> None:
-        """These and compactions go through the log, so their headers are as new as a read's."""
+        """Checks the response to a lease grant, a lease revoke or a compaction.
+
+        These go through the Raft log, so the revision in the header must be as recent as a linearizable
+        read's.
+        """
         if isinstance(call, c.Grant):
             self._wrong("writes", operation, differences(call, self._apply(call, 1).response, response))
         if response.revision:
@@ -277,7 +307,11 @@ class Audit:
             self._fail("writes", Code.KEY_OUTLIVED_LEASE, why, end, certain=True)
 
     def _expiries(self, writers: Writers) -> list[Operation]:
-        """As operations, from the last moment before each was observed to the first after."""
+        """Returns a synthetic operation for each lease expiry, and reports keys that outlived their expired
+        lease.
+
+        Each operation lasts from the last moment before the expiry was observed to the first moment after.
+        """
         shown, prefix, found = self.known.shown, self.run.own_prefix or b"", []
         for revision, lease in writers.expiries.items():
             ours = all(key.startswith(prefix) for key, _ in self.store.changes[revision])
@@ -317,7 +351,9 @@ class Audit:
         self._fail("real_time", Code.STALE_RESPONSE, why, *(missed or proof), operation, **more)
 
     def _missed(self, operation: Operation, revision: int, newest: int) -> Sequence[Operation]:
-        """For a stale read of one key: the write that it returned, and the finished one that it missed."""
+        """Returns the writes that prove a read of one key stale: the write whose value it returned (if known)
+        and the completed write that it missed. Empty if there is no such proof.
+        """
         call = operation.call
         if not isinstance(call, c.Range) or call.end or call.revision:
             return ()
@@ -339,7 +375,9 @@ class Audit:
             self._fail("refusals", code, f"{_who(operation)}, but {why}", operation, certain=certain)
 
     def _indeterminate(self, revision: int, write: Operation, errors: Errors) -> None:
-        """A write that took effect must not have been due an error either."""
+        """Records that an indeterminate write created `revision`, and reports the write if it should have
+        been rejected with an error.
+        """
         observed = self.known.shown.first(revision)
         if observed is None or not self.known.is_exact(revision):
             return
@@ -405,14 +443,18 @@ class Audit:
         self.report(finding, *named)
 
     def _by_others(self, changes: Sequence[Change]) -> bool:
-        """Other clients may change any key outside the run's prefix that the run never puts."""
+        """Returns whether clients outside the run may have made these changes. They may change any key
+        outside the run's prefix that the run never puts.
+        """
         prefix = self.run.own_prefix
         return prefix is not None and not any(
             key.startswith(prefix) or key in self._puts for key, _ in changes
         )
 
     def _able(self, revision: int, changes: Sequence[Change]) -> list[Operation]:
-        """All requests that make just these changes there if they are served, whatever their outcome."""
+        """Returns all requests that would make exactly `changes` if applied as `revision`, whatever their
+        recorded outcome.
+        """
         key, kv = changes[0]
         if kv is None:
             requests = [operation for operation, span in self._deletes if within(key, *span)]
@@ -424,7 +466,9 @@ class Audit:
 
     @cached_property
     def _puts(self) -> dict[bytes, dict[bytes | None, list[Operation]]]:
-        """By key and value; None: it keeps the value. A broken store has much to look up."""
+        """An index of the operations that put keys, by key and then by value (None for `ignore_value`). It
+        speeds up the many lookups that a broken store causes.
+        """
         found: dict[bytes, dict[bytes | None, list[Operation]]] = defaultdict(lambda: defaultdict(list))
         for operation in self.run.history:
             for put in puts(operation.call):
@@ -437,7 +481,7 @@ class Audit:
 
 
 def _failed(operation: Operation) -> bool:
-    """For certain."""
+    """Returns whether the operation certainly did not take effect."""
     return isinstance(operation.response, c.Refused) or not (operation.is_ok or operation.is_unknown)
 
 
@@ -458,7 +502,7 @@ def changes_words(changes: Sequence[Change], numbers: bool = False) -> str:
 
 
 def _who(operation: Operation) -> str:
-    """Who asked what, where and when."""
+    """Describes an operation in words, with its client, member and call time."""
     member = operation.tags.get("member")
     where = f" on {member}" if member else ""
     when = seconds(operation.call_time_ns)
