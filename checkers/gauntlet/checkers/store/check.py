@@ -1,6 +1,7 @@
-"""The check `etcd` of a run: the whole store, all keys and revisions together.
+"""The entry point of the `etcd` check, which judges the whole store: all keys and revisions together.
 
-Every response is checked alone (`audit`) against what all revisions did (`timeline`).
+`timeline` reconstructs the changes of every revision, and `audit` checks each response against them
+separately.
 """
 
 from __future__ import annotations
@@ -44,7 +45,9 @@ NAME = "etcd"
     refusals="an error was justified at some moment of the call, and a request that must fail does fail",
 )
 def check_etcd(run: Run, tally: Tally) -> CheckResult:
-    """Valid, invalid or unknown for the whole store."""
+    """Checks every KV and lease response of the run against the reconstructed store, and returns one verdict
+    for all keys: valid, invalid or unknown.
+    """
     operations = [each for each in run.history if not isinstance(each.call, Other)]
     if not any(operation.is_ok for operation in operations):
         why = "no operation got a response: there is nothing to check"

@@ -1,1 +1,3 @@
-"""What the store held at each revision, and what was true of it at each moment."""
+"""Reconstructs from a history what the store held at each revision, and the state of its leases, alarms,
+compactions and members at each moment.
+"""

@@ -1,4 +1,6 @@
-"""Which alarms can have been raised when, by the requests that raise, disarm and list them."""
+"""Infers which alarms may have been active at each time, from the requests that raise, disarm and list
+them.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ ALLOCATED_AHEAD: Final = 32 << 20  # bytes: twice the AllocSize by which bbolt g
 
 
 def alarm_of(message: Mapping[str, Any]) -> Alarm:
-    """Returns the alarm that a request or an entry of a response names."""
+    """Returns the (member ID, alarm type) of an Alarm request, or of one entry in an Alarm response."""
     return message.get("memberID", 0), message.get("alarm", ALL_ALARMS)
 
 
@@ -38,8 +40,11 @@ def asks_for(request: Fields, alarm: Alarm) -> bool:
 
 
 class Alarms:
-    """`raised` has every alarm that a request or a response names. `requested`: those that clients raised.
-    `disarmed`: when they asked to disarm which."""
+    """What a run's history shows about which etcd alarms were active when.
+
+    `raised` has an entry for every alarm that a request or a response names. `requested` is the set of alarms
+    that clients raised. `disarmed` lists each request to disarm an alarm, with its time.
+    """
 
     def __init__(self, run: Run) -> None:
         self._run = run
@@ -88,15 +93,20 @@ class Alarms:
         return any(fact.holds(window).is_possible for fact in facts)
 
     def _needs_no_request(self, kind: str) -> bool:
-        """Returns whether members, or clients outside the history, may have raised such an alarm."""
+        """Returns whether an alarm of this kind may have been raised without a request in the history, by a
+        member or by an unrecorded client.
+        """
         if not self._run.alone:
             return True
         return self._may_be_full if kind == "NOSPACE" else environment(self._run).settings.compares_hashes
 
     @cached_property
     def _may_be_full(self) -> bool:
-        """A page may be half empty, and has a copy while it is rewritten: so four times what was written.
-        What earlier tests have written is bounded by the sizes that members have reported."""
+        """Whether the database may have reached its quota, by a generous estimate of its size.
+
+        Written bytes count four times, because a page may be half empty and is copied while it is rewritten.
+        Data from earlier tests is bounded by the database sizes that members reported.
+        """
         run = self._run
         written = (len(put.key) + len(put.value) for operation in run.history for put in puts(operation.call))
         at_most = ALLOCATED_AHEAD + sum(4 * size + PAGES for size in written) + 4 * sum(run.omitted.values())

@@ -1,4 +1,5 @@
-"""How far behind a member can be in what it decides alone, by what it has shown.
+"""Bounds how stale a member's local state (users, alarms, membership) can be, from the responses it has
+given.
 
 A member responds to a linearizable read, or to a request that goes through the log, only when it has applied
 everything that was acknowledged before that request was sent. etcd also checks the permissions of such a read
@@ -58,8 +59,12 @@ class Applied:
             self._known[member] = list(accumulate(((since, sent) for _, since, sent in times), max))
 
     def since(self, member: str, call: int, back: int) -> int:
-        """Returns the time, in ns, up to which every acknowledged change of a fact was known to the member
-        from `call` to `back`. That is NOTHING if it has shown nothing, or may have forgotten it."""
+        """Returns a time, in ns, such that the member had applied every change to users, alarms and
+        membership acknowledged before it, throughout a call from `call` to `back`.
+
+        Returns NOTHING if no response of the member proves such a time, or if it may have lost its state
+        since.
+        """
         place = bisect_right(self._returns.get(member, ()), call)
         if not place:
             return NOTHING
@@ -67,7 +72,7 @@ class Applied:
         return NOTHING if self.may_have_forgotten(member, sent, back) else since
 
     def may_have_forgotten(self, member: str, start: int, end: int) -> bool:
-        """Returns whether the member may have lost its memory or its files in that time."""
+        """Returns whether the member may have lost its memory or its files between `start` and `end`."""
         return (
             self._environment.restarts(member).touches(start, end)
             or self._environment.windows({Effect.DAMAGE, Effect.UNDECLARED}).touches(start, end)
@@ -75,7 +80,9 @@ class Applied:
         )
 
     def may_be_replaced(self, member: str, start: int, end: int) -> bool:
-        """Returns whether the member may have been removed in that time, so that its name is another's."""
+        """Returns whether the member may have been removed between `start` and `end`, so that its name may
+        refer to a new member.
+        """
         if not self._removals:
             return False
         if member not in self._replacements:
@@ -112,8 +119,10 @@ def _was_up_to_date(operation: Operation) -> bool:
 
 
 def is_ordered_by_the_log(call: object) -> bool:
-    """Returns whether it is a write or a linearizable read of keys, or the grant or revocation of a lease.
-    etcd takes a txn without operations for serializable (`IsTxnSerializable`)."""
+    """Returns whether the call is a write, a linearizable read of keys, or a lease grant or revocation.
+
+    etcd treats a txn without operations as serializable (`IsTxnSerializable`).
+    """
     if isinstance(call, c.Txn) and not (call.success or call.failure):
         return False
     return isinstance(call, (*c.REQUESTS, c.Grant, c.Revoke)) and not c.is_serializable(call)

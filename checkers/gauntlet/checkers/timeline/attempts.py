@@ -1,4 +1,6 @@
-"""A call, whether it succeeded or failed, and the errors that the replicated state gives it."""
+"""A common view of successful and failed calls, with helpers that decide which errors a call may or must get
+from the cluster's replicated state.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +18,11 @@ Refusals = Iterable[tuple[str, Truth]]
 
 
 class Attempt(NamedTuple):
-    """`rpc` and `request` are empty for an operation on keys or leases, which `call` describes. `window` is
-    the time of the call, in which the log orders it."""
+    """One call, successful or failed, in the form that the rules for errors need.
+
+    `rpc` and `request` are empty for an operation on keys or leases, which `call` describes. `window` is the
+    time span of the call, within which the Raft log orders it.
+    """
 
     rpc: str
     request: Fields
@@ -43,13 +48,17 @@ class Attempt(NamedTuple):
         return str(self.tags.get("member", ""))
 
     def local_window(self, run: Run) -> Window:
-        """Returns the window for what the member decides alone, in which it may be behind."""
+        """Returns the call's time window, extended back to the oldest state that its member may still have
+        had. It applies to decisions that a member makes locally, without the Raft log.
+        """
         start, end, own = self.window
         return Window(applied(run).since(self.member, start, end), end, own)
 
 
 def may_get(error: str, refusals: Refusals) -> bool:
-    """Returns whether the cause of the error may have held, and none that comes first certainly did."""
+    """Returns whether a call may fail with `error`: its cause may have held, and no error that etcd tests for
+    earlier (in the order of `refusals`) certainly applied.
+    """
     for candidate, cause in refusals:
         if candidate == error and cause.is_possible:
             return True
@@ -59,5 +68,5 @@ def may_get(error: str, refusals: Refusals) -> bool:
 
 
 def due_error(refusals: Refusals) -> str:
-    """Returns an error whose cause certainly held, or an empty text if the call may succeed."""
+    """Returns the first error in `refusals` whose cause certainly held, or "" if the call may succeed."""
     return next((error for error, cause in refusals if cause.is_certain), "")

@@ -1,6 +1,6 @@
-"""How far the store was compacted at a moment: at least, and at most.
+"""Computes lower and upper bounds on the store's compacted revision at each moment.
 
-A compaction goes through the log. So once it is acknowledged, every later linearizable request meets it. A
+A compaction goes through the log. So once it is acknowledged, every later linearizable request sees it. A
 linearizable read of revision R that succeeds shows that no member had compacted beyond R when it was called.
 """
 
@@ -23,7 +23,11 @@ _Shown = tuple[int, int, Operation]  # when a response came, and the compacted r
 
 
 class Compactions:
-    """inherited: how far it can have been before the history. by_others: the history lacks some."""
+    """Lower and upper bounds on the store's compacted revision over time, derived from a history.
+
+    `inherited` is the highest revision to which the store may have been compacted before the history began.
+    `by_others` is true if some compactions may be missing from the history.
+    """
 
     def __init__(self, operations: Sequence[Operation], inherited: int, by_others: bool) -> None:
         self._bounds = [*(unrecorded(operations) if by_others else ()), (0, inherited)]
@@ -52,7 +56,9 @@ class Compactions:
         self._reached = list(accumulate(shown, _further))
 
     def at_most(self, moment: int, revision: int = ANY) -> int:
-        """The revision beyond which the store cannot have been compacted by then, if it was not past that."""
+        """Returns the highest revision to which the store may have been compacted by the time `moment`, given
+        that the store had not passed `revision`. Returns -1 if there can have been no compaction.
+        """
         place = bisect_right(self._called, moment)
         if (furthest := self._furthest[place - 1] if place else -1) <= revision:
             return furthest
@@ -60,7 +66,9 @@ class Compactions:
         return max([-1, *requested, *(min(bound, revision) for at, bound in self._bounds if at <= moment)])
 
     def at_least(self, operation: Operation) -> tuple[int, Operation | None]:
-        """The compacted revision that the operation must have met, and the response that shows it."""
+        """Returns the revision to which the store was certainly compacted when `operation` ran, and the
+        operation that proves it. Returns (-1, None) if nothing is certain.
+        """
         if c.is_serializable(c.call_of(operation)):
             return -1, None
         if isinstance(call := operation.call, c.Compact):
@@ -72,7 +80,9 @@ class Compactions:
 
 
 def _implied(call: object) -> int:
-    """The least compacted revision at which the call fails as compacted; 0 where that says nothing."""
+    """Returns the lowest compacted revision at which `call` fails with the "compacted" error, or 0 if that
+    error would imply no bound.
+    """
     if isinstance(call, c.Compact):
         return call.revision
     reads = [part.revision for part in each_of(call) if isinstance(part, c.Range) and part.revision]
@@ -84,7 +94,11 @@ def _further(one: _Shown, other: _Shown) -> _Shown:
 
 
 def unrecorded(operations: Iterable[Operation]) -> list[tuple[int, int]]:
-    """(ns, revision): from then on the store may be compacted up to that revision."""
+    """Returns upper bounds for compactions that the history does not record, derived from successful reads of
+    old revisions.
+
+    Each bound is (ns, revision): from that time on, the store may be compacted up to that revision.
+    """
     reads = (
         (each.call_time_ns, each.call.revision)
         for each in operations

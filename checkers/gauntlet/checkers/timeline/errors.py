@@ -1,7 +1,7 @@
-"""Which errors were due, and which can have had a cause.
+"""Decides whether a successful call should have failed, and whether a returned error can have been right.
 
-A history does not give the exact state that a request met: leases and compactions take no revision, and an
-error has none. So the model is asked about the state that is most favourable to the response. A success is
+A history does not give the exact state in which a request ran: leases and compactions take no revision, and
+an error has none. So the model is asked about the state that is most favourable to the response. A success is
 wrong if an error applies even with every lease that may have existed and the least compaction. An error is
 wrong if it does not apply at any revision of the call, even with the fewest leases and the most compaction.
 """
@@ -45,7 +45,10 @@ class Due(NamedTuple):
 
 
 class Errors:
-    """expiries: an `Expire` for each that the store shows."""
+    """Decides, with the model of etcd, which errors a call must have returned and which it may have returned.
+
+    `expiries` has an `Expire` operation for each lease expiry that the store's revisions show.
+    """
 
     def __init__(self, run: Run, known: Known, expiries: Sequence[Operation] = ()) -> None:
         self._run, self._known = run, known
@@ -53,7 +56,7 @@ class Errors:
         self._strictest = run.models()[0]
 
     def due(self, operation: Operation) -> Iterator[Due]:
-        """Of a call that succeeded."""
+        """Yields the errors that a successful operation should certainly have returned instead."""
         call, response, known = c.call_of(operation), c.answer_of(operation), self._known
         for error in dict.fromkeys(known.model.request_errors(call)):
             yield Due(error)
@@ -87,7 +90,9 @@ class Errors:
     def possible(
         self, error: c.Refused, call: c.Call, called: int, returned: int, guesses: bool = False
     ) -> bool:
-        """Can it have applied between these times? guesses: take inferred revisions for true."""
+        """Returns whether `error` may have applied to `call` at some moment between `called` and `returned`.
+        With `guesses`, inferred revisions are treated as certain.
+        """
         if error in self._strictest.request_errors(call):
             return True
         if error not in STATE_ERRORS:
@@ -97,7 +102,11 @@ class Errors:
     def _states(
         self, call: c.Call, called: int, returned: int, guesses: bool
     ) -> Iterator[tuple[State, c.Call]]:
-        """Each state that the call can have met. Where keys are unknown, it comes with all its paths."""
+        """Yields each (state, call) in which the call may have run.
+
+        Where the keys are unknown, a txn is replaced by one that has the operations of all its possible
+        branches.
+        """
         known, store = self._known, self._known.store
         low = 0 if c.is_serializable(call) else known.shown.reached(called)
         high = NEVER if c.is_serializable(call) else max(low, known.shown.after(returned))
@@ -127,7 +136,9 @@ class Errors:
     # ---- after the last revision that is known ----
 
     def _all_paths(self, call: c.Call, last: State | None) -> c.Call:
-        """A txn with every operation that it can have reached after that state; None: after any."""
+        """Returns a txn without comparisons that has every operation `call` may have executed in a state
+        after `last`, or in any state if `last` is None. Other calls are returned unchanged.
+        """
         if not isinstance(call, c.Txn):
             return call
         branch = (*call.success, *call.failure) if call.compare else call.success
@@ -141,7 +152,9 @@ class Errors:
         return self._unrecorded or leased or any(overlap(span, (key, end)) for span in written)
 
     def _lasts(self, kv: c.KV) -> bool:
-        """Can nothing have deleted it?"""
+        """Returns whether the key certainly still exists after the last known revision, because no lease
+        expiry or indeterminate write can have deleted it.
+        """
         return not (self._unrecorded or kv.lease != 0) and not any(
             may_delete(write.call, kv.key) or leases_of(write.call) for write in self._pending
         )
@@ -152,19 +165,27 @@ class Errors:
 
     @cached_property
     def _unrecorded(self) -> bool:
-        """Can keys have changed without a request of their own in the history?"""
+        """Whether keys may have changed without a KV request in the history, for example through the lock
+        service or other clients.
+        """
         services = any(is_recipe(operation.call) for operation in self._run.history)
         return services or self._run.own_prefix is not None or self._known.jump is not None
 
 
 def _only_negative_revisions(call: c.Call, compacted: int) -> bool:
-    """Is it a txn that reads no compacted revision but negative ones? etcd refuses it, and so must a member
-    that shares a log with etcd. But by rpc.proto these mean the newest revision, so a store may serve it."""
+    """Returns whether `call` is a txn that reads no compacted revision other than negative ones.
+
+    etcd rejects a txn that reads a negative revision as compacted, and so must a member that shares a log
+    with etcd. But rpc.proto defines a negative revision as the newest, so another store may serve it.
+    """
     reads = (part.revision for part in each_of(call) if isinstance(part, c.Range))
     return isinstance(call, c.Txn) and not any(0 < revision < compacted for revision in reads)
 
 
 def too_deep(call: c.Call, levels: int = 45) -> bool:
-    """Protobuf libraries other than Go's parse 100 levels of messages, and a txn takes two."""
+    """Returns whether txns are nested so deeply in `call` that a server may fail to parse it.
+
+    Protobuf libraries other than Go's parse 100 levels of messages, and each txn takes two.
+    """
     inner = (*call.success, *call.failure) if isinstance(call, c.Txn) else ()
     return not levels or any(too_deep(operation, levels - 1) for operation in inner)

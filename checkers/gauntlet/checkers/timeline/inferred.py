@@ -1,21 +1,21 @@
-"""What those revisions did of which nobody tells, inferred from all answers together.
+"""Infers the changes of the revisions that no watch event and no write response reports.
 
-Every revision up to the greatest that was shown is some write's. One that no watcher and no answered write
-speaks of (a gap) was taken by a write of unknown outcome, called before anybody had been shown the revision,
-or a lease ended there. Who it was is guessed, in this order:
+Every revision up to the highest one observed was created by some write. A revision that no watcher and no
+acknowledged write reports (a gap) was created by a lease's end, or by a write of unknown outcome that was
+called before any client had seen the revision. The writer is guessed in this order:
 
-1. A pair that was read with this mod_revision, or told to a watcher of some keys, names its writer.
-2. Between two reads of a key its version tells how often it was written. Where answered writes are too few,
-   the others happened in gaps. The key that is read again soonest comes first: earliest deadline first misses
-   no deadline that any order could meet (Jackson 1955, for jobs of one unit).
-3. Then come writes of which nobody can have seen anything, then the rest.
+1. A pair that was read with this mod_revision, or sent to a watcher of some keys, identifies its writer.
+2. Between two reads of a key, its version shows how often it was written. Where acknowledged writes are too
+   few, the others happened in gaps. The key that is read again soonest comes first: earliest deadline first
+   misses no deadline that any order could meet (Jackson 1955, for jobs of one unit).
+3. Then come writes whose effects no client can have seen, then the rest.
 
 Where other clients write too, any gap that no watcher has passed may be theirs. Where the store skips
 revisions, any gap may be empty.
 
-Where an answer does not fit what comes out, other choices are tried, within bounds. None of this decides
-anything: the check judges the result as if watchers had told it, and what is still wrong then is a finding
-only where no other guess can explain it (`Inference.proves`).
+If a response does not fit the result, other choices are tried, within bounds. None of this decides a verdict:
+the check judges the result as if watchers had reported it, and what is still wrong then is a finding only if
+no other guess can explain it (`Inference.proves`).
 """
 
 from __future__ import annotations
@@ -57,7 +57,9 @@ _CHANGED_TWICE: Final = Difference(Code.TXN_CHANGED_KEY_TWICE, Code.TXN_CHANGED_
 
 @dataclass(eq=False, slots=True)
 class Segment:
-    """How often a key was put and deleted in gaps after `since`, up to `until`. None: nothing tells."""
+    """How many puts and deletes of one key must lie in the unexplained revisions (gaps) after `since`, up to
+    `until`. A count is None if it is unknown.
+    """
 
     key: bytes
     since: int
@@ -74,7 +76,11 @@ class _Choice:
 
 
 class Inference:
-    """Fills the store up to `last`; `told` and `answered` have what watchers and answered writes say."""
+    """Reconstructs the store up to revision `last`, guessing which indeterminate write created each
+    unexplained revision (gap).
+
+    `told` has the changes that watchers reported, and `answered` the acknowledged writes, both by revision.
+    """
 
     def __init__(
         self,
@@ -90,9 +96,12 @@ class Inference:
         gaps: list[int],
         may_skip: bool,
     ) -> None:
-        """`glimpses`: pairs that watchers of some keys were told of, by revision. `excused`: whether a known
-        bug explains a difference, so that no guess has to. `gaps` are sorted. With `may_skip`, a revision
-        that is neither told, answered nor a gap changed nothing."""
+        """Prepares the inference. `run` carries it out.
+
+        `glimpses` has, by revision, the pairs that watchers of only some keys received. `excused` returns
+        whether a known bug explains a difference, so that no guess has to. `gaps` must be sorted. With
+        `may_skip`, a revision that is in none of `told`, `answered` and `gaps` changed nothing.
+        """
         self._model, self._excused, self._shown = model, excused, shown
         self.assumed = False  # is the store's beginning itself a guess?
         self.store, self.last = store, last
@@ -119,14 +128,19 @@ class Inference:
             self._stops = sorted({*told, *self._untold, *before_writes, *self._asked, last})
 
     def allow_others(self, gaps: Collection[int], own_prefix: bytes) -> None:
-        """Before `run`: in these gaps other clients may have written keys outside the prefix."""
+        """Declares that at the revisions `gaps`, other clients may have written keys outside `own_prefix`.
+        Call this before `run`.
+        """
         self._open_to_others = gaps
         self._own = Store(scope=(own_prefix, own_prefix[:-1] + bytes([own_prefix[-1] + 1])))
 
     @property
     def guessed(self) -> Iterator[int]:
-        """The gaps, and behind the first what only an answer tells of, where it wrote a key that may have
-        been written in a gap: how often before depends on who took that."""
+        """The revisions whose contents depend on a guess.
+
+        These are the unexplained revisions (gaps), and later revisions known only from a write's response if
+        that write changed a key that a gap may have changed too. The key's version then depends on the guess.
+        """
         first = min(self.gaps, default=NEVER)
         for at in sorted(revision for revision in self._untold if first <= revision <= self.last):
             changed = {change.key for change in self.store.changes.get(at, ())}
@@ -135,11 +149,13 @@ class Inference:
 
     @property
     def chosen(self) -> dict[int, c.Call]:
-        """By gap: the call that is guessed to have made it."""
+        """The call that is guessed to have created each unexplained revision, by revision."""
         return {} if self._sure else {choice.gap: choice.write.call for choice in self._choices}
 
     def explains(self, operations: Sequence[Operation]) -> bool:
-        """After `run`: does every response fit?"""
+        """Returns whether the inferred store is consistent with every response in `operations`. Call this
+        after `run`.
+        """
         responded = (op for op in operations if op.is_ok and isinstance(op.call, c.REQUESTS))
         placed = (op for op in responded if c.answer_of(op).revision is not None)
         return self._sure or (not (self.nobodys or self._left) and all(map(self._fits, placed)))
@@ -209,12 +225,14 @@ class Inference:
         self._plan: deque[tuple[Write, Candidates | None]] = deque()
 
     def _overlooked(self, operation: Operation) -> bool:
-        """Is it a txn that changes a key twice, which a known bug lets through?"""
+        """Returns whether the operation is a txn that changes a key twice and that a known bug lets the store
+        accept.
+        """
         due = c.DUPLICATE_KEY in self._model.request_errors(c.call_of(operation))
         return due and self._excused(_CHANGED_TWICE, operation)
 
     def _window(self, operation: Operation) -> range:
-        """The revisions at which an error can have arisen."""
+        """Returns the revisions at which the store may have been when it rejected the operation."""
         low = self._shown.reached(operation.call_time_ns)
         return range(low, max(low, self._shown.after(operation.return_time_ns or NEVER)) + 1)
 
@@ -233,7 +251,9 @@ class Inference:
             self._asked[at].append(operation)
 
     def _seen_in_gaps(self) -> dict[int, dict[bytes, c.KV]]:
-        """What was read of the pairs that were written at each gap, or made there."""
+        """Returns, for each unexplained revision, the pairs that reads or watch events show to have been
+        modified or created at it.
+        """
         seen: dict[int, dict[bytes, c.KV]] = {gap: {} for gap in self.gaps}
         for key, those in self._observations.items():
             for kv in (observation.kv for observation in those if observation.kv is not None):
@@ -248,7 +268,9 @@ class Inference:
         return seen
 
     def _cut(self, key: bytes) -> Iterator[Segment]:
-        """Rule 2, for one key."""
+        """Splits a key's history at its reads into segments, each with the number of puts and deletes that
+        unexplained revisions must account for (rule 2).
+        """
         since, kv = self.store.first, self.store.get(key, self.store.first)
         done = [
             (revision, after(key, None, revision, what) is not None) for revision, what in self._done[key]
@@ -272,7 +294,11 @@ class Inference:
     def _written(
         self, key: bytes, since: int, kv: c.KV | None, seen: c.KV, between: Sequence[tuple[int, bool]]
     ) -> Iterator[Segment]:
-        """From a pair, or none, to one that was written later; `between`: (revision, was it put) as known."""
+        """Yields the segments of a key's history from `kv` (None if absent) at revision `since` to the later
+        pair `seen`, with the number of writes that are unaccounted for.
+
+        `between` lists the key's known changes in that span as (revision, whether it was a put).
+        """
         mod, made = seen.mod_revision or 0, seen.create_revision
         gone = max((revision for revision, put in between if not put), default=0)
         begun, version = since, 0 if kv is None else kv.version
@@ -289,7 +315,12 @@ class Inference:
         yield Segment(key, begun, mod, missing, None if missing is None else 0)
 
     def _reserve(self) -> None:
-        """Rule 1. Of several writers the one that was called last leaves most for earlier gaps."""
+        """Assigns to each unexplained revision at which a value was seen an indeterminate write of that value
+        (rule 1).
+
+        Of several candidates the one called last is chosen, which leaves the most options for earlier
+        revisions.
+        """
         writers: dict[tuple[bytes, bytes | None], dict[Write, None]] = defaultdict(dict)
         for write in self.writes:
             for put in puts(write.call):
@@ -313,12 +344,16 @@ class Inference:
     # ---- the guess ----
 
     def run(self) -> None:
-        """Takes every revision up to the last."""
+        """Fills the store with every revision up to `last`, backtracking where a guess contradicts a
+        response.
+        """
         while (wrong := self._forward(self.last)) is not None:
             self._mend(wrong)
 
     def _forward(self, until: int) -> Operation | int | None:
-        """Goes on to that revision, or to an answer that does not fit, or a gap for which there is nobody."""
+        """Extends the store up to revision `until` and returns None. Stops early and returns the first
+        operation whose response does not fit, or the first revision for which no writer is found.
+        """
         store = self.store
         while store.last < until:
             revision = (
@@ -339,7 +374,9 @@ class Inference:
         return None
 
     def _completed(self, change: Change, revision: int) -> Change:
-        """Reports of etcd's robustness tests have events without a version. The model knows it."""
+        """Returns the change with its missing version filled in from the model, where that is certain. Watch
+        events in the reports of etcd's robustness tests have no version.
+        """
         key, kv = change
         guessed = self.gaps and self.gaps[0] < revision and key in self.keys
         if kv is None or guessed or not self.store.whole:
@@ -405,14 +442,16 @@ class Inference:
         return segments[bisect_left(segments, gap, key=_until)]
 
     def _would(self, write: Write) -> Sequence[Change]:
-        """What the write does at the next revision."""
+        """Returns the changes that `write` would make if it were applied as the store's next revision."""
         self._steps -= 1
         despite = c.DUPLICATE_KEY if write.overlooked else None
         changes = self.store.changes_of(self._model, write.call, self.store.last, despite)
         return [change for change in changes if change.key in self._segments]
 
     def _candidates(self, gap: int) -> Candidates:
-        """The likeliest first; those that are reserved for another gap last."""
+        """Yields the writes that may have created revision `gap`, each with its changes. The likeliest come
+        first, and those reserved for another revision last.
+        """
         seen, owner, lease = self._seen[gap], self._owner.get(gap), self._revoked.get(gap)
         first = [] if owner is None else [owner]
         first += [self._ends[lease]] if lease in self._ends else []
@@ -432,7 +471,9 @@ class Inference:
                 yield write, changes
 
     def _needed(self, gap: int) -> Iterator[Write]:
-        """By the next reads of their keys."""
+        """Yields the writes and lease ends that later reads require to have happened, starting with the key
+        that is read soonest after revision `gap`.
+        """
         for place in range(bisect_left(self._demands, gap, key=_until), len(self._demands)):
             segment = self._demands[place]
             if segment.since >= gap or not (segment.puts or segment.deletes):
@@ -445,7 +486,9 @@ class Inference:
                 yield self._ends[kv.lease]
 
     def _unseen(self, gap: int) -> Iterator[Write]:
-        """On keys that nobody looks at again, then on those that others write before that."""
+        """Yields the writes whose effect at revision `gap` no read would see: first those on keys that are
+        never read again, then those on keys that are overwritten before the next read.
+        """
         free = [(self._segment(key, gap), writes) for key, writes in self._by_key.items() if writes]
         for never_again in (True, False):
             for segment, writes in free:
@@ -455,7 +498,9 @@ class Inference:
     # ---- other choices ----
 
     def _mend(self, wrong: Operation | int) -> None:
-        """Tries others until the answer fits, or the gap is filled; else it is left as it is."""
+        """Backtracks over earlier guesses until the response `wrong` fits, or the revision `wrong` has a
+        writer. If that fails, keeps the guesses and records `wrong` as unexplained.
+        """
         if isinstance(wrong, int):
             until, keys = wrong, self.keys
         else:
@@ -482,7 +527,11 @@ class Inference:
             self._left.add(id(wrong))
 
     def _tried_others(self, until: int, keys: frozenset[bytes]) -> bool | None:
-        """Did another choice that concerns these keys lead past that revision? None: not all were tried."""
+        """Tries other guesses that affect `keys` until the store reaches revision `until` without a
+        contradiction.
+
+        Returns True on success, False if all alternatives failed, and None if the budget ran out first.
+        """
         for _ in range(TRIES):
             if self._steps < 0:
                 return None
@@ -495,7 +544,9 @@ class Inference:
         return None
 
     def _another(self, keys: frozenset[bytes]) -> bool:
-        """Goes back to the last choice that concerns one of the keys, and makes another one there."""
+        """Backtracks to the latest guess with an untried alternative that affects one of `keys`, and
+        schedules that alternative. Returns False if there is none.
+        """
         while self._choices:
             choice = self._undo()
             for write, _ in choice.others:
@@ -514,7 +565,9 @@ class Inference:
     # ---- proof ----
 
     def proves(self, finding: Finding, operations: Sequence[Operation]) -> bool:
-        """Is it so whichever of these writes happened, and when?"""
+        """Returns whether the finding holds regardless of which indeterminate writes took effect, and
+        when.
+        """
         if self.assumed or self._refuted or self._sure:
             return not self.assumed
         if self._recipes or (
@@ -532,13 +585,17 @@ class Inference:
         )
 
     def certainly_nobodys(self, gap: int) -> bool:
-        """Are there more gaps up to this one than writes that can have taken them?"""
+        """Returns whether it is certain that no request created revision `gap`: every guess has been refuted,
+        or there are more unexplained revisions up to it than writes that could have created them.
+        """
         if self._refuted or self._may_expire or self._recipes or self._open_to_others or self._may_skip:
             return self._refuted
         return bisect_right(self.gaps, gap) > sum(write.first <= gap for write in self.writes)
 
     def undone(self) -> Iterator[tuple[Operation, bool]]:
-        """What happened by the log of a server, and cannot have; and whether that is certain."""
+        """Yields each write that a server's log shows as executed but whose changes fit no revision, with
+        whether that is certain.
+        """
         for write in () if self._sure else self.writes:
             if write.logged is None or write in self._used:
                 continue
@@ -549,7 +606,9 @@ class Inference:
                 yield write.logged, not any(write.may_take(gap) for gap in self.gaps)
 
     def _contradicting(self, key: bytes) -> set[int]:
-        """id() of the answers that show the key as it cannot have been."""
+        """Returns the `id()` of each operation whose response shows `key` in a state that no choice of
+        indeterminate writes can explain.
+        """
         found = self._contradictions.get(key)
         if found is None:
             begin = {self.store.get(key, self.store.first)} if self.store.whole else anything(key)
@@ -559,7 +618,9 @@ class Inference:
         return found
 
     def _wrong_elsewhere(self, operation: Operation) -> bool:
-        """Does a read show a wrong pair of a key that none of these writes can have touched?"""
+        """Returns whether the operation is a read that shows a wrong pair for a key that no indeterminate
+        write can have changed.
+        """
         call, answer = operation.call, operation.response
         if not isinstance(call, c.Range) or not isinstance(answer, c.RangeAnswer) or call.keys_only:
             return False
@@ -572,19 +633,24 @@ class Inference:
 
 
 def store_pairs(store: Store) -> list[Any]:
-    """What it held at first."""
+    """Returns all key-value pairs that the store held at its first known revision."""
     return store.range(*store.scope, store.first)
 
 
 def _logged(operation: Operation) -> bool:
-    """Is it a write that happened at a revision that nobody tells?"""
+    """Returns whether the operation is a write that is known to have taken effect, but at an unknown
+    revision.
+    """
     answer = operation.response
     return isinstance(answer, (c.PutAnswer, c.DeleteAnswer, c.TxnAnswer)) and answer.revision is None
 
 
 def _earliest_ends(operations: Sequence[Operation], shown: Shown) -> dict[int, int]:
-    """Returns by lease the first revision that its end can have taken. A revocation that succeeds shows that
-    the lease lived until that call. It omits the IDs that clients chose, which may be granted again."""
+    """Returns, by lease ID, the earliest revision at which the lease can have ended.
+
+    A successful revocation shows that the lease lived until that call. IDs that clients chose are omitted,
+    because they may be granted again.
+    """
     chosen = {operation.call.id for operation in operations if isinstance(operation.call, c.Grant)}
     earliest: dict[int, int] = {}
     for operation in operations:
@@ -601,7 +667,9 @@ def _unsure(
     shown: Shown,
     overlooked: Callable[[Operation], bool],
 ) -> Iterator[Write]:
-    """The writes that no answer puts at a revision for certain, in the order of their calls."""
+    """Yields the writes that may have taken effect but whose revision no response establishes, in the order
+    of their calls.
+    """
     for operation in calls:
         call: Any = operation.call
         if not c.writes(call):

@@ -1,7 +1,8 @@
-"""The store at every revision, as far as anybody tells.
+"""Reconstructs the store's contents at every revision, as far as the history shows them.
 
-In this order: who watched the whole store, an answered write, and what all answers together say (`inferred`).
-But a write's own response outweighs watchers that disagree with each other, or that lack some of its deletes.
+The sources, in order of preference, are watchers of the whole store, acknowledged writes, and inference from
+all responses together (`inferred`). But a write's own response outweighs watchers that disagree with each
+other, or that lack some of its deletes.
 
 Under the trait `skipped-revisions`, a revision is empty if a watcher of the whole store went past it, and no
 event and no answered write has it. If a key did change there, later responses contradict that. Such revisions
@@ -45,14 +46,23 @@ _WRITTEN: Final = (c.PutAnswer, c.DeleteAnswer, c.TxnAnswer)
 
 
 class Known:
-    """`store`: what all revisions did. `shown`: how far it had come, at any time. `disputed`: revisions of
-    which watchers were told different things; `outvoted`: what the fewer were told of the first of them.
-    `watched`: did anybody watch all of it? `acknowledged`: the writes, by the revision in their response.
-    `model`: with the widest limits that a member can have. `complete`: can only the history's calls and the
-    leases that it shows have made revisions? `ceiling`: the last revision that they can have made."""
+    """The store's contents at every revision, reconstructed from a run's history, and how certain they are.
+
+    - `store`: the changes of all revisions.
+    - `shown`: the highest revision observed by any given time.
+    - `disputed`: the revisions for which watchers received different events.
+    - `outvoted`: what the minority received for the first disputed revision.
+    - `watched`: whether any client watched the whole store.
+    - `acknowledged`: the acknowledged writes, by the revision in their response.
+    - `model`: the model of etcd with the most lenient limits that a member can have.
+    - `complete`: whether only the history's calls and the leases that it shows can have created revisions.
+    - `ceiling`: the highest revision that those can have created.
+    """
 
     def __init__(self, run: Run, start: Store | None = None) -> None:
-        """start: the store before the history, if nobody watched it and it is known to be new."""
+        """Reconstructs the store from the run. `start` is the store before the history began, for use when no
+        client watched it and it is known to be new.
+        """
         operations, watchers, own_prefix = run.history, run.watches, run.own_prefix
         self.model = run.models()[1]
         # An application's watches may start before the history does.
@@ -157,7 +167,9 @@ class Known:
         self._until = min(unsure, default=NEVER)
 
     def began_by(self, revision: int, moment: int) -> bool | None:
-        """Had the write of this revision begun by then? None if the history does not tell."""
+        """Returns whether the write that created `revision` had been called by the time `moment`, or None if
+        the history does not show that.
+        """
         if write := self.acknowledged.get(revision):
             return write.call_time_ns <= moment
         seen = self.shown.first(revision)
@@ -166,8 +178,11 @@ class Known:
     def _jump(
         self, operations: Sequence[Operation], unexplained: Iterable[tuple[int, int]], most: int
     ) -> tuple[int, int] | None:
-        """The first two revisions with more between them than anybody can have written. Knowledge ends
-        there: inference takes time and memory for every revision."""
+        """Returns the first two known revisions with more revisions between them than clients can have
+        written, or None.
+
+        Reconstruction stops there, because inference takes time and memory for every revision.
+        """
         for low, high in unexplained:
             if high - low > most and (
                 not self.shared or high - low > BY_OTHERS or self._went_back(operations, high)
@@ -176,33 +191,43 @@ class Known:
         return None
 
     def _went_back(self, operations: Sequence[Operation], revision: int) -> bool:
-        """Did the last write get a lower revision, after this one had been shown?"""
+        """Returns whether the history's last write got a revision below `revision`, although `revision` had
+        been observed before that write was called.
+        """
         last = next((each for each in reversed(operations) if c.effective(c.answer_of(each))), None)
         if last is None or (shown := self.shown.before(last.call_time_ns)) is None:
             return False
         return (c.answer_of(last).revision or NEVER) < revision <= shown[1]
 
     def is_exact(self, revision: int) -> bool:
-        """Does no guess lead up to that revision?"""
+        """Returns whether the store's contents at `revision` are known without any guessed or disputed
+        revision up to it.
+        """
         return self.store.first <= revision <= self.store.last and revision < self._until
 
     def tells(self, revision: int, key: bytes = b"") -> bool:
-        """Is it certain what the store held then (below that key)? Behind a revision of which nobody tells it
-        is a guess."""
+        """Returns whether the store's contents at `revision` are certain: the store was watched, and no
+        revision up to it was guessed. If `key` is given, the watched range must also cover the prefix `key/`.
+        """
         known = self.watched and self.is_exact(revision)
         return known and (not key or self.store.covers(key + b"/", key + b"0"))
 
 
 def _decide(versions: Sequence[Sequence[Change]], write: Operation | None) -> tuple[Sequence[Change], bool]:
-    """Returns what a revision did, given what each watcher was sent of it, and whether that is certain. It is
-    if the write's response confirms it, and the other watchers have merely missed a part."""
+    """Chooses a revision's changes from the differing versions that watchers received, and returns them with
+    whether they are certain.
+
+    They are certain if the write's response confirms them and the other watchers merely missed a part.
+    """
     confirmed = [changes for changes in versions if write and _is_confirmed(changes, write)]
     chosen = max(confirmed or versions, key=versions.count)
     return chosen, bool(confirmed) and all(set(changes) <= set(chosen) for changes in versions)
 
 
 def _is_confirmed(changes: Sequence[Change], write: Operation) -> bool:
-    """Returns whether these are the puts that the write's response reports, and as many deletes."""
+    """Returns whether `changes` has exactly the puts that the write's response reports, and the same number
+    of deletes.
+    """
     values = {key: kv.value for key, kv in changes if kv is not None}
     written = list(_executed_puts(c.call_of(write), c.answer_of(write)))
     return (
@@ -227,15 +252,19 @@ def _executed_puts(call: c.Call, response: c.Answer) -> Iterator[c.Put]:
 
 
 def _deleted(response: c.Answer) -> int:
-    """Returns how many keys it reports as deleted."""
+    """Returns how many keys the response reports as deleted, including those in nested txn responses."""
     if isinstance(response, c.TxnAnswer):
         return sum(map(_deleted, response.answers or ()))
     return (response.deleted or 0) if isinstance(response, c.DeleteAnswer) else 0
 
 
 def _campaigns(operations: Sequence[Operation], unseen: Container[int], shown: Shown) -> dict[int, Operation]:
-    """Returns as puts the campaigns that created their key at one of these revisions, by their responses.
-    Not if another call with that name and lease may have created the key, with a value of its own."""
+    """Returns, by revision, an equivalent put for each election campaign whose response shows that it created
+    its key at one of the `unseen` revisions.
+
+    A campaign is skipped if another call with the same name and lease may have created the key with a
+    different value.
+    """
     contenders: dict[tuple[bytes, int], list[Operation]] = {}
     for operation in operations:
         if is_recipe(call := operation.call) and "name" in call.request:
@@ -255,7 +284,9 @@ def _campaigns(operations: Sequence[Operation], unseen: Container[int], shown: S
 
 
 def _proclamations(operations: Sequence[Operation], unseen: Container[int]) -> dict[int, Operation]:
-    """Returns as puts those that took one of these revisions. Their response has the header of their txn."""
+    """Returns, by revision, an equivalent put for each Proclaim call that created one of the `unseen`
+    revisions. A Proclaim response carries the header of the txn behind it.
+    """
     found: dict[int, Operation] = {}
     for operation in operations:
         call, response = operation.call, operation.response
@@ -269,8 +300,12 @@ def _proclamations(operations: Sequence[Operation], unseen: Container[int]) -> d
 
 
 def _unacknowledged(operations: Iterable[Operation]) -> int:
-    """The most revisions that the history's calls can have made without a response that says so. A call of
-    the lock service can take three: for its key, to delete that, and by its lease."""
+    """Returns an upper bound on the number of revisions that the history's calls created without a response
+    that reports them.
+
+    A call to the lock service can create three: by putting its key, by deleting the key, and through its
+    lease.
+    """
     return 3 * sum(
         each.is_unknown
         or isinstance(each.call, (c.Grant, c.Revoke, c.Expire))
@@ -286,7 +321,9 @@ def _excused(tally: Tally, found: Difference, operation: Operation) -> bool:
 
 
 def _glimpses(watchers: Iterable[Watcher], told: Container[int]) -> dict[int, dict[bytes, c.KV]]:
-    """Pairs that somebody was told of at revisions of which nobody was told the whole."""
+    """Returns, by revision, the pairs that watchers received for revisions whose complete changes no watcher
+    received (those not in `told`).
+    """
     found: dict[int, dict[bytes, c.KV]] = {}
     for watcher in watchers:
         for delivery in watcher.deliveries:
@@ -306,9 +343,12 @@ def _scope(watcher: Watcher) -> Scope | None:
 
 
 def _beginning(run: Run, watchers: Sequence[Watcher]) -> tuple[Scope, Store] | None:
-    """The widest range that is watched as a whole, with all others in it, and what was there when that began:
-    nothing, where it was watched from the first revision on; else what the first read of all of it showed.
-    None: nobody did."""
+    """Returns the widest watched key range that contains all other watches, with the store's initial contents
+    in that range, or None if there is no such range.
+
+    The store starts empty if the watch began at the first revision. Otherwise it starts with what the first
+    read of the whole range returned.
+    """
     scopes: dict[Scope, int] = {}
     for watcher in watchers:
         scope = _scope(watcher)
@@ -332,7 +372,9 @@ def _holds_all(scope: Scope, watchers: Iterable[Watcher]) -> bool:
 
 
 def _first_revision(operations: Sequence[Operation]) -> int:
-    """The greatest that the store can have had at first; a member's own past does not count."""
+    """Returns the highest revision that the store can have had when the history began, or NEVER if no
+    response shows one. Serializable reads are ignored, because they may be stale.
+    """
     first = NEVER
     for operation in operations:
         ours = (
@@ -345,7 +387,11 @@ def _first_revision(operations: Sequence[Operation]) -> int:
 
 
 def _first_shown(operations: Sequence[Operation]) -> Store:
-    """The store at that revision. Empty at revision 1, and otherwise what responses show of it later."""
+    """Returns the store's initial contents for a history in which no client watched it.
+
+    The store is empty if it began at revision 1. Otherwise it holds what later responses reveal about its
+    first revision.
+    """
     if (first := _first_revision(operations)) == NEVER:
         return Store(max(1, Shown(operations).reached(NEVER)), whole=False)
     if first <= 1:
@@ -375,7 +421,9 @@ def _first_shown(operations: Sequence[Operation]) -> Store:
 
 
 def _revisions(watcher: Watcher) -> Iterator[tuple[int, int, list[Change]]]:
-    """(ns, revision, changes): the revisions of which the watcher was told the whole."""
+    """Yields (arrival time in ns, revision, changes) for each revision whose events the watcher received in
+    full.
+    """
     for delivery in watcher.deliveries:
         if delivery.kind != "events" or not delivery.events:
             continue
@@ -400,8 +448,11 @@ def _change(event: Event) -> Change:
 
 @once
 def known_store(run: Run) -> Known:
-    """The store at every revision. If the first responses come after revision 1, the store may have been used
-    before, or indeterminate writes made those revisions. The second is assumed if it explains them all."""
+    """Returns the store's contents at every revision, as reconstructed from the run.
+
+    If the first responses show a revision above 1, either the store had been used before or indeterminate
+    writes created those revisions. The latter is assumed if it explains all responses.
+    """
     with gc_paused():
         known = Known(run)
         if known.store.whole or known.store.first > 1 + _unacknowledged(run.history):
@@ -414,6 +465,8 @@ def known_store(run: Run) -> Known:
 
 
 def watched_store(run: Run) -> Known | None:
-    """The same, where somebody watched all of it: elsewhere much of it is a guess."""
+    """Returns the reconstructed store (`known_store`) if a client watched all of it, and otherwise None,
+    because much of it would be a guess.
+    """
     known = known_store(run)
     return known if known.watched else None

@@ -1,4 +1,6 @@
-"""When a lease had certainly ended, by requests that went through the log. No rule here goes by the clock."""
+"""Determines when a lease had certainly ended, from requests that went through the Raft log. No rule here
+relies on TTLs or elapsed time.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,9 @@ from porcupine.history import Operation
 
 
 class _Latest(NamedTuple):
-    """Operations in the order of some number; of each prefix, the one that was called last."""
+    """An index of operations sorted by a number (a return time or a revision), for finding the last-called
+    operation among those below a given number.
+    """
 
     numbers: list[int]
     called_last: list[Operation]
@@ -36,8 +40,11 @@ def _later(one: Operation, other: Operation) -> Operation:
 
 
 class EndedLeases:
-    """operations: those of the history, and an `Expire` for each expiry that the store shows. shared: other
-    clients grant leases too, and may choose any ID that the server has not."""
+    """Finds proof in a history that a lease had ended before a given call.
+
+    `operations` is the history plus an `Expire` for each expiry that the store shows. `shared` means that
+    other clients grant leases too, and may choose any ID that the server has not chosen.
+    """
 
     def __init__(self, operations: Iterable[Operation], shared: bool) -> None:
         grants: dict[int, list[Moment]] = defaultdict(list)
@@ -70,15 +77,18 @@ class EndedLeases:
             self._grants[lease] = list(calls), list(accumulate(returns, max))
 
     def before(self, lease: int, called: int, returned: int, revision: int = 0) -> Operation | None:
-        """What shows that the lease was gone for a call of these times and this header revision, with no
-        grant that can lie between the two."""
+        """Returns an operation that proves the lease had ended before a call with these times and this header
+        revision, with no grant of the lease possible in between. Returns None if there is no such proof.
+        """
         if lease not in self._by_time:
             return None
         ends = self._by_time[lease].below(called) + self._by_revision[lease].below(revision)
         return next((end for end in ends if not self._granted(lease, end.call_time_ns, returned)), None)
 
     def revoked_too(self, operation: Operation) -> Operation | None:
-        """Another revocation that has succeeded for the same grant. The two may overlap."""
+        """Returns another successful revocation of the same grant of the lease that `operation` revoked, or
+        None. The two revocations may overlap in time.
+        """
         if (other := self._revoked_before.get(id(operation))) is None:
             return None
         (lease,), both = leases_of(operation.call), (operation, other)
@@ -86,7 +96,9 @@ class EndedLeases:
         return None if self._granted(lease, *times) else other
 
     def _granted(self, lease: int, since: int, until: int) -> bool:
-        """Can a grant have taken effect between these moments?"""
+        """Returns whether a grant of the lease may have taken effect between the times `since` and
+        `until`.
+        """
         calls, returns = self._grants.get(lease, ((), ()))
         place = bisect_right(calls, until)
         return bool(place) and returns[place - 1] >= since
