@@ -70,12 +70,14 @@ def apply_traits(run: Run, traits: Collection[str]) -> None:
 
 
 def without_fields(response: Any, names: Collection[str]) -> Any:
-    """Of its pairs."""
+    """Returns the response with the named fields of all its key-value pairs set to None (not recorded)."""
     return _with_pairs(response, lambda _key, _value, _lease: dict.fromkeys(names))
 
 
 def _with_pairs(value: Any, fields: Any) -> Any:
-    """A call or a response in which each pair or put has the `fields` for its key, value and lease."""
+    """Returns a copy of a request or response in which each key-value pair and each put has its fields
+    replaced by `fields(key, value, lease)`.
+    """
     if isinstance(value, (c.KV, c.Put)):
         changed = fields(value.key, value.value, value.lease)
         return value._replace(**{name: changed[name] for name in changed if name in value._fields})
@@ -105,8 +107,12 @@ def _change_pairs(run: Run, fields: Any) -> None:
 
 
 def _a_lease_for_each_write(run: Run) -> None:
-    """Where grants share an ID, each write with it gets a lease of its own, which is granted at some moment
-    from the real grant to the end of the write. A pair with another lease than its write's stays wrong."""
+    """Rewrites the history of a store whose grants share lease IDs, so that each write with such an ID has
+    its own lease.
+
+    That lease is granted at some moment between the real grant and the end of the write. A pair whose lease
+    differs from its write's is still wrong afterwards.
+    """
     ids = Counter(each.response.id for each in run.history if isinstance(each.response, c.GrantAnswer))
     shared = {lease for lease, times in ids.items() if times > 1}
     if run.continued:  # an ID that is a TTL may be shared with the grants of earlier epochs
@@ -126,7 +132,11 @@ def _a_lease_for_each_write(run: Run) -> None:
     run.history = sorted(history, key=lambda each: each.call_time_ns)
 
     def fields(key: bytes, value: bytes | None, lease: int | None) -> dict[str, int | None]:
-        """Without its value, as in a list of keys, a pair does not show which write it is from."""
+        """Returns the replacement `lease` field for a pair: the ID of its write's own lease.
+
+        It is None (unknown) for a pair with a shared lease and no value, as in a keys-only list, because such
+        a pair does not identify its write.
+        """
         if run.continued and value and lease in shared and (key, value) not in written:
             own.setdefault((key, value, lease), _OWN_LEASES + len(own))
         return {"lease": own.get((key, value, lease), None if lease in shared and not value else lease)}

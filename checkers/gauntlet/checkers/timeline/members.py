@@ -1,4 +1,5 @@
-"""Who can have been a member when, with which peer URLs, and as a learner or a voter.
+"""Infers the cluster's possible membership at each time, with each member's peer URLs and its role as learner
+or voter.
 
 A member was there at the beginning, or comes from a MemberAdd or from a restore. Its ID is never used again.
 A disaster recovery removes all members but the one that it keeps.
@@ -37,7 +38,9 @@ NOT_READY: Final = f"{NOT_A_LEARNER} which is in sync"
 
 
 class Member(NamedTuple):
-    """The facts of one ID. `is_started`: it has published its name."""
+    """What is known over time about one member ID: its presence, peer URLs and role. `is_started` means that
+    it has published its name.
+    """
 
     is_present: Fact
     peer_urls: Fact
@@ -49,7 +52,9 @@ class Member(NamedTuple):
 
 
 class Listing(NamedTuple):
-    """A list of members by their IDs. The response to a change has a linearizable one."""
+    """The member list in one Cluster RPC response, by member ID. The list in the response to a membership
+    change is linearizable.
+    """
 
     operation: Operation
     members: dict[int, Fields]
@@ -57,12 +62,18 @@ class Listing(NamedTuple):
 
 
 def urls_of(member: Fields) -> frozenset[str]:
-    """Returns the peer URLs without the spaces and capitals that etcd may drop."""
+    """Returns the member's peer URLs, stripped of surrounding spaces and in lower case, because etcd may
+    normalize them that way.
+    """
     return frozenset(url.strip().lower() for url in member.get("peerURLs", ()))
 
 
 class Members:
-    """`by_id` has every member that a response names. `requests` are by RPC, and include refused ones."""
+    """What a run's history shows about the cluster's membership over time.
+
+    `by_id` has every member that a response names. `requests` has the Cluster requests by RPC name, including
+    rejected ones.
+    """
 
     def __init__(self, run: Run) -> None:
         self._run = run
@@ -103,12 +114,14 @@ class Members:
         return {entry["name"] for _, entry in self._entries.get(number, ()) if entry.get("name")}
 
     def is_as_it_began(self, number: int) -> bool:
-        """Returns whether the member is as old as its cluster, and still has its first peer URLs."""
+        """Returns whether the member with this ID is one of the cluster's initial members and still has its
+        original peer URLs.
+        """
         is_updated = any(self._changes(UPDATE, number))
         return number not in self._added and not is_updated and self._is_a_founder(number)
 
     def names_before(self, time: int) -> set[str]:
-        """Returns the names of the members that had responded by then."""
+        """Returns the names of the members that had sent a response before `time`."""
         return {name for name, first in self._first_responses.items() if first < time}
 
     @cached_property
@@ -117,7 +130,9 @@ class Members:
 
     @cached_property
     def respelled_urls(self) -> set[str]:
-        """The results of `urls_of` that some request or list spelled in another way."""
+        """The normalized peer URLs (see `urls_of`) that some request or member list spelled differently, with
+        capitals or spaces.
+        """
         messages = [request for rpc in (ADD, UPDATE) for _, request in self.requests[rpc]]
         messages += (entry for entries in self._entries.values() for _, entry in entries)
         urls = {url for message in messages for url in message.get("peerURLs", ())}
@@ -138,7 +153,9 @@ class Members:
             self._added[member.get("ID", 0)] = moment(operation), {**call.request, **member}
 
     def _changes(self, rpc: str, number: int) -> Iterator[tuple[Operation, Fields]]:
-        """Yields the requests about that member that may have taken effect."""
+        """Yields the requests of `rpc` for the member ID `number` that may have taken effect, each with its
+        operation.
+        """
         for operation, request in self.requests[rpc]:
             if request.get("ID", 0) == number and (operation.is_ok or operation.is_unknown):
                 yield operation, request
@@ -187,8 +204,11 @@ class Members:
         return Fact(initial, changes, shown)
 
     def _is_a_founder(self, number: int) -> bool:
-        """Returns whether the member is known to be as old as its cluster. One from a MemberAdd that was not
-        acknowledged has a peer URL of that request until it is updated."""
+        """Returns whether the member is known to be one of the cluster's initial members.
+
+        A member from an unacknowledged MemberAdd is recognized by having a peer URL of that request, until it
+        is updated.
+        """
         if not began_new(self._run) or number not in self._entries:
             return False
         seen = self.first_seen[number]
@@ -201,8 +221,11 @@ class Members:
         return all(urls.isdisjoint(urls_of(entry)) for _, entry in self._entries[number])
 
     def _role(self, number: int, shown: Iterable[Setting]) -> Fact:
-        """A voter never becomes a learner. The check `cluster` reports a learner that became a voter without
-        a promotion. After that the lists count."""
+        """Returns a `Fact` for whether the member was a learner over time.
+
+        A voter never becomes a learner. If a learner is listed as a voter without a promotion, the `cluster`
+        check reports it, and the member lists are trusted from then on.
+        """
         added = self._added.get(number)
         changes: list[Setting] = [(moment(promotion), False) for promotion in self.promotions(number)]
         voter = [
@@ -218,8 +241,11 @@ class Members:
         return Fact(bool(added[1].get("isLearner")) if added else UNKNOWN, changes, shown)
 
     def promotions(self, number: int) -> Iterator[Operation]:
-        """Yields those that may have taken effect. A follower asks the leader again and again, so an earlier
-        try may succeed although the last was refused. That takes a learner that has started."""
+        """Yields the MemberPromote calls for this member that may have taken effect.
+
+        A follower retries the request at the leader, so an earlier try may succeed although the last was
+        rejected. That requires a learner that has started.
+        """
         entries = self._entries.get(number, ())
         has_started = number in self._responded or any(entry.get("clientURLs") for _, entry in entries)
         for promotion, _ in self._changes(PROMOTE, number):

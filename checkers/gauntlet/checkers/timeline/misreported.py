@@ -1,4 +1,4 @@
-"""Responses in which one number is wrong, although the store did the right thing.
+"""Corrects responses in which one number is wrong although the store did the right thing.
 
 The check by revisions places each response by such numbers. So one wrong number would also look like a lost
 write, a write applied twice, or a stale read. These rules correct the number in the history, and leave a
@@ -25,7 +25,11 @@ EMPTY: Final = 1  # the revision of a store that nobody has written to
 
 
 class Misreport(NamedTuple):
-    """`clause` follows the words for the operation. `former_code` is as in `RecodedFinding`."""
+    """A tag on an operation whose response had one wrong number, which has been corrected in the history.
+
+    `clause` describes the mistake, and follows the operation's description in the report. `former_code` is as
+    in `RecodedFinding`.
+    """
 
     code: Code
     clause: str
@@ -38,14 +42,18 @@ def misreport_of(operation: Operation) -> Misreport | None:
 
 
 def correct_responses(run: Run) -> None:
-    """Applies all rules to `run.history`."""
+    """Corrects the responses in `run.history` that misreport a revision or a delete count, and tags each with
+    a `Misreport`.
+    """
     run.history = [_noting_the_first_revision(_with_a_revision(operation)) for operation in run.history]
     _correct_revisions(run)
     _correct_delete_counts(run)
 
 
 def written_at_first(run: Run) -> list[c.KV]:
-    """Returns the pairs of a write that took the revision of the empty store."""
+    """Returns the pairs put by a write that reported revision 1, which in etcd is the revision of the empty
+    store.
+    """
     return [
         c.KV(put.key, put.value, EMPTY, EMPTY, None, put.lease)
         for operation in run.history
@@ -67,7 +75,11 @@ def _corrected(operation: Operation, response: Any, misreport: Misreport) -> Ope
 
 
 def _noting_the_first_revision(operation: Operation) -> Operation:
-    """For a store that begins at revision 0. Its first write counts as what it held from the start."""
+    """Tags a write that reported revision 1 with a `Misreport`, and returns other operations unchanged.
+
+    This happens in a store that begins at revision 0. Its first write is treated as the store's initial
+    contents.
+    """
     response: Any = operation.response
     if operation.is_ok and c.effective(response) and response.revision == EMPTY:
         return _corrected(operation, response, TOOK_THE_FIRST_REVISION)
@@ -75,7 +87,9 @@ def _noting_the_first_revision(operation: Operation) -> Operation:
 
 
 def _with_a_revision(operation: Operation) -> Operation:
-    """Gives a failed txn without a revision that of its inner responses, if they have one."""
+    """Returns the operation, corrected if it is a txn whose comparison failed and whose header has no
+    revision. The revision is taken from its inner responses, if they have one.
+    """
     response = operation.response
     if not isinstance(response, c.TxnAnswer) or response.succeeded is not False or response.revision != 0:
         return operation
@@ -96,7 +110,9 @@ def _events(run: Run) -> Iterator[Event]:
 
 
 def _correct_revisions(run: Run) -> None:
-    """Gives a write the revision of its event. That is only for a put that no other request has."""
+    """Corrects each write whose response has a different revision than its watch event. Only a single put
+    whose key and value no other request has is corrected.
+    """
     revisions: dict[tuple[bytes, bytes], set[int]] = defaultdict(set)
     for event in _events(run):
         if event.value is not None:
@@ -123,8 +139,12 @@ def _correct_revisions(run: Run) -> None:
 
 
 def _correct_delete_counts(run: Run) -> None:
-    """For a store that never reports the delete of a single key. A revision that deleted keys goes to the
-    first call that returned it with a delete of those keys, unless a response claims that revision."""
+    """Corrects the `deleted` counts in the history of a store that never reports the deletion of a single
+    key.
+
+    A revision that deleted keys is attributed to the first delete of those keys that returned this revision,
+    unless another response claims it.
+    """
     responded = [operation for operation in run.history if operation.is_ok]
     if any(response.deleted == 1 for operation in responded for response in _deletes_in(operation.response)):
         return
@@ -161,7 +181,9 @@ def _deletes_in(response: object) -> Iterator[c.DeleteAnswer]:
 
 
 def _with_counts(call: Any, response: Any, left: set[bytes]) -> Any:
-    """Returns the response with the counts that its deletes have of these keys, and takes those away."""
+    """Returns the response with each delete's count set to the number of keys of `left` in its range, and
+    removes those keys from `left`.
+    """
     if isinstance(call, c.Delete) and isinstance(response, c.DeleteAnswer):
         hit = {key for key in left if within(key, call.key, call.end)}
         left -= hit
@@ -175,7 +197,9 @@ def _with_counts(call: Any, response: Any, left: set[bytes]) -> Any:
 
 
 def _has_certainly_deleted(delete: Operation, run: Run) -> bool:
-    """Returns whether no lease and no indeterminate write can have removed one of its keys instead."""
+    """Returns whether `delete` itself must have removed a key: a key in its range had been put, and no lease
+    expiry or indeterminate write can have removed it instead.
+    """
     spans = [
         (request.key, request.end)
         for request in executed(delete.call, delete.response)

@@ -1,4 +1,4 @@
-"""What responses show of single keys."""
+"""Extracts from responses what they reveal about the state of individual keys at particular revisions."""
 
 from __future__ import annotations
 
@@ -14,7 +14,9 @@ UNTOLD: Final = (None, None, None, None, None)
 
 
 class Observation(NamedTuple):
-    """A key as an answer shows it at a revision; None: it is absent."""
+    """The state of one key at a revision, as revealed by an operation's response. `kv` is None if the key was
+    absent.
+    """
 
     revision: int
     kv: c.KV | None
@@ -22,14 +24,16 @@ class Observation(NamedTuple):
 
 
 def named(operation: Operation) -> Iterator[bytes]:
-    """The keys that a call or its answer names."""
+    """Yields the individual keys that appear in the operation's request or response."""
     yield from (key for key, end in spans(operation.call) if not end)
     for pairs in ("kvs", "prev_kvs"):
         yield from (kv.key for kv in getattr(operation.response, pairs, None) or ())
 
 
 def observations(operation: Operation, names: Sequence[bytes]) -> Iterator[tuple[bytes, Observation]]:
-    """What the answer to an operation shows of the keys among sorted names."""
+    """Yields (key, observation) for each key in `names` whose state the operation's response reveals. `names`
+    must be sorted.
+    """
     answer: Any = operation.response
     for at, key, kv in _shown(operation.call, answer, answer.revision, c.effective(answer), names):
         if inside(names, key, b""):
@@ -40,7 +44,9 @@ _Shown = Iterator[tuple[int, bytes, c.KV | None]]
 
 
 def _shown(call: Any, answer: Any, revision: int, took: bool, names: Sequence[bytes]) -> _Shown:
-    """(revision, key, pair)."""
+    """Yields (revision, key, pair) for each key whose state the response to `call` reveals. The pair is None
+    if the key was absent.
+    """
     if isinstance(call, c.Range):
         yield from _ranged(call, answer, call.revision if call.revision > 0 else revision, names)
     elif isinstance(call, c.Put) and call.prev_kv:
@@ -72,7 +78,9 @@ def _ranged(call: c.Range, answer: c.RangeAnswer, at: int, names: Sequence[bytes
 
 
 def _compared(compare: c.Compare, at: int) -> _Shown:
-    """What a compare that held says of its key."""
+    """Yields what a txn comparison that held reveals about its key at revision `at`: one field's value, or
+    that the key was absent.
+    """
     place = {"value": 0, "create": 1, "mod": 2, "version": 3}.get(compare.target)
     if compare.end or compare.result != "=" or place is None:
         return

@@ -1,4 +1,4 @@
-"""Which revisions watchers have gone past, with or without an event."""
+"""Tracks the revisions that watchers have advanced past, whether or not they received an event for them."""
 
 from __future__ import annotations
 

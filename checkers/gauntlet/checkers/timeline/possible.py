@@ -1,7 +1,7 @@
-"""All that one key may have been, whichever writes of unknown outcome happened and when.
+"""Computes every state that one key may have had, whichever writes of unknown outcome happened and when.
 
-An answer that shows none of it is wrong for certain. Each write may serve any number of times here, and other
-keys are left out of account, so that what is possible here need not be possible at all.
+A response that shows none of those states is certainly wrong. The computation overestimates: each write may
+apply any number of times, and other keys are ignored.
 """
 
 from __future__ import annotations
@@ -28,8 +28,12 @@ Done = tuple[int, Operation | Sequence[Change]]
 
 @dataclass(eq=False, slots=True)
 class Write:
-    """It may have taken a revision from `first` to `last`, and touches these keys. `logged`: it happened, by
-    the log of a server. `overlooked`: it changes a key twice, and is served because of a known bug."""
+    """A write whose revision is not known. It may have created any revision from `first` to `last`, and
+    touches `keys`.
+
+    `logged` is its operation if a server's log shows that it happened. `overlooked` means that it changes a
+    key twice and is accepted only because of a known bug.
+    """
 
     call: Any
     first: int
@@ -44,8 +48,12 @@ class Write:
 
 @dataclass(slots=True)
 class Possible:
-    """`begin`: what the key may have been first; `gaps`: the revisions that such writes can have taken;
-    `leases`: may one have ended?"""
+    """Tracks the states that one key may have had under indeterminate writes, to find responses that fit none
+    of them.
+
+    `begin` has the key's possible initial states. `gaps` are the revisions that the indeterminate `writes`
+    may have created. `leases` is whether a lease may have ended.
+    """
 
     key: bytes
     begin: set[State]
@@ -56,7 +64,9 @@ class Possible:
     leases: bool
 
     def contradictions(self) -> Iterator[Operation]:
-        """Whose answers show what the key cannot have been after all that was shown before."""
+        """Yields the operations whose responses show the key in a state that is impossible given all earlier
+        observations.
+        """
         told = [observation.kv for observation in self.observations if observation.kv is not None]
         mods, creates = {kv.mod_revision for kv in told}, {kv.create_revision for kv in told}
         events: list[tuple[int, int, Any]] = [(revision, 0, what) for revision, what in self.done]
@@ -81,7 +91,12 @@ class Possible:
                     states = anything(self.key)
 
     def _after_gap(self, state: State, gap: int, unseen: tuple[bool, bool]) -> Iterator[State]:
-        """unseen: does nobody show a pair written, or made, here? Then only its version counts."""
+        """Yields the states that the key may have if an indeterminate write or a lease's end changed it from
+        `state` at revision `gap`.
+
+        `unseen` says whether no observed pair has `gap` as its mod_revision, and as its create_revision. Such
+        fields are blanked, because only the version matters then.
+        """
         if self.leases and state is not None and state.lease != 0:
             yield None
         for write in self.writes:
@@ -103,7 +118,9 @@ def anything(key: bytes) -> set[State]:
 
 
 def after(key: bytes, state: State, revision: int, what: Operation | Sequence[Change]) -> State:
-    """What the key is after that revision."""
+    """Returns the key's pair (None if deleted) after `what`, an acknowledged write or a list of changes, is
+    applied to `state` at `revision`.
+    """
     if not isinstance(what, Operation):
         return next(change.kv for change in reversed(what) if change.key == key)
     for each in each_of(as_answered(what.call, what.response)):
@@ -119,7 +136,9 @@ def _agree(state: State, seen: State) -> bool:
 
 
 def merged(state: State, seen: State) -> State:
-    """With what either tells."""
+    """Combines two partial views of a key-value pair, taking each field from whichever has it. Returns None
+    if either is None (absent).
+    """
     if state is None or seen is None:
         return None
     fields: list[Any] = [b if a is None else a for a, b in zip(state, seen, strict=True)]

@@ -1,4 +1,4 @@
-"""Which values a fact of the replicated state can have had during a call.
+"""Computes which values a piece of replicated state (a "fact") can have had during a call.
 
 A fact is whatever requests set outside the keys: whether an alarm is raised, a member's peer URLs, a user's
 password. Every list, success and error that depends on one is checked against these rules.
@@ -29,7 +29,9 @@ UNKNOWN: Final = object()
 
 
 class Moment(NamedTuple):
-    """When something took effect: between `call` and `back`. `acknowledged_by` is the ID of the call."""
+    """The time interval, from `call` to `back`, within which a change took effect. `acknowledged_by` is the
+    ID of the operation that acknowledged it, or NOBODY.
+    """
 
     call: int
     back: int
@@ -52,8 +54,9 @@ def moment(operation: Operation) -> Moment:
 
 
 class Window(NamedTuple):
-    """The time in which a member looked at a fact, in ns. `own` is the change that the request itself makes
-    afterwards, which does not count."""
+    """The time interval, in ns, within which a member read a piece of replicated state to serve a request.
+    `own` is the change that the request itself makes afterwards, which is ignored.
+    """
 
     start: int
     end: int
@@ -61,7 +64,7 @@ class Window(NamedTuple):
 
 
 class Truth(Enum):
-    """Whether something held in a window: at no moment, perhaps, or all the time."""
+    """A three-valued answer to whether a condition held during a time window: never, maybe, or throughout."""
 
     NO = 0
     MAYBE = 1
@@ -73,7 +76,9 @@ class Truth(Enum):
 
     @classmethod
     def at_most(cls, is_possible: object) -> Truth:
-        """For what can be ruled out, and never be proved."""
+        """Returns MAYBE if `is_possible` is true and otherwise NO, for a condition that can be ruled out but
+        never proved.
+        """
         return cls.MAYBE if is_possible else cls.NO
 
     @classmethod
@@ -103,7 +108,11 @@ Setting = tuple[Moment, Hashable]
 
 
 class _Horizon(NamedTuple):
-    """Values from before `time` are gone, and the one that was `shown` then only from before `earlier`."""
+    """The cutoff times before which a fact's values are known to have been overwritten.
+
+    Values set before `time` are gone. The exception is `shown`, the value that a response showed at that
+    time, whose cutoff is `earlier`.
+    """
 
     time: int
     shown: Hashable
@@ -125,12 +134,18 @@ _NO_HORIZON: Final = _Horizon(BEGINNING.back - 1, _CHANGED, BEGINNING.back - 1)
 
 
 class Fact:
-    """One fact over time. A query takes logarithmic time for each of its values."""
+    """One piece of replicated state over time, such as an alarm or a user's password, which can be asked what
+    values it may have had in a time window.
+
+    A query takes logarithmic time for each of its values.
+    """
 
     def __init__(
         self, initial: Hashable, changes: Iterable[Setting] = (), shown: Iterable[Setting] = ()
     ) -> None:
-        """`shown`: the values in linearizable responses."""
+        """Builds the fact from its initial value, the `changes` that requests may have made, and the values
+        `shown` in linearizable responses.
+        """
         self._changes: dict[Hashable, list[Moment]] = defaultdict(list, {initial: [BEGINNING]})
         events: list[tuple[Moment, Hashable]] = []
         for at, value in sorted(changes, key=lambda change: change[0]):
@@ -169,7 +184,9 @@ class Fact:
         return False
 
     def holds(self, window: Window, test: Callable[[Any], object] = bool) -> Truth:
-        """Returns whether the value passed the test during the window."""
+        """Returns YES if every value that the fact can have had during the window passes `test`, NO if none
+        does, and otherwise MAYBE.
+        """
         results = set()
         for value in self._values:
             if self.can_be(value, window):
@@ -179,10 +196,12 @@ class Fact:
         return Truth.of(results.pop()) if len(results) == 1 else Truth.MAYBE
 
     def was_ever_set(self, value: Hashable) -> bool:
-        """Returns whether any request may have given it this value, or it began with it."""
+        """Returns whether `value` is the fact's initial value or one that some request may have set."""
         return value in self._changes
 
 
 def _lasting(at: Moment) -> Moment:
-    """A simulated call can take no time at all, and must not end its own value."""
+    """Returns the interval, extended to last at least 1 ns. A simulated call can take no time at all, and
+    would otherwise count as overwriting its own value.
+    """
     return at if at.back > at.call else at._replace(back=at.call + 1)

@@ -1,4 +1,4 @@
-"""The revisions that the lock and election services can have made (etcd's package `concurrency`).
+"""Decides which revisions the lock and election services can have created (etcd's package `concurrency`).
 
 1. Lock creates the key NAME/LEASE, with no value and that lease.
 2. Campaign puts its value there, with that lease.
@@ -23,7 +23,9 @@ from gauntlet.checkers.timeline.known import Known
 
 
 class _Put(NamedTuple):
-    """`created`: the create revision that the key must have, 0 if it must be missing, None for any."""
+    """A put that a lock or election call may perform. `created` is the create revision that the key must
+    already have: 0 if it must be absent, None for any.
+    """
 
     lease: int
     created: int | None
@@ -52,7 +54,9 @@ class RecipeWrites:
             self._puts[key, value].setdefault(put, operation.call_time_ns)
 
     def explain(self, revision: int, changes: Sequence[Change]) -> bool:
-        """Returns whether a call of these services can have made the changes of that revision."""
+        """Returns whether a call to the lock or election service can have made these changes at
+        `revision`.
+        """
         if not all(key in self._keys for key, _ in changes):
             return False
         if all(kv is None for _, kv in changes) or not self._known.is_exact(revision):

@@ -1,4 +1,4 @@
-"""When a member may have restarted, so that it knows less than it has already shown."""
+"""Determines when a member may have restarted, and so may report older state than it did before."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ RECOVERY: Final = 10_000_000_000  # ns after a fault in which a member may still
 
 
 class Restarts:
-    """Members are given by their IDs. One whose name no list has may be the target of any fault."""
+    """The times at which each member, identified by its ID, may have been restarting.
+
+    A member whose name is in no member list may have been the target of any fault.
+    """
 
     def __init__(self, run: Run, recovery: int = RECOVERY) -> None:
         self._recovery, self._environment = recovery, environment(run)
@@ -34,7 +37,9 @@ class Restarts:
                 self.writes[each.member_id].append(each)
 
     def between(self, member: int, since: int, until: int) -> str:
-        """Why it may have restarted, or still have been recovering. A new write ends the recovery."""
+        """Returns why the member may have restarted, or still have been recovering, between `since` and
+        `until`, or "" if there is no reason. Acknowledging a new write ends a recovery.
+        """
         writes, start = self.writes.get(member, []), since - self._recovery
         if place := bisect_left(writes, since, key=lambda each: each.back):
             start = max(start, writes[place - 1].call)

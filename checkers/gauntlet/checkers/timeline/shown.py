@@ -1,4 +1,4 @@
-"""How far the store had been shown to have come, at any time."""
+"""Bounds the store's revision at any time, from the revisions that clients observed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ Seen = tuple[int, int, Operation | str]
 
 
 class Shown:
-    """By the answers, and by what watchers were told (`seen`)."""
+    """An index of when clients observed which revisions, in responses and in watch events (`seen`). It bounds
+    the store's revision at any time.
+    """
 
     def __init__(self, operations: Iterable[Operation], seen: Iterable[Seen] = ()) -> None:
         shown, called = list(seen), []
@@ -39,28 +41,37 @@ class Shown:
         self._oldest = list(accumulate((revision for _, revision in reversed(called)), min))[::-1]
 
     def before(self, moment: int) -> Seen | None:
-        """The greatest revision that anybody had been shown before that moment."""
+        """Returns the highest revision that any client had observed before `moment`, as (time, revision,
+        source), or None if there is none.
+        """
         place = bisect_left(self._times, moment)
         return self._newest[place - 1] if place else None
 
     def reached(self, moment: int) -> int:
-        """That revision alone; 0 if there is none."""
+        """Returns the highest revision that any client had observed before `moment`, or 0 if there is
+        none.
+        """
         place = bisect_left(self._times, moment)
         return self._newest[place - 1][1] if place else 0
 
     def first(self, revision: int) -> Seen | None:
-        """When and by what anybody was first shown that the store had come so far."""
+        """Returns the first observation of `revision` or a higher one, as (time, revision, source), or None
+        if there is none.
+        """
         place = bisect_left(self._newest, revision, key=itemgetter(1))
         return self._newest[place] if place < len(self._newest) else None
 
     def last_without(self, revision: int) -> int:
-        """A moment at which the store had not come so far: the last call that was answered from before it."""
+        """Returns the latest time at which the store had certainly not reached `revision`: the call time of
+        the last request that was served from a lower one, or 0.
+        """
         place = bisect_left(self._oldest, revision)
         return self._calls[place - 1] if place else 0
 
     def after(self, moment: int) -> int:
-        """A revision that the store had not passed at that moment: whoever was called later was answered from
-        it."""
+        """Returns an upper bound on the store's revision at `moment`: the lowest revision from which a later
+        call was served, or a huge number if there is no such call.
+        """
         place = bisect_right(self._calls, moment)
         return self._oldest[place] if place < len(self._oldest) else 1 << 62
 

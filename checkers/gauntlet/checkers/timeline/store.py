@@ -1,4 +1,6 @@
-"""The keys of a store at every revision from `first` to `last`, as the model reads them."""
+"""A multi-version store that holds the reconstructed keys at every revision, for the model of etcd to
+read.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +33,11 @@ _NO_COMPACTION: Final = -(1 << 63)
 
 
 class Store:
-    """Revisions are taken one after the other; a range of keys may be all there is to know (`scope`)."""
+    """The keys of a store at every revision from `first` to `last`, built by appending one revision at a
+    time.
+
+    `scope` is the key range that is known, which may be less than the whole store.
+    """
 
     def __init__(
         self,
@@ -53,13 +59,17 @@ class Store:
             self._add(kv.key, first, kv)
 
     def at(self, revision: int) -> State:
-        """The state at that revision in which no lease is missing and nothing is compacted."""
+        """Returns the model's state at `revision`, in which every lease counts as existing and nothing is
+        compacted.
+        """
         return State(self, revision, _NO_COMPACTION, _EVERY_LEASE)
 
     def changes_of(
         self, model: Model, call: c.Call, revision: int, despite: c.Refused | None = None
     ) -> Sequence[Change]:
-        """What the call changes if it comes right after that revision."""
+        """Returns the changes that `call` makes if applied right after `revision`. They are empty if the
+        model rejects the call with an error other than `despite`.
+        """
         state = self.at(revision)
         refused = any(error != despite for error in model.errors(state, call))
         return () if refused else model.apply(state, call).changes
@@ -69,7 +79,7 @@ class Store:
         return sorted(kv.key for kv in pairs if kv.lease == lease)
 
     def take(self, revision: int, changes: Sequence[Change]) -> None:
-        """The next revision."""
+        """Appends a new revision with these changes. `revision` must be higher than `last`."""
         assert revision > self.last
         self.last = revision
         if changes:
@@ -79,7 +89,7 @@ class Store:
             self._add(key, revision, kv)
 
     def back(self, revision: int) -> None:
-        """Forgets all that came after that revision."""
+        """Rolls the store back to `revision`, discarding all later changes."""
         self._read.clear()
         while self._changed and self._changed[-1] > revision:
             for key, _ in self.changes.pop(self._changed.pop()):
@@ -114,21 +124,26 @@ class Store:
         return known[1][place - 1] if place else None
 
     def changed(self, key: bytes, revision: int) -> int | None:
-        """The last revision up to this one that put or deleted the key."""
+        """Returns the latest revision, up to `revision`, that put or deleted the key, or None if there is
+        none.
+        """
         revisions, _ = self._versions.get(key, ((), ()))
         place = bisect_right(revisions, revision)
         return revisions[place - 1] if place else None
 
     def keys(self, key: bytes, end: bytes) -> Sequence[bytes]:
-        """All keys of the range that ever were, in order."""
+        """Returns all keys in the range that existed at any revision, sorted."""
         if not end:
             return (key,) if key in self._versions else ()
         start = bisect_left(self._keys, key)
         return self._keys[start:] if end == FROM_KEY else self._keys[start : bisect_left(self._keys, end)]
 
     def range(self, key: bytes, end: bytes, revision: int) -> list[KV]:
-        """Queues and locks leave thousands of deleted keys behind. So a wide range begins with what it held
-        when it was last read, and looks only at the keys that changed between."""
+        """Returns the pairs in the key range at `revision`, sorted by key.
+
+        Queues and locks leave thousands of deleted keys behind. So the last result for a wide range is
+        cached, and only the keys that changed between the two revisions are looked up.
+        """
         if not end:
             return self._held((key,), revision)
         keys = self.keys(key, end)
@@ -154,7 +169,7 @@ class Store:
         return [kv for each in keys if (kv := self.get(each, revision)) is not None]
 
     def covers(self, key: bytes, end: bytes) -> bool:
-        """Does all of the range lie in what it knows?"""
+        """Returns whether the key range lies entirely within the store's `scope`."""
         start, stop = self.scope
         if key < start:
             return False
@@ -164,5 +179,5 @@ class Store:
 
 
 def covered(store: Store, call: c.Call) -> bool:
-    """Do all keys of the call lie in the store's scope?"""
+    """Returns whether all keys that the call touches lie within the store's `scope`."""
     return store.scope == EVERYTHING or all(store.covers(*span) for span in spans(call))

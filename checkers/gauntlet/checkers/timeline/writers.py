@@ -1,7 +1,8 @@
-"""Who made the revisions that no response claims: an indeterminate write, the end of a lease, or a service.
+"""Attributes each revision that no response accounts for to an indeterminate write, the end of a lease, or
+the lock or election service.
 
-An indeterminate write can have made a revision if it was called before that was observed, and the model gives
-it just those changes there. Each write can have made only one.
+An indeterminate write can have created a revision if it was called before that revision was observed, and the
+model gives it exactly those changes there. Each write can have created only one revision.
 """
 
 from __future__ import annotations
@@ -23,8 +24,11 @@ from porcupine.history import Operation
 
 @dataclass(eq=False, slots=True)
 class _Alike:
-    """Writes with equal requests, by the time of their call; the first revision that each can have made; and
-    the revisions that are assigned to the first of them."""
+    """A group of indeterminate writes with identical requests, sorted by call time.
+
+    `earliest` has the first revision that each write can have created. `made` has the revisions assigned so
+    far to the first writes of the group.
+    """
 
     call: c.Call
     writes: list[Operation] = field(default_factory=list)
@@ -33,9 +37,12 @@ class _Alike:
 
 
 class Writers:
-    """`indeterminate`: by revision, the write that made it. `expiries`: by revision, the lease whose end
-    alone can explain it. `unexplained`: by revision, the writes that could have made it, but are all needed
-    for others."""
+    """Attributes the revisions that no response accounts for to indeterminate writes and lease expiries.
+
+    The results are maps by revision. `indeterminate` has the write that created the revision. `expiries` has
+    the lease whose end is its only explanation. `unexplained` has the writes that could have created it but
+    are all needed for other revisions.
+    """
 
     def __init__(self, run: Run, known: Known, claimed: Container[int]) -> None:
         self._known, store = known, known.store
@@ -98,7 +105,10 @@ def observed_writes(run: Run) -> frozenset[int]:
 
 
 def is_indeterminate_write(operation: Operation) -> bool:
-    """May it have taken a revision that no response gives? A server's log has responses without one."""
+    """Returns whether the operation is a write that may have created a revision that no response reports.
+
+    That is a write of unknown outcome, or one known only from a server's log, without a revision.
+    """
     response = c.answer_of(operation)
     logged = operation.is_ok and getattr(response, "revision", 0) is None
     if not (operation.is_unknown or logged) or isinstance(response, c.Refused):

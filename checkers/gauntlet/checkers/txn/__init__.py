@@ -1,4 +1,6 @@
-"""Transactions: anomalies of list-append and register histories, each with a short cycle and its story."""
+"""Finds transactional anomalies in list-append and register histories, and explains each with a short
+dependency cycle.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,9 @@ __all__ = [
 
 
 def __getattr__(name: str) -> Callable[..., Any]:
-    """The words for a transaction are needed far more often than the check."""
+    """Imports `check_transactions` lazily, because most importers only need to describe a transaction and not
+    to run the check.
+    """
     if name != "check_transactions":
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     check: Callable[..., Any] = import_module(f"{__name__}.checking").check_transactions

@@ -1,4 +1,6 @@
-"""What lists and registers have in common: who wrote what, what was read of others, and words for an edge."""
+"""The analysis shared by list and register histories: which transaction wrote each value, what each read from
+others, and explanations of dependency edges.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,9 @@ KEPT = 10  # anomalies of a name that are kept with their stories; the rest are 
 
 
 class Read(NamedTuple):
-    """What a transaction saw of others: without what it had itself appended before."""
+    """One read in a transaction, reduced to what it saw of other transactions' writes. Elements that the
+    transaction had itself appended earlier are removed.
+    """
 
     txn: Txn
     key: Key
@@ -25,19 +29,23 @@ class Read(NamedTuple):
 
     @property
     def is_overwritten(self) -> bool:
-        """By its own transaction."""
+        """Whether the reading transaction writes the same key after this read."""
         return any(f != READ and key == self.key for f, key, _ in self.txn.micro[self.position :])
 
 
 @dataclass(slots=True)
 class Findings:
-    """Anomalies by name, each counted once per case; only the first few keep their stories."""
+    """The transactional anomalies found, by name. Each occurrence is counted once, but only the first few of
+    each name are kept with their explanations.
+    """
 
     kept: dict[str, list[Anomaly]] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)
 
     def room(self, name_: str) -> bool:
-        """Counts one; True when its story is wanted."""
+        """Counts one anomaly of this name, and returns whether it is among the first few, which are kept with
+        their explanations.
+        """
         self.counts[name_] = self.counts.get(name_, 0) + 1
         return self.counts[name_] <= KEPT
 
@@ -47,7 +55,9 @@ class Findings:
 
 
 class Writers:
-    """Who wrote each value of each key."""
+    """An index of which transaction wrote each value of each key. Raises Unsuitable if a value was written to
+    a key twice.
+    """
 
     __slots__ = ("failed", "intermediate", "of", "previous")
 
@@ -82,7 +92,9 @@ class Writers:
 
 
 class Analysis:
-    """One kind of key. Subclasses fill `findings`, `reads` and the graph."""
+    """The base class for analysing transactions on one kind of key (lists or registers). Subclasses fill
+    `findings`, `reads` and the dependency graph.
+    """
 
     def __init__(self, txns: Txns, f: str) -> None:
         self.txns = txns
@@ -98,26 +110,35 @@ class Analysis:
         raise NotImplementedError
 
     def writer(self, key: Key, value: Value) -> Txn | None:
-        """Who left what a read saw; None for nothing, or for a value of nobody or of a failed transaction."""
+        """Returns the transaction that wrote the version a read saw. Returns None if the read saw nothing, or
+        a value that no transaction or only a failed one wrote.
+        """
         known = self.writers.of.get(key)
         return None if known is None else known.get(self.source(key, value))
 
     def shown_writers(self, read: Read) -> Iterator[Txn]:
-        """Those of whom it shows a write."""
+        """Yields the transactions whose writes are visible in the read."""
         values = read.value if isinstance(read.value, tuple) else (read.value,)
         return filter(None, map(self.writers.of.get(read.key, {}).get, values))
 
     def known_order(self) -> Iterator[tuple[Key, Txn, Txn, Txn]]:
-        """(key, the writer of a version, that of a later one, whose read shows this), at any level.
-        Lists and registers each have their own."""
+        """Yields the orderings of a key's versions that hold at any isolation level, as (key, writer of a
+        version, writer of a later version, transaction whose read shows this).
+
+        Lists and registers each have their own implementation.
+        """
         raise NotImplementedError
 
     def explain_ww(self, before: Txn, after: Txn) -> str | None:
-        """Why `after` replaced what `before` wrote; None where that is not so."""
+        """Returns text that explains a write-write dependency, in which `after` overwrote what `before`
+        wrote, or None if there is none.
+        """
         raise NotImplementedError
 
     def explain_rw(self, before: Txn, after: Txn) -> str | None:
-        """Why `after` replaced what `before` read."""
+        """Returns text that explains a read-write anti-dependency, in which `after` overwrote what `before`
+        read, or None if there is none.
+        """
         raise NotImplementedError
 
     def explain_wr(self, before: Txn, after: Txn) -> str | None:
@@ -128,7 +149,7 @@ class Analysis:
         return None
 
     def reads_of(self, txn: Txn) -> Iterator[Read]:
-        """Built at the first question."""
+        """Returns the reads of `txn`, from an index that is built on first use."""
         if not hasattr(self, "_by_reader"):
             self._by_reader: dict[int, list[Read]] = {}
             for read in self.reads:
@@ -136,8 +157,9 @@ class Analysis:
         return iter(self._by_reader.get(txn.index, ()))
 
     def find_lost_updates(self) -> None:
-        """Two committed transactions read one version of a key and both wrote the key: whichever came second
-        in a serial order would have read what the first had written."""
+        """Records a lost update wherever two committed transactions read the same version of a key and both
+        then wrote the key. In a serial order, the second would have read the first one's write.
+        """
         updates: dict[tuple[Key, int, Value], list[Read]] = {}
         for read in self.reads:
             if read.first and read.is_overwritten:

@@ -57,7 +57,7 @@ _AGAINST = {"-process": ", against a client's own order", "-realtime": ", agains
 
 
 def title(name: str) -> str:
-    """The name in words."""
+    """Returns the human-readable title of an anomaly name, such as "write cycle" for G0."""
     for suffix, words in _AGAINST.items():
         if name.endswith(suffix):
             return TITLES[name.removesuffix(suffix)] + words
@@ -110,19 +110,23 @@ MODELS = tuple(_MODELS)
 
 
 def forbidden(model: str) -> set[str]:
-    """Every anomaly that refutes the model. ValueError names the models there are."""
+    """Returns the names of all anomalies that the consistency model forbids. Raises ValueError, listing the
+    known models, for an unknown one.
+    """
     if model not in _MODELS:
         raise ValueError(f"unknown consistency model {model!r}; there are: {', '.join(MODELS)}")
     return {name for implied in (model, *_implied(model)) for name in _MODELS[implied][1]}
 
 
 def refuted(names: Collection[str]) -> list[str]:
-    """The models that a history with these anomalies does not keep, in the order of `MODELS`."""
+    """Returns the consistency models that a history with these anomalies violates, in the order of
+    `MODELS`.
+    """
     return [model for model in MODELS if not forbidden(model).isdisjoint(names)]
 
 
 def weakest(models: Collection[str]) -> list[str]:
-    """Of these models, those that imply no other of them: what a refutation comes down to."""
+    """Returns the weakest of the given consistency models: those that imply none of the others."""
     return [model for model in models if _implied(model).isdisjoint(models)]
 
 
@@ -134,7 +138,9 @@ def _implied(model: str) -> frozenset[str]:
 
 @dataclass(slots=True)
 class Anomaly:
-    """One proof: its name, the story, the transactions, and for a cycle its steps for tables and drawings."""
+    """One occurrence of a transactional anomaly: its name, an explanation, the transactions involved and, for
+    a cycle, its steps for tables and drawings.
+    """
 
     name: str
     text: str
@@ -143,7 +149,11 @@ class Anomaly:
 
     @property
     def counts_as(self) -> str:
-        """That a later read saw the later version holds only where reads are never stale."""
+        """The anomaly name that decides which consistency models this anomaly refutes.
+
+        A G0 or G1c cycle counts only as G-single-realtime if a step assumes that a later read saw the later
+        version, because that holds only where reads are never stale.
+        """
         by_time = any(step["by_time"] for step in self.steps)
         return f"{G_SINGLE}-realtime" if by_time and self.name.startswith((G0, G1C)) else self.name
 
