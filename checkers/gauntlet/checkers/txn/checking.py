@@ -1,9 +1,8 @@
-"""The check of a history's transactions, twice where revisions are recorded: by values alone, and by
-revisions.
+"""The `txn` check, which looks for isolation anomalies in a history of transactions.
 
-The values say which orders are possible; the revisions say which one etcd claims. Each pass has its own graph
-and its own verdict. Where one finds a contradiction and the other does not, the result says which of the two
-is at fault.
+Where revisions are recorded, it makes two passes: by the values alone, and by the revisions. The values say
+which orders are possible; the revisions say which one etcd claims. Each pass has its own graph and its own
+verdict. Where one finds a contradiction and the other does not, the result says which of the two is at fault.
 """
 
 from __future__ import annotations
@@ -49,7 +48,9 @@ BY_ITEM = (
 
 @dataclass(slots=True)
 class Pass:
-    """One reading of the history: by values, or by revisions."""
+    """The anomalies and dependency cycles found in one pass over the transactions, either by their values or
+    by etcd's revisions.
+    """
 
     anomalies: dict[str, list[Anomaly]]
     counts: dict[str, int]
@@ -58,10 +59,11 @@ class Pass:
 
 
 def check_transactions(run: Run, model: str | None = None) -> CheckResult:
-    """Does the history refute the consistency model (default: strict-serializable, or the run's note)?
+    """Checks the run's transactions against a consistency model, by default the one that the run specifies or
+    else strict-serializable.
 
-    Unknown where no anomaly is found and the search for an order gives up. ValueError for what are no
-    transactions, and for a model that is not in `anomalies.MODELS`.
+    The verdict is unknown if no anomaly is found and the search for an order gives up. Raises ValueError for
+    malformed transactions, and for a model that is not in `anomalies.MODELS`.
     """
     return check_txn(run, model)
 
@@ -84,7 +86,9 @@ def check_txn(run: Run, tally: Tally, model: str | None = None) -> CheckResult:
     begun = clock() if clock else 0.0
 
     def is_late() -> bool:
-        """For more kinds of cycles: the verdict needs the other half of the time."""
+        """Returns whether half of the time limit has passed. The search for more kinds of cycles then stops,
+        because the verdict needs the other half.
+        """
         return clock is not None and clock() > begun + half
 
     try:
@@ -103,12 +107,19 @@ def check_txn(run: Run, tally: Tally, model: str | None = None) -> CheckResult:
 
 
 def model_of(run: Run) -> str:
-    """The consistency model that is asked for."""
+    """Returns the name of the consistency model that the run is to be checked against, by default
+    strict-serializable.
+    """
     return run.isolation or str(run.notes.get("consistency_model", STRICT_SERIALIZABLE))
 
 
 def _prove_order(result: CheckResult, order: Order | NoOrder | None, asked: str, tally: Tally) -> None:
-    """What no rule contradicts is valid only with an order: of the transactions, or of the versions."""
+    """Updates a result without anomalies with the outcome of the search for an order of the transactions or
+    versions.
+
+    The result stays valid, with a certificate, only if an order was found. It becomes invalid if none exists,
+    and unknown if the search gave up.
+    """
     if isinstance(order, Order):
         count = len(order.txns)
         text = f"an order of {count} transactions, executed serially by the verifier"
@@ -174,7 +185,7 @@ def _finish(reading: Reading, txns: Sequence[Txn], tally: Tally, is_late: Callab
 def _result(
     asked: str, against: set[str], txns: Txns, passes: dict[str, Pass]
 ) -> tuple[CheckResult, Anomaly | None]:
-    """The verdict, and the anomaly that it is told by."""
+    """Returns the check's result, and the anomaly chosen to explain it (None if the history is valid)."""
     every = [found for each in passes.values() for kept in each.anomalies.values() for found in kept]
     names = {found.counts_as for found in every}
     wrong = [found for found in every if found.counts_as in against or found.name == WRONG_REVISION]
@@ -229,8 +240,10 @@ def _disagreement(passes: dict[str, Pass], against: set[str]) -> str:
 
 
 def _rank(anomaly: Anomaly) -> int:
-    """What leaves least to doubt comes first: two transactions that contradict each other, then cycles, those
-    without process and real-time edges before the others; what one transaction shows alone convinces nobody.
+    """Returns a sort key that puts the most convincing anomalies first.
+
+    Transactions that contradict each other directly come first, then cycles (those without process and
+    real-time edges before the others), then anomalies of a single transaction.
     """
     alone, cycle = len(anomaly.txns) < 2, bool(anomaly.steps)
     return 4 * alone + 2 * cycle + anomaly.name.endswith(("-process", "-realtime"))
@@ -242,7 +255,9 @@ def _finding(anomaly: Anomaly) -> Finding:
 
 
 def _expectations(anomaly: Anomaly) -> list[dict[str, Any]]:
-    """Of a cycle: whoever missed a write comes after it by the other steps, and should have seen it."""
+    """Returns an expected/actual entry for each read-write edge of the anomaly's cycle: the other edges order
+    the reader after the writer, so it should have seen the write.
+    """
     return [
         {
             "operation": step["from"],

@@ -1,4 +1,4 @@
-"""Cycles in the dependency graph: for every anomaly a short one.
+"""Finds a short cycle in the transaction dependency graph for each kind of anomaly.
 
 The kinds, each without, with process, or with real-time edges (then at least one of those):
 
@@ -9,7 +9,7 @@ The kinds, each without, with process, or with real-time edges (then at least on
     G2-item        two rw in a row (others anywhere)
 
 A cycle is looked for from each edge that it must have (a wr for G1c, an rw for the last three), breadth first
-over (transaction, what the path has had so far); auxiliary nodes cost nothing. The path may meet a
+over (transaction, what the path has had so far); auxiliary nodes cost nothing. The path may visit a
 transaction twice only where the kind depends on what came before, and such a path is not taken. The work is
 bounded by a budget of visited states: a component always gets at least one cycle, but where the budget ran
 out a stronger one may have been missed, and the result says so.
@@ -71,7 +71,9 @@ _LEVELS = (
 
 @dataclass(slots=True)
 class Cycles:
-    """What was found: cycles by name, and in how many components each name occurs."""
+    """The result of the cycle search: example cycles by anomaly name, and the number of strongly connected
+    components in which each name occurs.
+    """
 
     kept: dict[str, list[Cycle]] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)
@@ -81,7 +83,11 @@ class Cycles:
 
 
 def find_cycles(graph: Graph, is_late: Callable[[], bool] = bool) -> Cycles:
-    """is_late: says when to act as if the budget were spent."""
+    """Finds a short cycle for each kind of anomaly in each strongly connected component of the dependency
+    graph.
+
+    Once the callback `is_late` returns True, the search behaves as if its budget were spent.
+    """
     found = Cycles()
     search = _Search(graph, is_late)
     for component in components(graph):
@@ -103,7 +109,9 @@ def find_cycles(graph: Graph, is_late: Callable[[], bool] = bool) -> Cycles:
 
 
 def _in_component(search: _Search, component: Sequence[int]) -> dict[str, Cycle]:
-    """The shortest cycle of each kind; with process or real-time edges only where there is none without."""
+    """Returns the shortest cycle of each kind in one strongly connected component, by anomaly name. Process
+    or real-time edges are used only for kinds that have no cycle without them.
+    """
     named: dict[str, Cycle] = {}
     kinds: set[str] = set()
     search.parts.clear()
@@ -121,7 +129,7 @@ def _in_component(search: _Search, component: Sequence[int]) -> dict[str, Cycle]
 
 
 def classify(cycle: Cycle) -> str:
-    """The name of a cycle by its edges."""
+    """Returns the anomaly name of a cycle, such as G1c or G-single-realtime, from the types of its edges."""
     kinds = [step.kind for step in cycle]
     anti = [bool(kind & _RW) for kind in kinds]
     count = sum(anti)
@@ -184,7 +192,9 @@ class _Search:
         return best
 
     def anyhow(self, component: Sequence[int]) -> Cycle:
-        """A short cycle of whatever kind, when none of a certain kind was found within the budget."""
+        """Returns a short cycle of any kind in the component. This is the fallback when no cycle of a
+        specific kind was found within the budget.
+        """
         inside, mask = set(component), _LEVELS[-1].mask
         for start in self._edges(component, mask, inside):
             limit = 100 * len(self.graph.successors)
@@ -194,7 +204,9 @@ class _Search:
         raise AssertionError("a component of two transactions has a cycle")
 
     def _edges(self, nodes: Sequence[int], mask: int, inside: set[int]) -> Iterator[Step]:
-        """Edges between transactions of these types, those over auxiliary nodes included."""
+        """Yields the edges of the types in `mask` from the transactions in `nodes` to those in `inside`. A
+        path through auxiliary nodes counts as one edge.
+        """
         successors, size = self.graph.successors, self.graph.size
         for node in nodes:
             if node >= size:
@@ -208,7 +220,9 @@ class _Search:
                         yield from (Step(node, end, kind) for kind in _bits(kinds & mask))
 
     def _beyond(self, auxiliary: int, inside: set[int]) -> Iterator[int]:
-        """The transactions that an edge into an auxiliary node leads to."""
+        """Yields the transactions in `inside` that are reachable from an auxiliary node through auxiliary
+        nodes only.
+        """
         successors, size = self.graph.successors, self.graph.size
         seen = {auxiliary}
         queue = deque([auxiliary])
@@ -224,8 +238,9 @@ class _Search:
     def _from(
         self, start: Step, kind: str, needs: int, allowed: int, inside: set[int], limit: int, below: int
     ) -> tuple[Cycle | None, int]:
-        """The shortest cycle of the kind that begins with `start` and has less than `below` steps, and how
-        many states it took."""
+        """Returns the shortest cycle of the given kind that begins with the edge `start` and has fewer than
+        `below` steps (or None), and the number of search states visited.
+        """
         size, successors, goal = self.graph.size, self.graph.successors, start.source
         begin = _State(
             start.target, bool(start.kind & _RW), int(bool(start.kind & _RW)), _met(start.kind, needs), 0
@@ -295,7 +310,9 @@ def _closes(kind: str, state: _State) -> bool:
 
 
 def _trace(parents: _Parents, state: _State, start: Step, final: int) -> Cycle | None:
-    """The cycle's steps, the first one first; None when it meets a transaction twice."""
+    """Reconstructs a cycle's steps in order from the search's parent links. Returns None if it visits a
+    transaction twice.
+    """
     steps = [Step(state.node, start.source, final)]
     while state in parents:
         before, kind = parents[state]

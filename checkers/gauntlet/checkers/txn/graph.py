@@ -5,7 +5,7 @@ Nodes 0 to n-1 are transactions. An edge says that one comes before the other in
     WW       it wrote a version that the other replaced with the next one
     WR       it wrote the version that the other read
     RW       it read a version that the other replaced with the next one
-    PROCESS  the same client was told of it before it began the other
+    PROCESS  the same client got its response before it began the other
     TIME     it returned before the other was called
     WW_TIME, RW_TIME   as WW and RW, for versions of a register whose order follows from real time only
 
@@ -31,7 +31,12 @@ NAMES = {WW: "ww", WR: "wr", RW: "rw", PROCESS: "process", TIME: "realtime", WW_
 
 
 class Graph:
-    """Successors with the types of the edges as a mask; out of an auxiliary node the mask is FREE."""
+    """The dependency graph of transactions, as adjacency maps from each successor to a bit mask of edge
+    types.
+
+    The first `size` nodes are transactions and the rest are auxiliary. Edges out of an auxiliary node have
+    the mask FREE.
+    """
 
     __slots__ = ("size", "successors")
 
@@ -53,7 +58,10 @@ class Graph:
 
 
 def add_process(graph: Graph, txns: Sequence[Txn]) -> None:
-    """An unknown transaction comes after what its client knew, and before nothing: it may happen late."""
+    """Adds process-order edges between each client's consecutive transactions.
+
+    A transaction of unknown outcome gets no outgoing edge, because it may take effect at any later time.
+    """
     last: dict[object, int] = {}
     for txn in txns:
         client = txn.operation.client
@@ -65,7 +73,10 @@ def add_process(graph: Graph, txns: Sequence[Txn]) -> None:
 
 
 def add_time(graph: Graph, txns: Sequence[Txn]) -> None:
-    """Real time in three edges a transaction. Equal times are concurrent, so calls come before returns."""
+    """Adds real-time order edges through auxiliary nodes, using at most three edges per transaction.
+
+    A call and a return at the same time count as concurrent.
+    """
     events = [(txn.operation.call_time_ns, 0, txn.index) for txn in txns]
     for txn in txns:
         returned = txn.operation.return_time_ns
@@ -92,11 +103,11 @@ def add_time(graph: Graph, txns: Sequence[Txn]) -> None:
 def components(
     graph: Graph, mask: int = ALL, members: Iterable[int] | None = None, single: bool = False
 ) -> list[list[int]]:
-    """Strongly connected components with two transactions or more, over edges of the mask (Tarjan,
-    iterative).
+    """Returns the strongly connected components that have at least two transactions, using only the edge
+    types in `mask`.
 
-    `members`: only these nodes, and edges between them. `single`: all the others too. Linear in nodes and
-    edges.
+    `members` restricts the graph to those nodes. With `single`, the smaller components are returned too. This
+    is Tarjan's algorithm, iterative and linear in nodes and edges.
     """
     successors = graph.successors
     inside = None if members is None else set(members)

@@ -1,7 +1,8 @@
-"""List-append: a read shows the whole history of its key, so the order of versions is known.
+"""Analyses list-append transactions, in which each read shows its key's whole order of versions.
 
 Rules (Alvaro and Kingsbury, "Elle: Inferring Isolation Anomalies from Experimental Observations"):
-1. Elements are appended once, so an element names its transaction, and a list the version its last one left.
+1. Elements are appended once, so an element identifies its transaction, and a list's last element identifies
+   its version.
 2. All lists read of a key are prefixes of the longest. Where two are not, the order of the key is known only
    as far as they agree, and that is the anomaly "incompatible order".
 3. An append that happened and that the longest list does not show came after all that it shows. Those of a
@@ -50,7 +51,9 @@ class Lists(Analysis):
         return value[-1] if isinstance(value, tuple) and value else None
 
     def _collect(self, txn: Txn) -> None:
-        """The transaction's reads of others, and rule 4."""
+        """Records what the transaction read of other transactions' appends, and reports reads that contradict
+        its own earlier reads and appends (rule 4).
+        """
         own: dict[Key, List] = {}
         seen: dict[Key, List] = {}
         for position, (f, key, value) in enumerate(txn.micro):
@@ -100,7 +103,9 @@ class Lists(Analysis):
         self.findings.kept.setdefault(INTERNAL, []).append(Anomaly(INTERNAL, text, [txn]))
 
     def _sort(self, key: Key, reads: Sequence[Read]) -> None:
-        """Rules 2 and 3 for one key."""
+        """Derives the order of one key's elements from its longest read, reports reads that conflict with
+        that order, and notes the appends that no read shows (rules 2 and 3).
+        """
         sure = True
         usable = reads
         longest = max(reads, key=_length, default=None)
@@ -138,7 +143,9 @@ class Lists(Analysis):
                 self.unobserved[key] = list(unseen.values())
 
     def _gaps(self, read: Read, value: List) -> None:
-        """A transaction's appends to a list are there in their order, from the first on."""
+        """Reports a list that shows an element without the one that the same transaction had appended to it
+        just before.
+        """
         previous = self.writers.previous.get(read.key, {})
         met: set[Value] = {None}
         for element in value if previous else ():
@@ -171,7 +178,9 @@ class Lists(Analysis):
             )
 
     def _elements(self, read: Read, value: List) -> None:
-        """Elements of failed transactions (G1a, dirty update) and of nobody, in one list that was read."""
+        """Reports the elements of a read list that a failed transaction appended (G1a, dirty update) or that
+        were never appended.
+        """
         known = self.writers.of.get(read.key, {})
         if all(map(known.__contains__, value)):
             return
@@ -218,7 +227,12 @@ class Lists(Analysis):
             self._read_edges(graph, key, order, following, after_all)
 
     def _after_all(self, graph: Graph, key: Key, last: Txn | None) -> int | None:
-        """Rule 3: an auxiliary node for the readers of the longest list, and one for its last writer."""
+        """Adds an auxiliary node that precedes the key's appends that no read shows, and orders the last
+        visible writer before it (rule 3).
+
+        Returns the node, for the edges from readers of the longest list, or None if there are no such
+        appends.
+        """
         unseen = self.unobserved.get(key)
         if unseen is None:
             return None
@@ -262,7 +276,7 @@ class Lists(Analysis):
             self.findings.add(anomaly)
 
     def _later(self, key: Key, element: Value, than: int) -> bool:
-        """Was this element appended after the first `than` of the key's order?"""
+        """Returns whether `element` was appended after the first `than` elements in the key's order."""
         place = self.place.get(key, {}).get(element)
         return place >= than if place is not None else key in self.unobserved
 

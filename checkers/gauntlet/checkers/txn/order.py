@@ -1,11 +1,11 @@
-"""An order of transactions that proves a consistency model: what stands behind the verdict "valid".
+"""Finds an order of the transactions that proves a consistency model, as the evidence for a valid verdict.
 
-1. Where revisions are recorded, theirs.
-2. Else that of the graph by values: each transaction after those that it depends on, else by their calls.
-   Lists tell all dependencies, so this is mostly enough.
-3. Else the order of versions is open, or the model allows cycles. Then `versions` searches.
+1. If revisions are recorded, their order is tried first.
+2. Next comes a topological order of the dependency graph by values, with ties broken by call time. Lists
+   reveal all dependencies, so this is mostly enough.
+3. Otherwise the order of versions is open, or the model allows cycles, and `versions` searches.
 
-`proof.refusal`, which carries the transactions out one after the other, has the last word on a serial order.
+`proof.refusal` verifies each serial order by executing the transactions one after the other.
 """
 
 from __future__ import annotations
@@ -32,7 +32,11 @@ FEW_STEPS: Final = 50_000  # for a part of a refutation
 
 @dataclass(slots=True)
 class NoOrder:
-    """`refuted`: there is none, and these transactions show it. `models`: all that they refute."""
+    """The result when no valid order of the transactions was found, with the reason in `why`.
+
+    If none exists, `refuted` has the transactions that prove this and `models` all consistency models that
+    they violate. Both are empty if the search was inconclusive.
+    """
 
     why: str
     refuted: Sequence[Txn] = ()
@@ -46,8 +50,12 @@ def find_order(
     clock: Clock | None = None,
     seconds: float | None = None,
 ) -> Order | NoOrder | None:
-    """A serial order, which proves any model; None where a weaker model holds without one. For a history in
-    which the rules found nothing that the model forbids."""
+    """Searches for an order of the transactions that proves `model`, in a history where the rules found no
+    forbidden anomaly.
+
+    Returns an `Order` if there is a serial order, None if a weaker model holds without one, and a `NoOrder`
+    if the model is refuted or the search gave up.
+    """
     graph = found[BY_VALUE].graph
     revisions = found[BY_REVISION].sources[0] if BY_REVISION in found else None
     for bound in (BY_TIME, BY_PROCESS, NOTHING):
@@ -64,7 +72,9 @@ def find_order(
 
 
 def _by_revision(txns: Sequence[Txn], revisions: RevisionOrder) -> list[Txn] | None:
-    """As etcd's revisions tell it; None where they do not tell it of an answered transaction."""
+    """Returns the transactions sorted by their etcd revisions, or None if a committed transaction has no
+    revision.
+    """
     keyed = []
     for txn in txns:
         revision = revisions.revision.get(txn.index, txn.revision)
@@ -76,8 +86,9 @@ def _by_revision(txns: Sequence[Txn], revisions: RevisionOrder) -> list[Txn] | N
 
 
 def _dependent(graph: Graph, txns: Txns, mask: int) -> list[Txn] | None:
-    """Those that happened, each after those that it depends on, else by their calls. None where there is a
-    cycle."""
+    """Returns the transactions that took effect in a topological order of the edges in `mask`, with ties
+    broken by call time. Returns None if there is a cycle.
+    """
     successors, size = graph.successors, graph.size
     parts = components(graph, mask, single=True)
     part_of = [0] * len(successors)
@@ -155,7 +166,9 @@ def _shrunk(txns: Sequence[Txn], analyses: Sequence[Analysis], model: str) -> Se
 
 
 def refutes(found: Mapping[str, Reading], txns: Txns, operations: Collection[int], model: str) -> bool:
-    """Do the transactions with these ids by themselves?"""
+    """Returns whether the transactions with the IDs in `operations` violate the consistency model by
+    themselves.
+    """
     named = [txn for txn in _happened(txns) if txn.operation.id in operations]
     return bool(decide(named, _analyses(found), model, lambda steps: steps > LEAST_STEPS).refuting)
 

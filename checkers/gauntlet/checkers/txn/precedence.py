@@ -22,8 +22,12 @@ Path = list[tuple[int, L]]
 
 
 class Precedence(Generic[L]):
-    """`before[node]`: its predecessors, which the caller fills before `sort`. `place[node]`: greater than
-    theirs. `moved`: the nodes whose place has changed. `steps`: the work so far."""
+    """A directed acyclic graph that maintains a topological order of its nodes as labelled edges are added.
+
+    `before[node]` lists the node's predecessors, and the caller fills it before `sort`. `place[node]` is the
+    node's position, greater than its predecessors'. `moved` has the nodes whose position has changed, and
+    `steps` counts the work so far.
+    """
 
     def __init__(self, size: int) -> None:
         self.before: list[list[tuple[int, L]]] = [[] for _ in range(size)]
@@ -32,7 +36,9 @@ class Precedence(Generic[L]):
         self.steps = 0
 
     def sort(self, preferred: Sequence[float]) -> Path[L] | None:
-        """Places the nodes as near to that order as the edges allow. Gives a cycle, if there is one."""
+        """Computes a topological order that is as close to `preferred` as the edges allow. Returns a cycle if
+        there is one, and otherwise None.
+        """
         after: list[list[int]] = [[] for _ in self.before]
         for node, edges in enumerate(self.before):
             for source, _ in edges:
@@ -57,7 +63,9 @@ class Precedence(Generic[L]):
         return _trace(self._back(node, node, self.before.__getitem__, 0, 0), node, node)
 
     def add(self, source: int, target: int, label: L) -> Path[L] | None:
-        """Or gives the cycle that the edge would close."""
+        """Adds an edge, updates the topological order and returns None. If the edge would close a cycle,
+        returns that cycle instead of adding it.
+        """
         place = self.place
         if place[source] >= place[target]:
             met = self._back(source, target, self.before.__getitem__, place[target])
@@ -70,7 +78,10 @@ class Precedence(Generic[L]):
     def path(
         self, source: int, target: int, edges: Callable[[int], Iterable[tuple[int, L]]]
     ) -> Path[L] | None:
-        """A shortest one. edges: gives the predecessors of a node, which must have earlier places."""
+        """Returns a shortest path from `source` to `target`, or None if there is none.
+
+        `edges` returns a node's predecessors, which must come earlier in the topological order.
+        """
         met = self._back(target, source, edges, self.place[source])
         return _trace(met, source, target) if source in met else None
 
@@ -82,7 +93,9 @@ class Precedence(Generic[L]):
         least: int,
         most: float = float("inf"),
     ) -> dict[int, tuple[int, L]]:
-        """The nodes within these places that lead to `start`, each with its next edge; up to the goal."""
+        """Searches backwards from `start`, breadth first, through the nodes with positions from `least` to
+        `most`, until it reaches `goal`. Returns each visited node with its next edge towards `start`.
+        """
         met: dict[int, tuple[int, L]] = {}
         queue, place = deque([start]), self.place
         while queue and goal not in met:
@@ -95,7 +108,9 @@ class Precedence(Generic[L]):
         return met
 
     def _move(self, nodes: Sequence[int], target: int) -> None:
-        """To just before the target. Their other predecessors are there already."""
+        """Moves `nodes` to just before `target` in the topological order. Their other predecessors must
+        already be before `target`.
+        """
         place, end = self.place, self.place[target]
         earlier = (place[source] for node in nodes for source, _ in self.before[node] if place[source] < end)
         step = min(_NEAR, (end - max(earlier, default=end - _GAP)) // (len(nodes) + 1))

@@ -1,11 +1,12 @@
-"""What stands behind a verdict on transactions.
+"""Verifies and builds the evidence for a verdict on transactions.
 
-Valid: an order in which the transactions are carried out one after the other on an empty store, and each
-reads what was left there (`refusal` has the last word). Unknown transactions that nobody saw are left out.
-`bound` says what the order keeps besides: "time" (none stands behind one that was called after it had
-returned), "process" (each client's own order), or "nothing". Strict serializability needs the first.
+For a valid verdict, the evidence is an order in which the transactions can be executed one after the other on
+an empty store, with every read returning what was recorded. `refusal` verifies it. Transactions of unknown
+outcome whose writes were never read are left out. `bound` says what else the order respects: "time" (no
+transaction follows one that was called after it had returned), "process" (each client's own order), or
+"nothing". Strict serializability needs the first.
 
-Invalid: a few transactions that show the anomaly by themselves (`part_of`).
+For an invalid verdict, the evidence is a few transactions that show the anomaly by themselves (`part_of`).
 """
 
 from __future__ import annotations
@@ -38,14 +39,18 @@ MASKS: Final = {NOTHING: PLAIN, BY_PROCESS: WITH_PROCESS, BY_TIME: ALL}
 
 @dataclass(slots=True)
 class Order:
-    """It keeps what `bound` says."""
+    """A serial order of transactions that explains all reads. `bound` says what else it respects: real time
+    ("time"), each client's own order ("process") or "nothing".
+    """
 
     bound: str
     txns: list[Txn]
 
 
 def needed(model: str) -> str:
-    """What an order has to keep so that it proves the model."""
+    """Returns what a serial order must respect to prove the consistency model: BY_TIME (real time),
+    BY_PROCESS (each client's order) or NOTHING.
+    """
     if model == STRICT_SERIALIZABLE or (model.startswith("strong-") and "session" not in model):
         return BY_TIME
     return BY_PROCESS if model.startswith("strong-session") else NOTHING
@@ -55,7 +60,9 @@ def needed(model: str) -> str:
 
 
 def refusal(txns: Txns, order: Sequence[Txn], bound: str) -> str | None:
-    """Why this order of transactions explains nothing; None where it explains every answer."""
+    """Verifies a serial order by replaying its transactions. Returns the reason why it is wrong, or None if
+    it explains every response and respects `bound` (real time, client order or nothing).
+    """
     placed = {txn.index for txn in order}
     if len(placed) != len(order):
         return "a transaction is placed twice"
@@ -107,7 +114,9 @@ def _replay(order: Sequence[Txn]) -> str | None:
 
 
 def shows(operations: Sequence[Operation], name: str, which: str) -> bool:
-    """Does this part of a history show the anomaly by itself?"""
+    """Returns whether these operations by themselves show the anomaly `name` in the pass `which` (by values
+    or by revisions).
+    """
     try:
         reading = readings(read_txns(operations)).get(which)
     except (Unsuitable, ValueError):
@@ -118,8 +127,12 @@ def shows(operations: Sequence[Operation], name: str, which: str) -> bool:
 
 
 def part_of(anomaly: Anomaly, which: str, txns: Txns) -> list[Txn]:
-    """A few transactions that show the anomaly by themselves: its own, with those that wrote what these read,
-    and those that read most of their keys. Empty where they do not."""
+    """Returns a small set of transactions that shows the anomaly by itself, or an empty list if none is
+    found.
+
+    The set has the anomaly's own transactions and, if needed, those with the longest reads of their keys and
+    those that wrote what they read.
+    """
     own = {txn.operation.id: txn for txn in anomaly.txns}
     keys = {key for txn in own.values() for _, key, _ in txn.micro}
     seen = {pair for txn in own.values() for pair in read_pairs(txn)}

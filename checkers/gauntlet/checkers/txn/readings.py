@@ -1,5 +1,8 @@
-"""The two readings of a history of transactions, by its values and by etcd's revisions: dependencies, and
-what was found on the way to them. Cycles are not looked for here."""
+"""Builds the dependency graphs of a history of transactions, one from the values read and one from etcd's
+revisions.
+
+It also collects the anomalies found while building them, but does not search for cycles.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +28,11 @@ class Reading:
 
 
 def read(txns: Txns) -> dict[str, Reading]:
-    """By values always, by revisions where they are recorded. Unsuitable for what nothing can be inferred
-    from."""
+    """Builds the dependency graph by values and, if revisions are recorded, by revisions, and returns them
+    under BY_VALUE and BY_REVISION.
+
+    Raises Unsuitable if the history breaks a rule of the workload, so that nothing can be inferred.
+    """
     analyses: list[Analysis] = []
     if txns.lists:
         analyses.append(Lists(txns))

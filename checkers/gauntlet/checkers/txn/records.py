@@ -49,7 +49,9 @@ class Unsuitable(ValueError):
 
 @dataclass(slots=True, eq=False)
 class Txn:
-    """One transaction; `index` is its node in every graph. Reads of one that is not ok have no value."""
+    """One transaction of the history, with its micro-operations. `index` is its node in every dependency
+    graph. Its reads have no values unless its outcome is ok.
+    """
 
     index: int
     operation: Operation
@@ -68,9 +70,11 @@ class Txn:
 
 @dataclass(slots=True)
 class Txns:
-    """All transactions of a history in the order of their calls: `real` are ok or unknown, `failed` are
-    not. `happened`: the indices of those among the real ones that were answered, or of which somebody read a
-    part; then all of it happened."""
+    """All transactions of a history, in the order of their calls.
+
+    `real` has those whose outcome is ok or unknown, and `failed` the rest. `happened` has the indices of the
+    real ones that certainly took effect, because they were acknowledged or one of their writes was read.
+    """
 
     real: list[Txn]
     failed: list[Txn]
@@ -80,7 +84,9 @@ class Txns:
 
     @property
     def timed(self) -> bool:
-        """Is it known when they were called?"""
+        """Whether the history records when the transactions were called, so that real-time order can be
+        checked.
+        """
         return not (self.real and UNTIMED in self.real[0].operation.tags)
 
     @property
@@ -93,7 +99,9 @@ def is_txn(operation: Operation) -> bool:
 
 
 def read_txns(operations: Iterable[Operation]) -> Txns:
-    """The transactions among the operations. ValueError names one that makes no sense."""
+    """Parses the transactions among the operations. Raises ValueError, naming the transaction or key, if one
+    is malformed.
+    """
     real: list[Txn] = []
     failed: list[Txn] = []
     kinds: dict[Key, str] = {}
@@ -170,7 +178,9 @@ def _field(pairs: object, name: str) -> object:
 
 
 def _optional(pairs: object, name: str) -> object:
-    """One field of a frozen JSON object."""
+    """Returns the field `name` of a JSON object that was frozen into a tuple of (name, value) pairs, or None
+    if it is missing.
+    """
     if isinstance(pairs, tuple):
         for pair in pairs:
             if isinstance(pair, tuple) and len(pair) == 2 and pair[0] == name:

@@ -1,7 +1,7 @@
-"""Read-write registers: a read shows one value, so the order of versions has to be inferred.
+"""Analyses transactions on read-write registers. A read shows one value, so version order must be inferred.
 
 Rules:
-1. Values are written once, so a value names its transaction. Null, the initial value, comes before all
+1. Values are written once, so a value identifies its transaction. Null, the initial value, comes before all
    others.
 2. A transaction that read one version and then wrote the key wrote a later one. Where these steps run in a
    circle, that is the anomaly "cyclic versions", and no more is inferred for the key.
@@ -83,7 +83,9 @@ class Registers(Analysis):
         self.findings.add(Anomaly(INTERNAL, text, [txn]))
 
     def _source_of(self, txn: Txn, key: Key, value: Value) -> None:
-        """Reads of failed, intermediate and unknown values."""
+        """Reports a read of a value that a failed transaction wrote (G1a), that its writer overwrote in the
+        same transaction (G1b), or that was never written.
+        """
         if value is None:
             return
         writer = self.writers.of.get(key, {}).get(value)
@@ -100,8 +102,9 @@ class Registers(Analysis):
             self.findings.add(Anomaly(G1B, text, [writer, txn]))
 
     def _seen_versions(self, key: Key) -> dict[Value, Txn]:
-        """Rule 4: the versions that certainly were, by their writers. Intermediate ones are none of the
-        final."""
+        """Returns the key's values that were certainly installed, each with its writer: those that were read,
+        and the final writes of transactions that took effect (rule 4).
+        """
         readers = self._readers.get(key, {})
         intermediate = self.writers.intermediate.get(key, ())
         return {
@@ -176,7 +179,11 @@ class Registers(Analysis):
                 graph.add(reader.index, node, RW)
 
     def _by_time(self, graph: Graph, key: Key, versions: dict[Value, Txn]) -> None:
-        """Rule 3. A version's first return and last call are those of all that touched it."""
+        """Adds the edges that real time implies between a key's versions (rule 3).
+
+        One version precedes another if a transaction that wrote or read it returned before one that wrote or
+        read the other was called.
+        """
         first: dict[Value, float] = {}
         last: dict[Value, int] = {}
         for value, writer in versions.items():
@@ -207,7 +214,9 @@ class Registers(Analysis):
                 graph.add(reader.index, node, RW_TIME)
 
     def _why(self, key: Key, before: Value, after: Value, writer: Txn) -> str | None:
-        """Why version `before` is the earlier one."""
+        """Returns text that explains why the key's version `before` precedes the version `after` that
+        `writer` wrote, or None if nothing shows that.
+        """
         if before is None:
             return f"{name(writer)} wrote {after} to {key}"
         if any(

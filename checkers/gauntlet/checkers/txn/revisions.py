@@ -1,4 +1,5 @@
-"""The order of versions as etcd's revisions tell it: evidence that needs no inference, and that can be a lie.
+"""Orders each key's versions by the revisions that etcd reported. This needs no inference, but the reported
+revisions may be wrong.
 
 Rules:
 1. A transaction that writes owns its revision: every key it wrote has that mod_revision.
@@ -8,8 +9,8 @@ Rules:
    where it writes itself).
 5. A write of unknown outcome has the revision under which its value was read.
 
-Rules 1, 2 and 4 are held against the values that were read; what does not fit is "revision-mismatch". Rule 3
-gives a dependency graph of its own.
+Rules 1, 2 and 4 are checked against the values that were read; what does not fit is "revision-mismatch". Rule
+3 gives a dependency graph of its own.
 """
 
 from __future__ import annotations
@@ -26,7 +27,9 @@ from gauntlet.checkers.txn.words import full, name, read_text, value_text
 
 
 class RevisionOrder:
-    """Each key's versions by revision, over one or two analyses that know the values."""
+    """The order of each key's versions according to etcd's revisions, cross-checked against the values in the
+    list and register analyses.
+    """
 
     def __init__(self, analyses: Sequence[Analysis], txns: Sequence[Txn]) -> None:
         self.findings = Findings()
@@ -45,7 +48,9 @@ class RevisionOrder:
             self._snapshot(read, revision)
 
     def _owners(self, txns: Sequence[Txn]) -> None:
-        """Rule 1."""
+        """Records each committed writing transaction under its revision, and reports two that were given the
+        same revision (rule 1).
+        """
         owner: dict[int, Txn] = {}
         for txn in txns:
             if txn.revision is None or not txn.ok:
@@ -66,7 +71,9 @@ class RevisionOrder:
         return list(dict.fromkeys(key for f, key, _ in txn.micro if f != "r"))
 
     def _sources(self, analysis: Analysis) -> None:
-        """Rules 2 and 5."""
+        """Reports reads whose mod_revision is not the revision of the value's writer (rule 2), and infers the
+        revisions of writes of unknown outcome from reads (rule 5).
+        """
         for read in analysis.reads:
             revision = read.txn.mods[read.position] if read.txn.mods is not None else None
             if revision is None or not read.first:
@@ -101,7 +108,9 @@ class RevisionOrder:
         self.findings.add(Anomaly(WRONG_REVISION, text + ".", [writer, read.txn]))
 
     def _snapshot(self, read: Read, seen: int) -> None:
-        """Rule 4."""
+        """Reports a read whose mod_revision `seen` is not the key's latest version at the revision of the
+        reading transaction (rule 4).
+        """
         at = read.txn.revision
         if at is None:
             return
