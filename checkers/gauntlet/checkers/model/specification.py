@@ -34,7 +34,9 @@ _ABSENT: Final = c.KV(b"", b"", 0, 0, 0, 0)
 
 
 class Effect(NamedTuple):
-    """The response to a request, and the changes of the revision that it takes, in order."""
+    """The outcome of a request in the model: its response, and the key changes of the revision that it
+    creates, in order.
+    """
 
     response: c.Answer
     changes: Sequence[Change] = ()

@@ -241,10 +241,9 @@ def _look_for_order(
 def _locate(
     ops: Sequence[Op], model_of: Callable[[Sequence[Op]], Model[Any] | None], run: Run
 ) -> Result | None:
-    """Searches for the longest linearizable prefix of a history that broke a rule, to locate the violation.
+    """Runs a linearizability search on a history that broke a rule, to show how far a valid order gets.
 
-    Returns None if the search is skipped or runs out of resources. That is harmless, as the verdict is
-    already certain.
+    Returns None if the search is skipped or aborted. That is harmless, as the verdict is already certain.
     """
     if not run.locate or len(ops) > SEARCHED or (model := model_of(ops)) is None:
         return None

@@ -228,7 +228,9 @@ def _between(served: int, served_again: int, waits: Windows) -> Outage | None:
 
 
 def figures(run: Run) -> dict[str, float]:
-    """Returns the total and the longest outage with their resolutions, in seconds."""
+    """Returns the total and the longest outage time in seconds, each with its resolution (the time without
+    requests, which limits its accuracy).
+    """
     found = outages(run)
     longest = max(found, key=lambda outage: outage.seconds, default=Outage(0, 0, 0))
     return {

@@ -33,7 +33,7 @@ def alarms_in(response: Fields) -> set[Alarm]:
 
 
 def asks_for(request: Fields, alarm: Alarm) -> bool:
-    """Returns whether the response to this request lists the alarm if it is raised."""
+    """Returns whether the response to this Alarm request would list `alarm` if that alarm were active."""
     if request.get("action", "GET") == "GET":
         return alarm_of(request)[1] in (ALL_ALARMS, alarm[1])
     return alarm_of(request) == alarm

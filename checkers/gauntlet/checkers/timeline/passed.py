@@ -10,7 +10,9 @@ from gauntlet.checkers.etcd.watches import Watcher, span
 
 
 class Passed:
-    """The revisions that some watcher has gone past, as sorted `spans` of a first and a last revision."""
+    """The revisions that some watcher has advanced past, with or without an event. `spans` has them as sorted
+    (first, last) ranges.
+    """
 
     def __init__(self, watchers: Iterable[Watcher]) -> None:
         self.spans: list[tuple[int, int]] = []

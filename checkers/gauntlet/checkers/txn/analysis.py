@@ -106,7 +106,9 @@ class Analysis:
         raise NotImplementedError
 
     def source(self, key: Key, value: Value) -> Value:
-        """The written value that a read saw last: itself for a register, the last element of a list."""
+        """Returns the most recently written value in a read's result: the value itself for a register, or the
+        last element of a list.
+        """
         raise NotImplementedError
 
     def writer(self, key: Key, value: Value) -> Txn | None:

@@ -43,8 +43,9 @@ Micro = tuple[str, Key, Any]
 
 
 class Unsuitable(ValueError):
-    """The history is one of transactions, but breaks a rule of the workload, so that nothing can be
-    inferred."""
+    """Raised when a history of transactions breaks a rule of the workload, such as writing each value only
+    once, so that nothing can be inferred from it.
+    """
 
 
 @dataclass(slots=True, eq=False)
