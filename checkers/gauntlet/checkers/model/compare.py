@@ -85,8 +85,9 @@ def _words(value: Any) -> str:
 
 def _txn(call: c.Txn, expected: Any, got: c.TxnAnswer) -> list[Difference]:
     if got.succeeded not in (None, expected.succeeded):
-        ways = ["the branch of failure", "the branch of success"]
-        return [_difference(Code.TXN_WRONG_BRANCH, ways[expected.succeeded], ways[not expected.succeeded])]
+        success, failure = "the branch of success", "the branch of failure"
+        due, taken = (success, failure) if expected.succeeded else (failure, success)
+        return [_difference(Code.TXN_WRONG_BRANCH, due, taken)]
     if got.misfit is not None:
         return [_difference(Code.TXN_WRONG_RESPONSE_KIND, *got.misfit)]
     if got.answers is None:
@@ -156,7 +157,7 @@ def _pairs(evidence: WrongRange, expected: Sequence[c.KV], got: Sequence[c.KV]) 
         wrong = tuple(name for name, one, other in values if None not in (one, other) and one != other)
         if wrong not in reported:
             reported.add(wrong)
-            label = f"range gave a wrong {' and '.join(wrong)}{' in keys_only' * call.keys_only}"
+            label = f"range gave a wrong {' and '.join(wrong)}{' in keys_only' if call.keys_only else ''}"
             sides = _with_fields(right, wrong), _with_fields(kv, wrong)
             yield Difference(Code.RANGE_WRONG_FIELD, label, *sides, evidence._replace(fields=wrong))
     if len({kv.key for kv in got}) != len(got):

@@ -186,7 +186,8 @@ def judge_objects(
         details |= UnknownCause.TOO_MANY_ORDERS.details
         return CheckResult(name, Verdict.UNKNOWN, f"not decided: {details['reason']}", details)
     summary = f"{details['operations']} operations on {len(found)} keys are consistent"
-    summary += " but by known bugs" * bool(tally.known_bugs)
+    if tally.known_bugs:
+        summary += " but by known bugs"
     open_keys = sum(1 for report in reports.values() if not (report.exact or report.violations))
     if open_keys and run.history and watched_store(run):
         summary += f"; for {open_keys} of them the order is decided by the check etcd"

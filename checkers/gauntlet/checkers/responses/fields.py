@@ -40,7 +40,8 @@ def judge_fields(conditions: Conditions, tally: Tally) -> None:
             tally.fail(Finding.of("fields", code, text, operation, brief=brief), operation)
     for watcher in run.watches:
         asked = bool(watcher.request.key)  # the reader makes a watcher without a key for an unknown ID
-        for delivery in [each for each in watcher.deliveries if each.kind == "created"][asked:]:
+        confirmations = [each for each in watcher.deliveries if each.kind == "created"]
+        for delivery in confirmations[1:] if asked else confirmations:
             text = f"{watcher} got a confirmation {told(delivery)} that no request had asked for."
             report(tally, "fields", Code.RESPONSE_CONTRADICTS_REQUEST, text, watcher, (delivery, None))
         for delivery in watcher.deliveries:

@@ -97,7 +97,8 @@ def lost_responses(
             tally.saw("responds", excuse=excuse)
         if may_be_lost and not excuse:
             owed = each.id in applied or (isinstance(each.call, Range) and not each.call.end)
-            lost += [each] * (owed and prompt.between(member, begun, back) >= RESPONSE_TICKS)
+            if owed and prompt.between(member, begun, back) >= RESPONSE_TICKS:
+                lost.append(each)
     if len({each.call_time_ns // APART for each in lost}) >= LOSSES:
         text = (
             f"{len(lost)} requests got no response, while their member promptly responded to later ones."

@@ -246,7 +246,8 @@ def _rank(anomaly: Anomaly) -> int:
     real-time edges before the others), then anomalies of a single transaction.
     """
     alone, cycle = len(anomaly.txns) < 2, bool(anomaly.steps)
-    return 4 * alone + 2 * cycle + anomaly.name.endswith(("-process", "-realtime"))
+    has_order_edges = anomaly.name.endswith(("-process", "-realtime"))
+    return (4 if alone else 0) + (2 if cycle else 0) + (1 if has_order_edges else 0)
 
 
 def _finding(anomaly: Anomaly) -> Finding:
