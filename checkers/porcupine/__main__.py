@@ -70,7 +70,7 @@ def parser() -> argparse.ArgumentParser:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """The exit code."""
+    """Runs the command line, and returns the exit code."""
     asked = parser().parse_args(arguments)
     try:
         return _run(asked)
@@ -95,7 +95,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def load(path: str, format: str, model: str) -> tuple[str, History]:
-    """(format, history). HistoryError or ValueError says in one line why not."""
+    """Reads a history file for the given model, and returns the name of its format and the history.
+
+    Raises HistoryError or ValueError with a one-line message if it cannot.
+    """
     loaded = loading.load(loading.Source(_file(Path(path))), format, model, loading.Options())
     if loaded.name != model:
         raise HistoryError(f"this history needs the model {loaded.name}")
@@ -110,7 +113,7 @@ def _file(path: Path) -> Path:
 
 
 def model_for(name: str, history: Sequence[Any]) -> Model[Any]:
-    """The model of that name, for one object or, where the calls have keys, for many."""
+    """Returns the model with this name, wrapped in `Keyed` if the history's calls have keys."""
     one = by_name(name)
     return Keyed(one) if isinstance(history[0].call, On) else one
 
@@ -192,7 +195,7 @@ def as_json(result: Result) -> dict[str, Any]:
 
 
 def in_words(result: Result, about: dict[str, Any]) -> list[str]:
-    """The verdict and why, what proves it, and what it cost."""
+    """Returns the lines of the text report: the verdict, its reason, the evidence and the search's cost."""
     proof = summary(result)
     said = [
         "",

@@ -1,6 +1,7 @@
-"""A checker's answer: valid, invalid or unknown, with the reason in words and a JSON form.
+"""The result of a check: valid, invalid or unknown, with the reason in words and a JSON form.
 
-Invalid outranks unknown outranks valid. Nothing counts unknown as a pass; no check at all is unknown too.
+Invalid outranks unknown, which outranks valid. Unknown never counts as a pass, and a run without any check is
+unknown too.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ UNKNOWN_CAUSE: Final = "unknown_cause"  # in the details of a result
 
 
 class UnknownCause(StrEnum):
-    """Why a check could not decide. Advice follows from this, and a result without one gets none."""
+    """The reason why a check could not decide. It selects the advice shown; without it, none is shown."""
 
     TOO_FEW_CALLS = "too few calls"
     CALL_NOT_MADE = "call not made"  # one that the workload needs, among many others
@@ -41,12 +42,12 @@ class UnknownCause(StrEnum):
 
     @property
     def details(self) -> dict[str, Any]:
-        """What a result with this cause has among its details."""
+        """The entry that records this cause in the `details` of a check's result."""
         return {UNKNOWN_CAUSE: self.value}
 
 
 class Explanation(TypedDict, total=False):
-    """A `Finding` as results.json has it. Runs of earlier releases have no `code`."""
+    """A violation (`Finding`) as it is stored in results.json. Runs of earlier releases have no `code`."""
 
     code: str
     guarantee: str
@@ -91,32 +92,32 @@ class CheckResult:
 
     @property
     def findings(self) -> list[Explanation]:
-        """The violations that were kept, without those of known bugs."""
+        """The violations that the check recorded, excluding those that known bugs explain."""
         return self.details.get("findings") or ([self.explanation] if self.explanation else [])
 
     @property
     def known_bugs(self) -> dict[str, Explanation]:
-        """The first finding of each known bug that was met."""
+        """The first violation of each known bug that the run hit, by the name of the bug."""
         return {bug: met["first"] for bug, met in self.details.get("known_bugs", {}).items()}
 
     def to_json(self) -> dict[str, Any]:
-        """The check's entry in `results.json`."""
+        """Returns the check's entry in `results.json`."""
         return {each.name: getattr(self, each.name) for each in fields(CheckResult)} | {
             "verdict": self.verdict.value
         }
 
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> CheckResult:
-        """The inverse of `to_json`. ValueError or KeyError for anything else."""
+        """Rebuilds a result from the output of `to_json`. Raises ValueError or KeyError for other input."""
         given = {each.name: value[each.name] for each in fields(cls)[3:] if value.get(each.name) is not None}
         return cls(value["name"], Verdict(value["verdict"]), value["summary"], **given)
 
 
 def overall(results: Iterable[CheckResult], required: Container[str] | None = None) -> Verdict:
-    """The verdict on a run: the worst of its checks, unknown when there was none.
+    """Returns the verdict on a run: the worst verdict of its checks, or unknown if there are none.
 
-    required: those that the run was for. What the others had no occasion to see takes nothing from its
-    verdict. None: all of them.
+    `required` names the checks that the run was meant to exercise; None means all. Any other check is ignored
+    if the run did not exercise it.
     """
     verdicts = [
         result.verdict
@@ -127,9 +128,12 @@ def overall(results: Iterable[CheckResult], required: Container[str] | None = No
 
 
 def first_explanation(results: Iterable[CheckResult]) -> Explanation | None:
-    """The explanation to show first: of the first check that failed and can name two or more operations that
-    contradict each other; else of the first that can say anything. One operation alone convinces nobody.
-    Locks and elections come last: they are made of keys and leases, and show the bugs of those as well."""
+    """Returns the explanation to show first among those of the failed checks, or None if there is none.
+
+    It prefers the first that names two or more contradicting operations, because a single operation is not
+    convincing. The lock and election checks come last: locks and elections are built on keys and leases, so
+    bugs in keys and leases show there too.
+    """
     explanations = [
         result.explanation
         for result in sorted(results, key=lambda result: result.name in ("lock", "election"))
@@ -140,7 +144,7 @@ def first_explanation(results: Iterable[CheckResult]) -> Explanation | None:
 
 
 def expectations_of(explanation: OfASearch) -> list[dict[str, Any]]:
-    """What a search could not place, as the field of an `Explanation`."""
+    """Converts the operations that a search could not linearize to the `expectations` of an `Explanation`."""
     told = ("description", "reason", "expected", "got")
     return [
         {"operation": each.operation.id} | {name: getattr(each, name) for name in told}

@@ -1,4 +1,4 @@
-"""A cycle in words: what each step rests on, and why that is impossible."""
+"""Describes a dependency cycle in words: the evidence for each edge, and why no order allows it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Why = Callable[[Txn, Txn], str | None]
 
 
 class Source(Protocol):
-    """Who knows why there is an edge between two transactions."""
+    """An analysis that can explain why there is a dependency edge between two transactions."""
 
     def explain_ww(self, before: Txn, after: Txn) -> str | None: ...
     def explain_wr(self, before: Txn, after: Txn) -> str | None: ...

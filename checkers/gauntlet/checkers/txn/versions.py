@@ -55,8 +55,11 @@ _STRONGEST_FIRST: Final = (G2_ITEM, G_NONADJACENT, G_SINGLE, LOST_UPDATE, FRACTU
 
 
 class Decision(NamedTuple):
-    """`order`: of the commits, where the level holds. `refuting`: transactions that show by themselves that
-    it does not. Neither: the search gave up."""
+    """The result of deciding whether transactions satisfy an isolation level.
+
+    If they do, `order` is their commit order. If they do not, `refuting` has transactions that show this by
+    themselves. If neither is set, the search gave up.
+    """
 
     order: list[Txn] | None = None
     refuting: Sequence[Txn] = ()
@@ -65,8 +68,12 @@ class Decision(NamedTuple):
 def decide(
     txns: Sequence[Txn], analyses: Sequence[Analysis], model: str, gives_up: Callable[[int], bool]
 ) -> Decision:
-    """txns: those that happened, or some of them, in the order of their calls; reads of the others' writes
-    are left out. gives_up: gets the steps so far."""
+    """Searches for a version order under which `txns` satisfy the isolation level `model`.
+
+    `txns` are the transactions that took effect, or some of them, in the order of their calls. Reads of other
+    transactions' writes are ignored. `gives_up` is called with the number of steps so far, and stops the
+    search by returning True.
+    """
     try:
         return Decision(_Search(txns, analyses, model, gives_up).run())
     except _Refuted as refuted:
@@ -77,8 +84,11 @@ def decide(
 
 @dataclass(slots=True, eq=False)
 class _Before:
-    """`first` wrote an earlier version of the key than `second`. `txns` and `premises` show that, given the
-    `guesses`. Of a guess, `follows` is all that rests on it, itself included."""
+    """The fact or guess that transaction `first` wrote an earlier version of `key` than `second`.
+
+    `txns` and `premises` prove it, assuming the `guesses`. For a guess, `follows` lists everything that
+    depends on the guess, including itself.
+    """
 
     key: Key = None
     first: int = INITIAL
@@ -110,7 +120,11 @@ class _Refuted(Exception):
 
 
 class _Search:
-    """Transaction i commits at node i. Where begins matter, it begins at node `_begin` + i."""
+    """A backtracking search for a version order that leaves no cycle that the isolation level forbids.
+
+    In the graph, transaction i commits at node i. If the level distinguishes begin from commit, it begins at
+    node `_begin` + i.
+    """
 
     def __init__(
         self, txns: Sequence[Txn], analyses: Sequence[Analysis], model: str, gives_up: Callable[[int], bool]
@@ -191,7 +205,10 @@ class _Search:
         return edges if first == INITIAL else [(first, self._begin + second), *edges]
 
     def _preferred(self) -> list[float]:
-        """Writes are mostly committed late, and reads served early."""
+        """Returns a preferred time for each graph node, to guide the first topological sort.
+
+        Writes are mostly committed late, and reads served early.
+        """
         times = [-1.0] * len(self._graph.place)
         for number, txn in enumerate(self._txns):
             called, returned = txn.operation.call_time_ns, txn.operation.return_time_ns
@@ -224,11 +241,17 @@ class _Search:
         return [INITIAL, *writers]
 
     def _is_before(self, first: int, second: int) -> bool:
-        """In the order of a sort, where equal places are possible too."""
+        """Returns whether transaction `first` is not placed after `second` in the current order.
+
+        As in a sort, equal places are possible too.
+        """
         return first == INITIAL or self._graph.place[first] <= self._graph.place[second]
 
     def _repair(self, key: Key) -> bool:
-        """Was anything wrong? Neighbouring versions are enough to look at: the rest follows along ww."""
+        """Constrains the key's version order where it violates the level. Returns whether it was violated.
+
+        Checking adjacent versions is enough, because the other pairs follow along ww edges.
+        """
         place, wrong = self._graph.place, False
         for first, second in pairwise(self._versions(key)):
             if any(place[source] >= place[target] for source, target in self._edges(key, first, second)):
@@ -268,7 +291,10 @@ class _Search:
     # ---- guesses and their consequences ----
 
     def _exclude(self, pairs: Sequence[_Before], facts: Collection[_Before], txns: Sequence[int]) -> None:
-        """Given these facts, not all of these pairs can stay in their present order."""
+        """Records that, given `facts`, the version `pairs` cannot all stay in their current order.
+
+        Reverses one undecided pair, or retracts a guess if all pairs are already decided.
+        """
         if not all(self._is_before(each.first, each.second) for each in pairs):
             return
         premises, undecided = list(facts), []
@@ -312,7 +338,10 @@ class _Search:
                 self._facts[fact.key, fact.first, fact.second] = fact
 
     def _retract(self, premises: Sequence[_Before], txns: Sequence[int]) -> list[_Before]:
-        """These contradict each other. Gives the opposite of the latest guess behind them."""
+        """Withdraws the latest guess behind the contradictory `premises`, and returns its opposite.
+
+        The list is empty for a guess about real time. Raises `_Refuted` if the premises depend on no guess.
+        """
         latest = max(
             (guess for each in premises for guess in each.guesses), key=attrgetter("number"), default=None
         )

@@ -1,4 +1,4 @@
-"""Transactions and values in words, short enough to read."""
+"""Formats transactions and values as short text for messages."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ LONGEST = 8
 
 
 def value_text(value: object) -> str:
-    """A value; of a long list its end, where what is new stands."""
+    """Formats a value for a message. Of a long list it shows only the end, which has the newest elements."""
     if isinstance(value, tuple):
         if len(value) > LONGEST:
             return printable(f"[... {' '.join(map(str, value[-LONGEST:]))}] ({len(value)} elements)")
@@ -27,7 +27,7 @@ def micro_text(micro: Micro) -> str:
 
 
 def operation_text(operation: Operation) -> str:
-    """What a transaction asked for, or was answered: ``append x 1; r y [1 2]``."""
+    """Formats a transaction's response, or its request if it has none: ``append x 1; r y [1 2]``."""
     call: Any = operation.call
     told: Any = operation.response if operation.is_ok and isinstance(operation.response, tuple) else ()
     micros = next((value for name, value in told if name == "txn"), call[1])
@@ -39,7 +39,10 @@ def name(txn: Txn) -> str:
 
 
 def full(txn: Txn) -> str:
-    """``T12 (client 3 on m1, 0.100000 s to 0.200000 s: append x 1; r y [])``."""
+    """Describes a transaction with its client, member, times and micro-operations.
+
+    For example: ``T12 (client 3 on m1, 0.100000 s to 0.200000 s: append x 1; r y [])``.
+    """
     operation = txn.operation
     member = operation.tags.get("member")
     where = f" on {member}" if member else ""

@@ -1,1 +1,1 @@
-"""The search by values: whether a run is linearizable by what clients wrote and read, and when."""
+"""Checks whether a run is linearizable, using only the values that clients wrote and read, and when."""

@@ -1,4 +1,4 @@
-"""What an operation did to the values of keys, and what it requires of them: the input of the search."""
+"""The input of the linearizability search: what each operation wrote, and which values it requires."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from porcupine import Operation
 
 
 class Special(Enum):
-    """What stands in the place of a key's value where that is not a string of bytes."""
+    """Placeholders for a key's value when it is not a known byte string, such as for an absent key."""
 
     ABSENT = "the key does not exist"
     PRESENT = "the key exists, and a read did not return its value"
@@ -42,7 +42,7 @@ class Condition(NamedTuple):
     expected: bool = True
 
     def accepts(self, value: Value) -> bool:
-        """Returns whether a key with this value can meet the condition."""
+        """Returns whether a key with this value can satisfy the condition."""
         if value is INHERITED:
             return self.operand is INHERITED
         if self.relation == "=":
@@ -63,12 +63,12 @@ Clause = tuple[Condition, ...]
 
 
 def condition_of(key: bytes, observed: Value) -> Condition:
-    """Returns what a read that observed this requires of the key."""
+    """Returns the condition that `key` must satisfy for a read to return `observed`."""
     return Condition(key, "=", ABSENT, False) if observed is PRESENT else Condition(key, "=", observed)
 
 
 class Gap(NamedTuple):
-    """The keys from `start` up to but excluding `end` were absent, apart from the `exceptions`.
+    """A range read's observation that the keys in [`start`, `end`) were absent, except the `exceptions`.
 
     An `end` of None means that there is no upper bound.
     """
@@ -96,29 +96,32 @@ class Action:
 
     @property
     def observes(self) -> bool:
-        """Whether it requires anything of the store."""
+        """Whether the action requires anything of the store's state, through a read, a clause or a gap."""
         return bool(self.reads or self.clauses or self.gaps)
 
     def precedes(self, other: Action) -> bool:
-        """Returns whether it had returned before the other was called."""
+        """Returns whether this action returned before `other` was called."""
         return self.returned is not None and self.returned < other.called
 
     def touched(self) -> list[bytes]:
-        """Returns the keys that it reads, compares or writes, each once."""
+        """Returns the keys that the action reads, compares or writes, each once."""
         if not (self.clauses or self.writes):
             return list(self.reads)
         compared = {condition.key: None for clause in self.clauses for condition in clause}
         return list({**self.reads, **compared, **self.writes})
 
     def conditions(self) -> Iterator[Condition]:
-        """Yields its reads as conditions, and all conditions of its clauses."""
+        """Yields the action's reads as conditions, and then all conditions of its clauses."""
         for key, observed in self.reads.items():
             yield condition_of(key, observed)
         for clause in self.clauses:
             yield from clause
 
     def on(self, keys: Iterable[bytes]) -> Action:
-        """Returns what it does to these keys, and what it requires of them whatever the others hold."""
+        """Returns a copy of the action that is restricted to `keys`.
+
+        The copy keeps the reads and writes of these keys, and the clauses that mention no other key.
+        """
         kept = dict.fromkeys(keys)
         return Action(
             self.operation,
@@ -138,7 +141,7 @@ class Part(NamedTuple):
 
 
 def by_key(actions: Iterable[Action]) -> dict[bytes, list[Action]]:
-    """Returns for each key the actions that touch it, whole and in the order given."""
+    """Returns, for each key, the actions that touch it, in the given order and with all their keys."""
     found = defaultdict(list)
     for action in actions:
         for key in action.touched():

@@ -23,7 +23,11 @@ from gauntlet.checkers.values.actions import INHERITED, PRESENT, Action, Part, V
 
 @dataclass(slots=True, eq=False)
 class _Stretch:
-    """`start` writes the value with which it begins; the first of a key has none. It is over at `end`."""
+    """A consecutive part of the actions on one key, which ends at the time `end`.
+
+    `start` is a synthetic write of the value with which the stretch begins, or None for the key's first
+    stretch.
+    """
 
     key: bytes
     start: Action | None
@@ -32,7 +36,10 @@ class _Stretch:
 
 
 def linked_parts(actions: Sequence[Action], first: Value) -> Iterator[Part]:
-    """Yields the parts that have several keys. `first` is the value with which every key begins."""
+    """Yields the parts of the history in which multi-key actions link several keys.
+
+    `first` is the initial value of every key.
+    """
     actions = _with_observed_required(actions)
     shared = [action for action in actions if action.returned is not None and len(action.touched()) > 1]
     linked = {key for action in shared for key in action.touched()}
@@ -59,7 +66,7 @@ def linked_parts(actions: Sequence[Action], first: Value) -> Iterator[Part]:
 
 
 def stretches_of_key(key: bytes, actions: Sequence[Action], first: Value) -> Iterator[Part]:
-    """Yields each stretch of actions that touch only this key as a part."""
+    """Cuts the actions on a single key into consecutive stretches, and yields each as a part to search."""
     actions = _with_observed_required(actions)
     optional = _Optional(key, actions, first)
     for stretch in _stretches(key, actions):
@@ -79,7 +86,10 @@ def _is_constant(stretch: _Stretch, first: Value) -> bool:
 
 
 def _take_group(action: Action, stretches_of: dict[Action, list[_Stretch]]) -> list[_Stretch]:
-    """Returns the stretches that are linked with the action's, and removes the links."""
+    """Returns all stretches (pieces of one key's history) that are transitively linked with `action`.
+
+    Removes their links from `stretches_of`.
+    """
     group = stretches_of.pop(action)
     known = set(group)
     for stretch in group:
@@ -134,7 +144,10 @@ def _stretches(key: bytes, actions: Iterable[Action]) -> Iterator[_Stretch]:
 
 
 class _Optional:
-    """The optional writes of one key. Those that are alike are kept together, by the value that they need."""
+    """The writes of one key that may or may not have happened, indexed by the value that they require.
+
+    Equivalent writes are grouped together.
+    """
 
     def __init__(self, key: bytes, actions: Iterable[Action], first: Value) -> None:
         self._key, self._first = key, first
@@ -146,9 +159,10 @@ class _Optional:
                 self._needing[own.reads.get(key, PRESENT)].setdefault(kind, []).append(own)
 
     def around(self, stretch: _Stretch) -> list[Action]:
-        """Returns the start of the stretch, and the optional writes that can take effect within it.
+        """Returns the stretch's initial write, and the indeterminate writes that can take effect within it.
 
-        Of those that are alike, no more can matter than the stretch has actions that observe the key.
+        Equivalent writes are limited to the number of the stretch's actions that observe the key, since no
+        more can matter.
         """
         key = self._key
         found = [] if stretch.start is None else [stretch.start]

@@ -27,7 +27,10 @@ Predecessors = Mapping[Action, Sequence[tuple[Action, bytes]]]
 
 
 def judge_linked(part: Part, searcher: Searcher) -> tuple[Verdict, Part]:
-    """Returns the verdict on the part, and as much of the part as that rests on."""
+    """Checks a multi-key part of the history for linearizability.
+
+    Returns the verdict, and the subset of the part on which the verdict is based.
+    """
     if len(part.actions) <= FEW_ACTIONS:
         return searcher.verdict(*part), part
     if searcher.accepts(part.actions, _merge(part.actions, defaultdict(list))[0]):
@@ -67,9 +70,9 @@ def judge_linked(part: Part, searcher: Searcher) -> tuple[Verdict, Part]:
 
 
 def _narrowed(actions: Sequence[Action], first: Value) -> dict[Action, bytes | None]:
-    """Lets no action on several keys begin before the first write of each value that it read was called.
+    """Delays the call time of each multi-key read to the first call that writes each value that it read.
 
-    Returns the actions in the same order, each with the key that has delayed it, if one has.
+    Returns the actions in the same order, each mapped to the key that delayed it, or to None.
     """
     written_at: dict[tuple[bytes, Value], int] = {}
     for action in sorted(actions, key=lambda action: -action.called):
@@ -90,7 +93,7 @@ def _narrowed(actions: Sequence[Action], first: Value) -> dict[Action, bytes | N
 
 
 def _projected(keys: Keys, of_key: Mapping[bytes, Sequence[Action]]) -> dict[Action, Action]:
-    """Returns what each action does on these keys, with the whole action."""
+    """Returns a map from each action restricted to `keys` to the original action."""
     touched: dict[Action, list[bytes]] = defaultdict(list)
     for key in keys:
         for action in of_key.get(key, ()):
@@ -106,9 +109,9 @@ def _unite(group_of: dict[bytes, Keys], keys: Iterable[bytes]) -> None:
 
 
 def _precedences(key: bytes, order: Sequence[Action], first: Value) -> Iterator[tuple[Action, Action]]:
-    """Yields the pairs of this order of a key that have to stay as they are.
+    """Yields the (earlier, later) pairs of one key's linearization that a merged order must preserve.
 
-    The writes keep their order. A read may move over the writes whose values it accepts as well.
+    The writes keep their order. A read may move across writes whose values it also accepts.
     """
     writes = [action for action in order if key in action.writes]
     values = [first, *(write.writes[key] for write in writes)]
@@ -136,9 +139,9 @@ def _overlap(one: Action, other: Action) -> bool:
 
 
 def _merge(actions: Sequence[Action], before: Predecessors) -> tuple[list[Action], list[list[bytes]]]:
-    """Places each action when it returns, with all that has to come before it.
+    """Builds one order by placing each action at its return time, after all its predecessors in `before`.
 
-    Returns the order, and the keys of each chain of predecessors that is circular or goes against time.
+    Returns the order, and the keys of each chain of predecessors that is circular or contradicts real time.
     """
     placed: dict[Action, None] = {}
     conflicts = []

@@ -1,4 +1,4 @@
-"""Has porcupine-py look for an order of actions, within a budget of configurations."""
+"""Searches for a linearization of actions with porcupine-py, within a budget of configurations."""
 
 from __future__ import annotations
 
@@ -30,7 +30,11 @@ _UNWRITTEN: Final = "a token that nothing writes"
 
 
 class _KeyStep(NamedTuple):
-    """`token` is as `LastWriter.reads` gives it. If it is ANYTHING, the `clauses` decide."""
+    """An action on a single key, as an input of the register model.
+
+    `token` is the value that the action must read, as `LastWriter.reads` returns it. If it is ANYTHING, the
+    `clauses` decide which values are accepted.
+    """
 
     token: Hashable
     clauses: tuple[Clause, ...]
@@ -147,11 +151,14 @@ class Searcher:
         self.first, self.reserve = first, reserve
 
     def verdict(self, keys: Sequence[bytes], actions: Sequence[Action]) -> Verdict:
-        """Returns whether the actions have an order. With several keys, they must touch no others."""
+        """Returns the verdict on whether the actions are linearizable.
+
+        If there are several `keys`, the actions must touch no other keys.
+        """
         return self.order(keys, actions)[0]
 
     def order(self, keys: Sequence[bytes], actions: Sequence[Action]) -> tuple[Verdict, list[Action]]:
-        """Returns the verdict and, if that is valid, an order."""
+        """Returns whether the actions are linearizable, as a verdict, and a linearization if they are."""
         model: Model[Any]
         steps: list[Hashable]
         if len(keys) == 1:
@@ -166,7 +173,7 @@ class Searcher:
         return result.verdict, [actions[cast(int, placed.client)] for placed in result.parts[0].order]
 
     def accepts(self, actions: Sequence[Action], order: Sequence[Action]) -> bool:
-        """Returns whether this is an order of the actions, by porcupine's verifier."""
+        """Returns whether porcupine's verifier accepts `order` as a linearization of `actions`."""
         operations = _operations(actions, [_group_step(action) for action in actions])
         operation_of = dict(zip(actions, operations, strict=True))
         try:

@@ -25,8 +25,11 @@ _LONG_AGO: Final = float("-inf")
 
 @dataclass(slots=True)
 class _Key:
-    """`value` is what the last read that was kept observed, and `read_at` is when that read returned.
-    A read that is called after `busy_until` settles the key."""
+    """The state of one key during the sweep that drops redundant reads.
+
+    `value` is what the last retained read observed, and `read_at` is when that read returned. A read that is
+    called after `busy_until` settles the key, so that further reads of the same value can be dropped.
+    """
 
     value: Value
     is_settled: bool
@@ -35,7 +38,10 @@ class _Key:
 
 
 def drop_repeats(actions: Sequence[Action], scope: Scope) -> None:
-    """Replaces the gaps of the actions by reads, and removes their reads of keys that are settled."""
+    """Turns the actions' absent key ranges into reads of single keys, and removes redundant reads in place.
+
+    A read is redundant if an earlier read has settled the key at the same value.
+    """
     sweep = _Sweep(actions, scope)
     changes = sorted((action for action in actions if action.writes or action.clauses), key=_CALLED)
     begun = 0
@@ -54,7 +60,7 @@ _CALLED: Final = attrgetter("called")
 
 
 class _Sweep:
-    """Gets the calls of writes and the returns of reads in the order of time."""
+    """A pass that drops redundant reads. It is given the calls of writes and the returns of reads by time."""
 
     def __init__(self, actions: Sequence[Action], scope: Scope) -> None:
         first = ABSENT if scope.began_empty else INHERITED
@@ -89,7 +95,7 @@ class _Sweep:
         }
 
     def _suspect(self, writer: Action, moment: int) -> None:
-        """Notes that the optional action may have taken effect by that moment."""
+        """Records that the indeterminate action `writer` may have changed its keys by the time `moment`."""
         if self._suspected_at.get(writer) != moment:
             self._suspected_at[writer] = moment
             for key in writer.touched():

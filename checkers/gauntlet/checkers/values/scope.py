@@ -1,4 +1,4 @@
-"""Which keys of a run the search judges, and what it knows of them before it looks at any value."""
+"""Determines which keys the linearizability search by values judges, and what is known of them up front."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def requests_in(call: object) -> Iterator[c.Range | c.Put | c.Delete | c.Compare
 
 
 def bounds(key: bytes, end: bytes) -> tuple[bytes, bytes | None]:
-    """Returns the first key of one of etcd's ranges and the first behind it, or None if it has no end."""
+    """Converts an etcd key range to an inclusive start and an exclusive end, which is None if unbounded."""
     if not end:
         return key, key + b"\0"
     return key, None if end == c.FROM_KEY else end
@@ -91,8 +91,11 @@ class Scope:
 
 
 def _began_empty(run: Run) -> bool:
-    """A recorded run may have had a cluster that earlier runs or a test had written to. It begins with a read
-    of all keys, which tells."""
+    """Returns whether the store is known to have been empty when the history began.
+
+    The cluster of a recorded run may have been written to by earlier runs or by a test. Such a run begins
+    with a read of all keys, which shows whether it was empty.
+    """
     if run.facts is None or not began_new(run):
         return began_new(run)
     requests = (operation for operation in run.history if isinstance(operation.call, c.REQUESTS))
@@ -109,7 +112,7 @@ def _began_empty(run: Run) -> bool:
 
 
 def _may_have_other_keys(run: Run) -> bool:
-    """Returns whether keys that no request puts may change all the same.
+    """Returns whether keys may change although no recorded request puts them.
 
     A store other than etcd may keep keys of its own, in a database that outlives its members. A history of
     format 1 has operations on sets, queues and the like without the requests that they were made of.
@@ -119,8 +122,10 @@ def _may_have_other_keys(run: Run) -> bool:
 
 
 def _of_services(run: Run) -> tuple[set[bytes], set[bytes]]:
-    """Returns the names of locks and elections, below which their services write, and the keys that clients
-    told the services to change."""
+    """Returns the lock and election names in the run, and the keys that clients passed to those services.
+
+    etcd's lock and election services write below these names, and change these keys.
+    """
     names: set[bytes] = set()
     keys: set[bytes] = set()
     for operation in run.history:

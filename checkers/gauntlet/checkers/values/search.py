@@ -60,9 +60,9 @@ DELETIONS_PER_OPERATION: Final = 20
 
 @dataclass(frozen=True, slots=True)
 class Contradiction:
-    """A few `operations` of the history, by the time of their call, that have no order on these `keys`.
+    """A few `operations` of the history, sorted by call time, that are not linearizable on these `keys`.
 
-    `wrong` is the one whose response cannot be placed. `sentence` has no full stop.
+    `wrong` is the operation whose response cannot be placed. `sentence` explains why, without a full stop.
     """
 
     keys: tuple[bytes, ...]
@@ -130,7 +130,11 @@ def _not_searched(run: Run, why: str) -> Searched:
 
 @dataclass(slots=True)
 class _Translated:
-    """`effective` are the operations that may have taken effect. `reads` counts those that observed keys."""
+    """A history translated into the actions that the linearizability search takes.
+
+    `effective` are the operations that may have taken effect. `reads` counts the operations that observed
+    keys.
+    """
 
     actions: list[Action] = field(default_factory=list)
     effective: list[Operation] = field(default_factory=list)
@@ -202,7 +206,7 @@ def _why_empty(operation: Operation, is_trusted: bool) -> str:
 def _unordered(
     actions: Sequence[Action], of_key: Mapping[bytes, Sequence[Action]], searcher: Searcher
 ) -> dict[Verdict, list[Part]]:
-    """Returns the parts that have no order, and those that are undecided."""
+    """Searches the history, and returns its non-linearizable parts and its undecided parts, by verdict."""
     parts: dict[Verdict, list[Part]] = {Verdict.INVALID: [], Verdict.UNKNOWN: []}
     for key, own in of_key.items():
         if any(action.returned is not None and action.observes for action in own):
@@ -219,9 +223,10 @@ def _unordered(
 
 
 def _judge_key(key: bytes, actions: Sequence[Action], searcher: Searcher) -> tuple[Verdict, Part]:
-    """Returns the verdict on one key, and as few of its actions as show that cheaply.
+    """Returns the linearizability verdict on one key, and a cheaply found subset of actions that shows it.
 
-    A stretch without an order is easier to explain, and decides a key that is too hard as a whole.
+    A short non-linearizable stretch of the key's history is easier to explain, and decides a key that is too
+    hard as a whole.
     """
     verdict = searcher.verdict([key], actions)
     if verdict is not Verdict.VALID:

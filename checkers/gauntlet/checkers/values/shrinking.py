@@ -1,4 +1,4 @@
-"""Reduces a part that has no order to the few actions that show it."""
+"""Shrinks a non-linearizable part of a history to the few actions that show the violation."""
 
 from __future__ import annotations
 
@@ -18,9 +18,10 @@ SOURCES_SHOWN: Final = 3
 
 
 class Core(NamedTuple):
-    """The `observers` cannot all be right, given the `writers`. Both touch only `keys`.
+    """A small counterexample: the reads of the `observers` cannot all be right, given the `writers`.
 
-    The last observer is the first whose response has no order together with those that came before it.
+    Both touch only `keys`. The last observer is the first whose response cannot be linearized together with
+    the earlier ones.
     """
 
     keys: Sequence[bytes]
@@ -29,10 +30,10 @@ class Core(NamedTuple):
 
 
 def shrink(part: Part, searcher: Searcher) -> Core:
-    """Returns a core of the part.
+    """Shrinks a non-linearizable part of a history to a small counterexample.
 
     Keys and observations are dropped first, which is sound: what is left is wrong among all writes of the
-    part. Then the writes go that neither explain an observation nor are needed to contradict it.
+    part. Then the writes are dropped that neither explain an observation nor are needed to contradict it.
     """
     left = MOST_ACTIONS
 
@@ -48,7 +49,7 @@ def shrink(part: Part, searcher: Searcher) -> Core:
     actions = on(keys)
 
     def trusting(observers: Sequence[Action]) -> list[Action]:
-        """Returns the other actions that write, without what the acknowledged ones observed."""
+        """Returns the writing actions other than `observers`. The acknowledged ones lose their conditions."""
         trusted = set(observers)
         return [
             action if action.returned is None else replace(action, reads={}, clauses=())
@@ -78,7 +79,7 @@ def shrink(part: Part, searcher: Searcher) -> Core:
 
 
 def sources(condition: Condition, observer: Action, writers: Sequence[Action]) -> list[Action]:
-    """Returns the last writes that meet the condition and were called before the observer returned."""
+    """Returns the last few writes that satisfy the condition and were called before `observer` returned."""
     meeting = [
         writer
         for writer in writers
@@ -93,7 +94,10 @@ def sources(condition: Condition, observer: Action, writers: Sequence[Action]) -
 
 
 def _needed(items: Sequence[T], suffice: Callable[[Sequence[T]], bool]) -> list[T]:
-    """Returns a few of the items that suffice. It removes ever smaller runs of them, the first ones first."""
+    """Returns a small subset of `items` for which `suffice` still returns True.
+
+    It tries to remove ever smaller chunks, starting from the front.
+    """
     kept, size = list(items), len(items)
     while size:
         position = 0

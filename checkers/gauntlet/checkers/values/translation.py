@@ -28,8 +28,11 @@ Way = tuple[tuple[c.Txn, bool] | c.Put | c.Delete, ...]
 
 
 class ImpossibleResponse(Exception):
-    """The response is wrong whatever the store held. `written` is what the transaction itself had left in
-    the key; it is None if the request did not ask for the key."""
+    """Raised for a response that is wrong regardless of what the store held.
+
+    `written` is the value that the transaction itself had left in the key, or None if the request did not ask
+    for the key.
+    """
 
     def __init__(self, key: bytes, observed: Value, written: Value | None) -> None:
         super().__init__(key, observed, written)
@@ -46,16 +49,19 @@ def shows_its_way(request: object, response: object) -> bool:
 
 
 def acknowledged(operation: Operation, scope: Scope) -> Action:
-    """Returns the action of an operation whose response shows its way. Raises ImpossibleResponse."""
+    """Translates an acknowledged operation into an action: what it read, required and wrote.
+
+    The response must show which branch each transaction took. Raises ImpossibleResponse.
+    """
     builder = _Builder(Action(operation, operation.call_time_ns, operation.return_time_ns), scope)
     builder.run(operation.call, operation.response)
     return builder.action
 
 
 def indeterminate(operation: Operation, scope: Scope, compares: bool = True) -> list[Action]:
-    """Returns optional actions for all that the operation may have written.
+    """Translates an indeterminate operation into optional actions that cover all its possible writes.
 
-    Unless it `compares`, a transaction may have taken either branch whatever the store held.
+    If `compares` is False, a transaction may have taken either branch regardless of what the store held.
     """
     writes = [request for request in requests_in(operation.call) if isinstance(request, (c.Put, c.Delete))]
     if not writes:
@@ -100,7 +106,7 @@ def _branch(txn: c.Txn, response: c.TxnAnswer) -> Iterator[tuple[c.Request, obje
 
 
 class _Builder:
-    """Follows a request through its parts, and notes in `action` what they require and write."""
+    """Walks through a request and its response, and records in `action` what they require and write."""
 
     def __init__(self, action: Action, scope: Scope) -> None:
         self.action, self._scope = action, scope
@@ -119,7 +125,9 @@ class _Builder:
                 self.run(inner, inner_response)
 
     def compare(self, txn: c.Txn, held: bool) -> None:
-        """Notes that all comparisons of the transaction held, or that one of them did not."""
+        """Records that all comparisons of the transaction held or, if not `held`, that at least one
+        failed.
+        """
         conditions = [self._condition(compare, held) for compare in txn.compare]
         known = tuple(condition for condition in conditions if condition is not None)
         if held:
@@ -145,7 +153,7 @@ class _Builder:
             self.action.clauses += (clause,)
 
     def _read_before(self, key: bytes, observed: Value) -> None:
-        """Notes what the key held before the operation."""
+        """Records that `key` had the value `observed` before the operation."""
         reads = self.action.reads
         earlier = reads.setdefault(key, observed)
         if earlier == observed:
@@ -158,7 +166,10 @@ class _Builder:
             self.action.clauses += ((Condition(key, "=", ABSENT, False),),)
 
     def _read(self, key: bytes, observed: Value) -> None:
-        """Notes what the key held at this point of the operation."""
+        """Records that `key` had the value `observed` at this point within the operation.
+
+        Raises ImpossibleResponse if that contradicts the operation's own earlier write.
+        """
         written = self.action.writes.get(key)
         if written is None:
             if key in self._scope:
@@ -175,7 +186,9 @@ class _Builder:
             self._read(pair.key, observed)
 
     def _read_no_others(self, start: bytes, stop: bytes | None, pairs: Sequence[c.KV]) -> None:
-        """Notes that the keys within the bounds were absent at this point, apart from those of the pairs."""
+        """Records that no keys other than those of `pairs` existed in the range at this point of the
+        operation.
+        """
         if stop == start + b"\0":
             if not pairs:
                 self._read(start, ABSENT)

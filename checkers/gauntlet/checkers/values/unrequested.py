@@ -18,9 +18,10 @@ from porcupine import Operation
 
 
 def unrequested(actions: Sequence[Action], operations: Iterable[Operation], scope: Scope) -> list[Action]:
-    """Returns the actions of rules 1 and 2, and applies rule 3 to the given ones.
+    """Returns optional actions for lease expiries and for values that keys had before the history.
 
-    `operations` are all that may have taken effect.
+    These are the module's rules 1 and 2. It also applies rule 3 to `actions` in place: optional writes of
+    values that no condition names become UNNAMED. `operations` are all operations that may have taken effect.
     """
     named = {(condition.key, condition.operand) for action in actions for condition in action.conditions()}
     ordered = {
@@ -56,7 +57,10 @@ def _may_leave_a_lease(put: c.Put, scope: Scope) -> bool:
 
 
 def _expiry(key: bytes, value: Value | None, since: int) -> Action:
-    """Returns the deletion of the key while it has this value, or whatever it has if that is None."""
+    """Returns an optional action that deletes the key while it holds `value`, as a lease expiry does.
+
+    If `value` is None, the key is deleted whatever it holds.
+    """
     return Action(None, since, None, {} if value is None else {key: value}, {key: ABSENT})
 
 

@@ -38,7 +38,10 @@ _RETURNED: Final = attrgetter("returned")
 
 
 class Wording(NamedTuple):
-    """`mentioned` are the operations beside the `wrong` one on which the sentence rests."""
+    """The description of a violation: the `wrong` operation, a short label and one sentence.
+
+    `mentioned` are the other operations on which the sentence is based.
+    """
 
     wrong: Operation
     label: str
@@ -47,7 +50,7 @@ class Wording(NamedTuple):
 
 
 def of_impossible(operation: Operation, error: ImpossibleResponse) -> Wording:
-    """Words a response that is wrong whatever the store held."""
+    """Describes a response that is wrong regardless of what the store held."""
     found = f"{_who(operation)} found {_holding(error.key, error.observed)}"
     if error.written is None:
         return Wording(operation, WRONG_KEY, f"{found}, a key that it had not asked for")
@@ -55,7 +58,10 @@ def of_impossible(operation: Operation, error: ImpossibleResponse) -> Wording:
 
 
 def of_core(core: Core, actions: Mapping[bytes, Sequence[Action]], history: Sequence[Operation]) -> Wording:
-    """Words a core. `actions` are all of the history, by key."""
+    """Labels and describes the violation that a shrunk counterexample shows.
+
+    `actions` are all actions of the history, by key.
+    """
     observers = [(action, action.operation) for action in reversed(core.observers) if action.operation]
     observer, operation = next((pair for pair in observers if pair[1].is_ok), observers[0])
     found = f"{_who(operation)} found {_observations(observer)}"
@@ -84,7 +90,11 @@ def of_core(core: Core, actions: Mapping[bytes, Sequence[Action]], history: Sequ
 
 
 def _rival(observer: Action, core: Core) -> Operation | None:
-    """Returns the only other observer, if both replaced the same value of the core's one key."""
+    """Returns the operation with which `observer` forms a lost update, or None.
+
+    That is the counterexample's only other observer, if both read and replaced the same value of its single
+    key.
+    """
     (key,) = core.keys
     observed = observer.reads.get(key, PRESENT)
     replace_it = all(
@@ -96,7 +106,7 @@ def _rival(observer: Action, core: Core) -> Operation | None:
 
 
 def _certain(action: Action) -> Iterator[Condition]:
-    """Yields the conditions that the action requires without an alternative."""
+    """Yields the conditions that must hold for the action, omitting those that are one of several options."""
     alternatives = {condition for clause in action.clauses if len(clause) > 1 for condition in clause}
     return (condition for condition in action.conditions() if condition not in alternatives)
 
@@ -108,7 +118,10 @@ def _is_a_value(condition: Condition) -> bool:
 def _without_a_source(
     operation: Operation, condition: Condition, later: Sequence[Action], history: Sequence[Operation]
 ) -> Wording:
-    """Words the read of a value that only the `later` actions write, which began after it had returned."""
+    """Describes a read of a value that nothing could have written in time.
+
+    `later` are the actions that write the value. They all began after the read had returned.
+    """
     found = f"{_who(operation)} found {_meeting(condition)}"
     if writer := next((action.operation for action in later), None):
         when = gap(writer.call_time_ns - (operation.return_time_ns or 0), "before")
@@ -133,7 +146,11 @@ def _overtaken(
     sources: Sequence[Action],
     actions: Sequence[Action],
 ) -> Wording | None:
-    """Words an observation if an operation between its `sources` and itself left the key otherwise."""
+    """Describes a stale observation, or returns None if the observation is not shown to be stale.
+
+    It is stale if an operation after all `sources` of the observed value, and before `observer`, wrote or
+    read a conflicting value.
+    """
     key = condition.key
     last = max((source for source in sources if source.returned is not None), key=_RETURNED, default=None)
     between = [

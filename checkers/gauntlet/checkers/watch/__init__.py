@@ -1,4 +1,4 @@
-"""What etcd promises to those who watch, and whether they got it."""
+"""Checks that watchers received what etcd's watch API guarantees."""
 
 from gauntlet.checkers import aliases
 

@@ -1,7 +1,7 @@
-"""The watch check: every guarantee by its name, for each watcher, among watchers, against the history.
+"""The watch check: judges each watcher by itself, against the other watchers and against the history.
 
-With a history (what each revision did) every guarantee can be proven. Without one it works on what the
-watchers say alone, and then says what is not proven: that no event was lost which nobody saw.
+With a history, which says what each revision changed, every guarantee can be proven. Without one, the check
+uses only what the watchers received, and reports as not proven that no event was lost that no watcher saw.
 """
 
 from __future__ import annotations
@@ -41,9 +41,13 @@ def judge_watchers(
     inherited: Sequence[Event] = (),
     until: int = UNLIMITED,
 ) -> CheckResult:
-    """effects: what each revision did, None without a history. complete: it tells of every revision between
-    its first and last, but for those `guessed`; last: that one, where there are no effects at all.
-    compactions: all that clients asked for; None when nobody knows of them all."""
+    """Checks what the watchers received against etcd's watch guarantees.
+
+    `effects` says what each revision changed, and is None without a history. `complete` means that it covers
+    every revision between its first and last, except the `guessed` ones. `last` is the last known revision,
+    used if there are no effects at all. `compactions` are all that clients requested, or None if they are not
+    all known.
+    """
     tally = tally or Tally(GUARANTEES)
     for guarantee, why in (not_proven or {}).items():
         tally.doubt(guarantee, why)
@@ -102,7 +106,7 @@ def judge_watchers(
     agreement="watchers receive the same events, even for changes that the history does not show",
 )
 def check_watch(run: Run, tally: Tally) -> CheckResult:
-    """The run's watchers against its history, as far as that has a linearization."""
+    """Checks the run's watchers, and compares their events with the history if that is linearizable."""
     if not run.watches:
         return judge_watchers(())
     told = told_by(run)
@@ -126,7 +130,7 @@ def check_watch(run: Run, tally: Tally) -> CheckResult:
 
 
 def _name_write(explanation: Explanation, operations: Sequence[Operation]) -> None:
-    """Adds the answered write of the revision that the explanation is about."""
+    """Adds to the explanation's operations the acknowledged write that created its revision, if any."""
     revision = explanation["revision"]
     for operation in operations if revision is not None else ():
         answer = answer_of(operation)

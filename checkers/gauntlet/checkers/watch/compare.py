@@ -1,18 +1,19 @@
-"""One watcher against what each revision did.
+"""Compares the events that each watcher received with what each revision changed.
 
-Between the first revision that a watcher owes and the last one that it has reached, it must have been sent
-exactly the events of its filter, as they were. The span:
+Between the first revision that a watcher must receive and the last one that it has reached, it must have been
+sent exactly the events of its filter, unaltered. That span runs:
 
-- from the start revision that was asked for; without one, from what the server had when it said "created"
-  (or from the first event, when that came from before);
-- to the last event or progress notification, whichever is later. The revision of an answer's header promises
-  nothing: an answer may carry only the first part of what there is. Nor does a revision whose last fragment
-  never came.
+- from the requested start revision; without one, from the server's revision when it responded "created" (or
+  from the first event, if that is older);
+- to the last event or progress notification, whichever is later. The revision in a response's header
+  guarantees nothing, because a response may carry only the first part of the pending events. Nor does a
+  revision whose last fragment never came.
 
-An event that is missing in the span is named by what it breaks: `atomic` when the rest of its revision came;
-`bookmarkable` when a progress notification went past it; `compacted` when a compaction lies between it and
-what came next, since then a notice was due; `resumable` when nothing came before it on a watch with a start
-revision; else `reliable`. A wrong event breaks `is_create`, `prev_kv` or, for anything else, `content`.
+An event that is missing in the span is reported under the guarantee that it violates: `atomic` when the rest
+of its revision came; `bookmarkable` when a progress notification went past it; `compacted` when a compaction
+lies between it and what came next, since then a notice was due; `resumable` when nothing came before it on a
+watch with a start revision; else `reliable`. A wrong event violates `is_create`, `prev_kv` or, for anything
+else, `content`.
 """
 
 from __future__ import annotations
@@ -34,8 +35,11 @@ _place = itemgetter(0, 1)
 
 
 def compare(watchers: Sequence[Watcher], log: EventLog, tally: Tally, context: Context) -> None:
-    """All watchers. Without a history the watchers' own events are the yardstick, and what none of them saw
-    is not proven."""
+    """Compares the events of all watchers with the event log, and records violations in `tally`.
+
+    Without a history, the watchers are compared only with each other, and nothing is proven about events that
+    none of them saw.
+    """
     comparisons = {id(each): _Comparison(each, log, tally, context) for each in watchers}
     for disagreement in log.disagreements:
         _disagreement(disagreement, comparisons, tally)
@@ -62,8 +66,10 @@ def _details(event: Event) -> str:
 
 
 class _Index:
-    """Of a watcher's deliveries. Once members have parted ways every event is a finding, so none of them may
-    take a walk through all."""
+    """An index of the responses that one watcher received, by event and by revision.
+
+    Once members have diverged, every event is a violation, so reporting one must not scan all responses.
+    """
 
     def __init__(self, watcher: Watcher) -> None:
         self.of_event: dict[int, Delivery] = {}  # by the identity of the event
@@ -86,7 +92,11 @@ class _Index:
             self._passed.append((revision, delivery, len(self._events)))
 
     def around(self, revision: int) -> tuple[Delivery | None, Delivery | None]:
-        """(the last delivery with an older event, the first that went past the revision)."""
+        """Returns the last delivery with an event older than `revision`, and the first that went past
+        `revision`.
+
+        Either is None if the watcher received no such delivery.
+        """
         place = bisect_left(self._passed, revision, key=itemgetter(0))
         passing, count = self._passed[place][1:] if place < len(self._passed) else (None, len(self._events))
         earlier = (self._events[at] for at in reversed(range(count)))

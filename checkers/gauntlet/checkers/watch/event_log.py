@@ -1,8 +1,8 @@
-"""What each revision did: the yardstick of the watchers.
+"""The log of what each revision changed, against which watchers' events are compared.
 
 It comes from the linearized history where there is one: a sequence of ``(revision, effects)``, one effect for
-each key that the revision changed. Revisions of which the history says nothing are filled in from the
-watchers themselves: what one of them was told, the others must have been told too.
+each key that the revision changed. Revisions that the history does not cover are filled in from the watchers
+themselves: an event that one of them received, the others must have received too.
 """
 
 from __future__ import annotations
@@ -16,7 +16,10 @@ from gauntlet.checkers.etcd.watches import ALL_FROM, Event, Request, Watcher, or
 
 
 class Effect(NamedTuple):
-    """What one revision did to one key. A value of None: it was deleted. None elsewhere: not known."""
+    """The change that one revision made to one key.
+
+    A `value` of None means that the key was deleted. In the other fields, None means unknown.
+    """
 
     key: str
     value: str | None
@@ -40,14 +43,14 @@ class Compaction:
 
 @dataclass(slots=True)
 class Disagreement:
-    """Two watchers that were told different things about one key at one revision."""
+    """Two watchers that received different events for the same key and revision."""
 
     one: tuple[Watcher, Event]
     other: tuple[Watcher, Event]
 
 
 def same(one: Event, other: Event) -> bool:
-    """Equal in everything that both know."""
+    """Returns whether two events agree in every field that is known in both."""
     return one == other or all(a is None or b is None or a == b for a, b in _known(one, other))
 
 
@@ -61,10 +64,10 @@ def _known(one: Event, other: Event) -> list[tuple[object, object]]:
 
 
 class EventLog:
-    """Events in the order of revisions, by key and by filter.
+    """All known events in revision order, which can be looked up by key and by watch request.
 
-    `first` and `last`: the history accounts for every revision between them but those `guessed`; outside of
-    it, and in its holes, only the watchers speak. The store was empty before `first` when that is at most 2.
+    The history accounts for every revision from `first` to `last`, except the `guessed` ones. For all other
+    revisions, the events come only from the watchers. If `first` is at most 2, the store was empty before it.
     """
 
     def __init__(
@@ -77,9 +80,13 @@ class EventLog:
         inherited: Sequence[Event] = (),
         until: int = 1 << 62,
     ) -> None:
-        """last: the last revision that the history accounts for, where it changed nothing. guessed: those in
-        between of which nobody knows what they did, in order. Of an epoch: `inherited`, the last event of
-        each key before it, which a watcher may still be owed; `until`, its last revision of its own."""
+        """Builds the log from the history's `effects`, and fills in other revisions from the watchers.
+
+        `last` is the last revision that the history accounts for, used if there are no effects. `guessed` are
+        the revisions in between whose changes are unknown, in order. For an epoch of a long run, `inherited`
+        has each key's last event before the epoch, which a watcher may not have received yet, and `until` is
+        the epoch's own last revision.
+        """
         self._guessed, self.until = guessed, until
         self.sure: dict[int, tuple[Event, ...]] = {}
         for revision, changes in effects or ():
@@ -120,18 +127,22 @@ class EventLog:
                     self.disagreements.append(Disagreement((seen_by[place], known), (watcher, event)))
 
     def accounts_for(self, revision: int) -> bool:
-        """Does the history say what this revision did (nothing, where it names no effect)?"""
+        """Returns whether the history shows what this revision changed, which may be nothing."""
         if revision in self.sure:
             return True
         return self.complete and self.first <= revision <= self.last and not self._guesses(revision, revision)
 
     def _guesses(self, first: int, last: int) -> bool:
-        """Is there a revision from the first to the last of which nobody knows what it did?"""
+        """Returns whether any revision from `first` to `last`, inclusive, has unknown changes."""
         place = bisect_left(self._guessed, first)
         return place < len(self._guessed) and self._guessed[place] <= last
 
     def select(self, request: Request) -> tuple[list[int], list[Event]]:
-        """(revisions, events) that such a watch delivers, from the beginning on."""
+        """Returns (revisions, events) as parallel lists of all events that match the request's keys and
+        filters.
+
+        The request's start revision is ignored.
+        """
         name = (request.key, request.range_end, request.noput, request.nodelete)
         chosen = self._selected.get(name)
         if chosen is None:
@@ -154,7 +165,7 @@ class EventLog:
         return sorted((event for key in self._keys[start:end] for event in self.by_key[key]), key=_revision)
 
     def before(self, key: str, revision: int) -> Event | None:
-        """The key's last event before the revision, as far as known."""
+        """Returns the key's last known event before `revision`, or None."""
         events = self.by_key.get(key, [])
         position = bisect_left(events, revision, key=_revision) - 1
         return events[position] if position >= 0 else None
@@ -165,7 +176,11 @@ class EventLog:
         return events[position] if position >= 0 and events[position][0] == revision else None
 
     def knows_before(self, key: str, revision: int) -> bool:
-        """Does the history account for everything from the key's last known event, or the empty store, on?"""
+        """Returns whether the key's state just before `revision` is certain.
+
+        It is if the history accounts for every revision since the key's last known event, or since the store
+        was empty.
+        """
         if not self.complete or revision - 1 > self.last:
             return False
         before = self.before(key, revision)

@@ -1,4 +1,4 @@
-"""What the rules for watchers know of a run, and what they attach to their findings."""
+"""The context that the watch rules are given, and the evidence that they attach to violations."""
 
 from __future__ import annotations
 
@@ -15,8 +15,11 @@ BeganBy = Callable[[int, int], bool | None]
 
 @dataclass(frozen=True, eq=False)
 class Context:
-    """`compactions`: all that may have happened, by call time; None if that is not known. `history`: whether
-    one says what every revision did."""
+    """The facts about a run that the watch rules share.
+
+    `compactions` are all compactions that may have happened, with their call times, or None if they are
+    unknown. `history` is whether a history shows what every revision changed.
+    """
 
     watchers: Sequence[Watcher]
     compactions: Sequence[Compaction] | None
@@ -32,13 +35,16 @@ class Overtaken(NamedTuple):
 
 
 class CutOff(NamedTuple):
-    """A watch ended as compacted, and needed nothing that was."""
+    """Evidence that a watch was cancelled as compacted although it needed no compacted revision."""
 
     watcher: Watcher
 
 
 class NoPrevKV(NamedTuple):
-    """`first`: no event of this watcher had had a previous value yet."""
+    """Evidence that an event lacked the previous value that its watcher had requested.
+
+    `first` is True if no earlier event of this watcher had a previous value either.
+    """
 
     context: Context
     watcher: Watcher
@@ -48,8 +54,11 @@ class NoPrevKV(NamedTuple):
 
 
 class Lost(NamedTuple):
-    """`before`: the last delivery with an older event. `passing`: the first that went past it. `went_on`: the
-    watcher got an event of that revision or a later one."""
+    """Evidence that a watcher never received `event`.
+
+    `before` is the last delivery with an older event, and `passing` is the first that went past the event's
+    revision. `went_on` is whether the watcher received an event of that revision or a later one.
+    """
 
     context: Context
     watcher: Watcher

@@ -1,4 +1,4 @@
-"""From a run's history to what the watch check needs of it."""
+"""Extracts from a run's history what the watch check needs: each revision's changes, and compactions."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ from porcupine.search import Verdict
 
 @dataclass(slots=True)
 class Told:
-    """What the history tells. effects: what each revision did; None where that is not known, and `why`."""
+    """The facts that the watch check takes from a run's history.
+
+    `effects` lists what each revision changed. If that is unknown, it is None and `why` gives the reason.
+    """
 
     compactions: list[Compaction] | None
     effects: list[tuple[int, list[Effect]]] | None = None
@@ -32,7 +35,7 @@ class Told:
 
 
 def told_by(run: Run) -> Told:
-    """What the run's watchers and clients together tell."""
+    """Returns the revisions' changes and the compactions, as inferred from the run's responses and events."""
     if not run.history:
         return Told(None, why="there is no history of the keys")
     known = known_store(run)
@@ -73,7 +76,7 @@ def _effect(change: Change) -> Effect:
 
 
 def compactions_of(operations: Iterable[Operation]) -> list[Compaction]:
-    """Those that happened, or may have."""
+    """Returns the compactions among the operations that succeeded or are indeterminate."""
     return [
         Compaction(operation.call.revision, operation.call_time_ns)
         for operation in operations

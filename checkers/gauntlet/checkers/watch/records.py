@@ -1,4 +1,4 @@
-"""Watchers and their files, for programs for release 00ec67c."""
+"""Re-exports watchers and their file functions, for programs that were written for release 00ec67c."""
 
 from gauntlet.checkers import aliases
 

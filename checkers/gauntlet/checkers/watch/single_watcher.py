@@ -1,11 +1,11 @@
-"""What one watcher's own record shows, with no history and no other watcher.
+"""Checks the watch guarantees that one watcher's own record can show, with no history or other watcher.
 
 Source: etcd's API guarantees for watches, and its watch server (release 3.7). For every watcher:
 
 1. filter: each event is of a key that was asked for and of a kind that was not filtered out.
 2. ordered: events come in the order of their revisions.
 3. unique: no event of a key and revision comes twice.
-4. atomic: all events of a revision are in one list; the fragments of an answer are one list, and nothing
+4. atomic: all events of a revision are in one list; the fragments of a response are one list, and nothing
    else comes between them.
 5. bookmarkable: after a progress notification at revision P only events above P come, and P never falls.
 6. resumable: a watch from revision S gets nothing older than S, nor a notification that would make it
@@ -40,8 +40,12 @@ def report(
     due: tuple[str, str] | None = None,
     saw: object = None,
 ) -> None:
-    """A finding about a watcher; evidence: what it was told, and the event in it that matters. revision: that
-    of the change in question. due: (what was expected, what was got). saw: `Finding.evidence`."""
+    """Records in `tally` that a watch guarantee was violated for `watcher`.
+
+    Each item of `evidence` is a delivery that the watcher received, with the relevant event in it. `revision`
+    is the revision of the change in question, `due` is (expected, actual), and `saw` becomes
+    `Finding.evidence`.
+    """
     records = [
         {
             "client": watcher.client,
@@ -64,7 +68,7 @@ def told(delivery: Delivery) -> str:
 
 
 class SingleWatcher:
-    """Follows one watcher."""
+    """Checks one watcher's deliveries, in order, against the guarantees that need no other watcher."""
 
     def __init__(self, watcher: Watcher, tally: Tally, context: Context) -> None:
         self.watcher = watcher
@@ -157,7 +161,9 @@ class SingleWatcher:
         self._fail("filter", Code.UNWANTED_EVENT, text, (delivery, event))
 
     def _out_of_place(self, delivery: Delivery, place: int, marked: int, here: int) -> None:
-        """The event is not above all that came before: say which rule that breaks."""
+        """Reports which guarantee is violated by an event that is not newer than everything received
+        before.
+        """
         event = delivery.events[place]
         revision = event.mod_revision
         first = self._seen_before(delivery, place)
@@ -242,7 +248,10 @@ class SingleWatcher:
         return None
 
     def _no_prev(self, delivery: Delivery, event: Event) -> None:
-        """Only a compaction up to the event excuses a missing previous value (rpc.proto, `prev_kv`)."""
+        """Reports an event that lacks the requested previous value, unless a compaction explains it.
+
+        Only a compaction up to the event's revision excuses the missing value (rpc.proto, `prev_kv`).
+        """
         compactions = self.context.compactions
         if compactions is None:
             self.tally.doubt("prev_kv", "values are missing, and the compaction revision is unknown")
@@ -325,8 +334,11 @@ class SingleWatcher:
             self.mark = delivery
 
     def _meant_for_others(self, progress: Delivery) -> bool:
-        """A notification speaks for a whole stream (rpc.proto), and may have been queued before this watch
-        began. Then it is no newer than the watch's confirmation."""
+        """Returns whether a progress notification may have been meant only for other watches of the stream.
+
+        A notification applies to a whole stream (rpc.proto), and may have been queued before this watch
+        began. In that case it is no newer than the watch's "created" response.
+        """
         created = self.watcher.deliveries[0]
         is_newer = created.kind == "created" and 0 < created.revision < progress.revision
         return self.watcher.early_progress and not is_newer
@@ -367,7 +379,7 @@ class SingleWatcher:
 
 
 def _gap(before: Event, event: Event, prev: KeyValue | None) -> str | None:
-    """Why there must have been another event of the key between the two; None when there need not."""
+    """Returns why another event of the key must lie between `before` and `event`, or None if none has to."""
     old, new = before.version, event.version
     if event.value is None:
         if before.value is None:
@@ -394,7 +406,7 @@ def _matches(prev: KeyValue, before: Event) -> bool:
 
 
 def agrees(prev: KeyValue, before: Event) -> bool:
-    """Is it what the event left, in everything that both know?"""
+    """Returns whether `prev` matches the state that the event `before` left, in all fields known in both."""
     if prev[:2] == (before.value, before.mod_revision) and prev[2:] == before[4:]:
         return True
     pairs = (
