@@ -1,4 +1,4 @@
-"""A verdict's evidence as a file of JSON lines, and its judge.
+"""Writes and verifies certificates: files of JSON lines with the evidence for a verdict.
 
 The first line says what follows: ``{"certificate": "order", "model": ..., "operations": N}`` for a history
 that is valid, ``"contradiction"`` for one that is not. Then, for
@@ -6,7 +6,7 @@ that is valid, ``"contradiction"`` for one that is not. Then, for
 - an order: ``{"part": KEY, "order": [ids]}``, an order of every partition in pieces one after the other;
 - a contradiction: ``{"part": KEY, "operation": id, "as": AS}``, the operations that contradict each other. AS
   is "recorded"; "unknown" for one whose end came after the end of the contradiction; "weaker" for the
-  operation that `LastWriter.weaker` gives for it, and ``{"response": ...}`` for an answer without what was
+  operation that `LastWriter.weaker` gives for it, and ``{"response": ...}`` for a response without what was
   left out. Then ``{"part": KEY, "explained": n, "stuck": id}``: how many operations of the part were placed,
   and which one then could not be.
 
@@ -41,7 +41,9 @@ PIECE = 1000  # ids on a line
 
 
 def lines(result: Result, model: str) -> Iterator[Line]:
-    """The file's lines. Nothing stands behind an unknown verdict: ValueError."""
+    """Yields the JSON records of the certificate for `result`. Raises ValueError if the verdict is
+    unknown.
+    """
     if result.verdict is Verdict.UNKNOWN:
         raise ValueError("there is no certificate of an unknown verdict")
     valid = result.verdict is Verdict.VALID
@@ -87,15 +89,20 @@ def _shown(key: Hashable) -> str:
 
 
 def recheck(text: Iterable[str], history: History, model: Model[Any]) -> tuple[Verdict, str]:
-    """(the verdict it proves, how). CertificateError for one that proves nothing about this history,
-    HistoryError for a broken line."""
+    """Verifies a certificate's text against the history. Returns the verdict proven and a sentence on how.
+
+    Raises CertificateError if it proves nothing about this history, and HistoryError for a malformed line.
+    """
     return recheck_lines((record for _, record in read_records(text)), history, model)
 
 
 def recheck_lines(
     given: Iterator[Mapping[str, Any]], history: Iterable[Operation], model: Model[Any]
 ) -> tuple[Verdict, str]:
-    """The same for lines that were read."""
+    """Verifies a certificate, given as parsed JSON lines, against the history.
+
+    Returns the verdict that it proves and a sentence on how. Raises CertificateError if it proves nothing.
+    """
     head = next(given, {})
     check_version(head, "certificate", FORMAT)
     kind = head.get("certificate")

@@ -1,8 +1,9 @@
-"""Contradictions that two or three operations show by themselves, found without a search.
+"""Finds, without a search, two or three operations that by themselves make a history non-linearizable.
 
-Each rule names operations that no order can hold, whatever the others did (the rules of `porcupine.tighten`
-say why). They look at times as recorded, so that the operations named fail on their own. Of several
-contradictions the one that was complete first is taken: the earliest in the run says most.
+Each rule names operations that no order can contain, whatever the others did (the rules of
+`porcupine.tighten` say why). The rules use the times as recorded, so that the operations named fail on their
+own. Of several contradictions, the one that was complete first is taken, because the earliest is the most
+informative.
 
 1. A read of a token that nobody wrote, or that was written only after the read had returned, or whose writer
    cannot have left what was read.
@@ -28,7 +29,10 @@ Core = tuple[int, ...]
 def find(
     operations: Sequence[Operation], model: Model[Any], groups: Groups | None, intervals: Intervals
 ) -> Core:
-    """Positions of the operations of the first contradiction, the last called last; empty when none shows."""
+    """Returns the indices of the operations in the earliest contradiction that shows without a search.
+
+    They are sorted by call time. The tuple is empty if no contradiction is found.
+    """
     best: Core = ()
     best_at = NEVER
     low = intervals.low
@@ -53,7 +57,10 @@ def _all(
 def _out_of_sequence(
     operations: Sequence[Operation], model: Model[Any], intervals: Intervals
 ) -> Iterator[Core]:
-    """Rule 2: sweep in the order of calls, with the greatest place that had returned by then."""
+    """Yields pairs of operations whose sequence numbers are equal or contradict real time (rule 2).
+
+    It sweeps in the order of calls, and tracks the greatest sequence number that had returned by then.
+    """
     placed = [
         (index, place)
         for index, operation in enumerate(operations)
@@ -76,7 +83,7 @@ def _out_of_sequence(
 
 
 def _impossible_reads(groups: Groups, intervals: Intervals) -> Iterator[Core]:
-    """Rule 1."""
+    """Yields each read that no write can explain, preceded by up to two writes of its value (rule 1)."""
     initial = groups.model.initial_token()
     writers: dict[Hashable, list[int]] = {}
     for index, token in enumerate(groups.writes):
@@ -101,7 +108,7 @@ def _impossible_reads(groups: Groups, intervals: Intervals) -> Iterator[Core]:
 def _overlapping(
     zones: Sequence[tuple[float, float, Hashable]], groups: Groups, intervals: Intervals
 ) -> Iterator[Core]:
-    """Rule 3, first half."""
+    """Yields operations that require two different values to be current at the same moment (rule 3)."""
     reaching: tuple[float, float, Hashable] | None = None
     for zone in zones:
         if reaching is not None and zone[0] < reaching[1]:
@@ -114,7 +121,10 @@ def _overlapping(
 def _inside(
     zones: Sequence[tuple[float, float, Hashable]], groups: Groups, intervals: Intervals
 ) -> Iterator[Core]:
-    """Rule 3, second half."""
+    """Yields each operation on one value that ran wholly while another value had to be current (rule 3).
+
+    The operation is yielded together with those that prove the contradiction.
+    """
     starts = [zone[0] for zone in zones]
     low, high = intervals.low, intervals.high
     for index, required in enumerate(intervals.required):
@@ -132,7 +142,11 @@ def _inside(
 
 
 def _extremes(token: Hashable, groups: Groups, intervals: Intervals) -> Core:
-    """The write of a token, the member of its group that returned first, and the one called last."""
+    """Returns the indices of the operations that bound the time in which the value `token` was current.
+
+    They are its write and, among the write and its reads, the first to return and the last to be called. If
+    it has no known writer, only the last read is returned.
+    """
     members = list(groups.readers[token])
     writer = groups.writer.get(token)
     if writer is None:

@@ -1,10 +1,10 @@
-"""Which operations may have seen which writes, by real time alone (`LastWriter` models).
+"""Determines which operations may have seen which writes, by real time alone (`LastWriter` models).
 
 A read cannot have seen a write that was called after the read had returned, nor one that was certainly
 overwritten before: where another write was called after the first had returned, and returned before the read
-was called. Everything else may have been seen. Leaving a write out can only disturb those who may have seen
-it; all readers of a token that only one operation wrote count among them, because a read without its write
-would explain nothing to people.
+was called. Everything else may have been seen. Removing a write can affect only the operations that may have
+seen it. All readers of a token that only one operation wrote count among them, because a read without its
+write would be useless as an explanation.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _NEVER = float("inf")
 
 
 def returned(operation: Operation) -> float:
-    """When it had happened at the latest; never for an unknown outcome."""
+    """Returns the operation's return time in ns, or infinity if it was not acknowledged."""
     if operation.is_ok and operation.return_time_ns is not None:
         return operation.return_time_ns
     return _NEVER
@@ -55,12 +55,15 @@ class Dependence:
             self._vague_until.append(latest)
 
     def overwritten(self, write: Operation) -> float:
-        """The moment by which something else had certainly taken the write's place."""
+        """Returns the time by which another write had certainly overwritten `write`, or infinity."""
         index = bisect_right(self._calls, returned(write))
         return self._first_return[index] if index < len(self._first_return) else _NEVER
 
     def dependents(self, write: Operation) -> list[Operation]:
-        """Who may have seen it: readers of its token, and those whose dependence no token names."""
+        """Returns the operations that may have seen `write`.
+
+        They are readers of the value (token) that it wrote, and operations that may depend on any value.
+        """
         token, end = self._model.writes(write), self.overwritten(write)
         if token is NOTHING:
             return []
@@ -78,7 +81,7 @@ class Dependence:
         return found
 
     def sources(self, reader: Operation) -> list[Operation]:
-        """The writes that it may have seen."""
+        """Returns the writes that `reader` may have seen."""
         token = self._model.reads(reader)
         if token is NOTHING:
             return []

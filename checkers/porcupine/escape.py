@@ -4,8 +4,11 @@ from __future__ import annotations
 
 
 def printable(line: str) -> str:
-    """One line of output, with what a terminal would interpret or hide spelled as in a Python string: control
-    characters (newlines too), direction marks and lone surrogates. Applying it twice changes nothing more."""
+    """Returns the line with unprintable characters escaped as in a Python string.
+
+    That covers what a terminal would interpret or hide: control characters (newlines too), direction marks
+    and lone surrogates. The function is idempotent.
+    """
     if line.isprintable():
         return line
     return "".join(each if each.isprintable() else repr(each)[1:-1] for each in line)

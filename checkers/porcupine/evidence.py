@@ -1,4 +1,4 @@
-"""What stands behind a verdict, in a few numbers and a sentence."""
+"""Summarizes the evidence for a verdict in a few numbers and a sentence."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from porcupine.search import Verdict
 
 
 def summary(result: Result) -> dict[str, Any]:
-    """What stands behind a verdict, with a sentence for people (``text``)."""
+    """Returns a summary of the evidence for the verdict and of the search's cost, with a sentence in
+    ``text``.
+    """
     if result.verdict is Verdict.VALID:
         count = sum(len(part.order) for part in result.parts)
         what: dict[str, Any] = {"kind": "order", "operations": count}

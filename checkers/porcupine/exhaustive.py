@@ -1,7 +1,8 @@
-"""Every order, tried: the second opinion on a small history that is said to fail.
+"""A brute-force linearizability check, which independently confirms that a small history fails.
 
-No layers, no intervals, nothing of what the search knows about a model: from "nothing placed, first state"
-it collects whatever can be reached by placing one more operation, until all that returned are placed.
+It uses no layers, no intervals and nothing else that the main search knows about a model. Starting from the
+initial state, it collects every configuration that can be reached by placing one more operation, until all
+operations that returned are placed.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ MEMORY = 128 << 20  # bytes of states
 
 
 def has_order(operations: Sequence[Operation], model: Model[Any], limit: int = LIMIT) -> bool | None:
-    """Does the model accept any order that real time allows? None when there are too many to try."""
+    """Returns whether the model accepts any order that real time allows, or None if there are too many."""
     ends: list[tuple[int, int]] = []
     called: list[tuple[int, Operation]] = []
     needed = 0

@@ -1,8 +1,10 @@
-"""Why a history fails, in words: a label, the operations that contradict each other, expected against got.
+"""Explains why a history is not linearizable: a label, the contradicting operations, expected and actual.
 
-The label is read off the shrunk history, where only what matters is left; the whole history then tells
-relatives apart, for example a stale read (somebody else still sees the new value) from a lost write (nobody
-does). Labels: ``stale read``, ``lost write``, ``garbage read``, ``read from the future``, ``non-repeatable
+The label is derived from the shrunk history, where only what matters is left. The whole history then
+separates similar anomalies, such as a stale read (another read still sees the new value) and a lost write (no
+read does).
+
+Labels: ``stale read``, ``lost write``, ``garbage read``, ``read from the future``, ``non-repeatable
 read``, ``read of an overwritten value``, ``lost update``, ``wrong refusal``, ``revision reused``, ``revision
 went back``, ``wrong revision``, ``aborted read`` (of what only a failed operation would have written),
 ``answer contradicts itself``, and ``no order`` where none of them fits.
@@ -26,7 +28,7 @@ NAMED_IN_WORDS = 4
 
 @dataclass(slots=True)
 class Expectation:
-    """What the model wanted of an operation that could have come next, and what the system had answered."""
+    """The response that the model expected of an operation that could have come next, and the actual one."""
 
     operation: Operation
     description: str
@@ -62,7 +64,7 @@ def explain(
     part: Hashable = None,
     describe: Describe = describe_fully,
 ) -> Explanation:
-    """The explanation of a part that failed. `describe` names operations in its text."""
+    """Builds the explanation of a non-linearizable partition. `describe` formats operations for its text."""
     account = shrunk.found if shrunk is not None else found
     small = shrunk.operations if shrunk is not None else []
     # What the smaller history leaves out may have made another answer right.
@@ -91,7 +93,10 @@ def explain(
 def expected_next(
     found: SearchResult, model: Model[Any], recorded: Mapping[int, Operation] | None = None
 ) -> list[Expectation]:
-    """For each operation that could come next at the stuck point and that every state met there rejects."""
+    """Returns the expected and actual response of each operation that blocks the search where it got stuck.
+
+    These are the operations that could come next, but that the model rejects in every state reached there.
+    """
     answers: dict[int, list[Rejected]] = {}
     pending: dict[int, Operation] = {}
     accepted: set[int] = set()
@@ -125,14 +130,18 @@ def expected_next(
 
 
 def _shown(value: object) -> str:
-    """Models that have words for a state give them as text: those are not quoted again."""
+    """Returns `repr(value)`, or the value unquoted if it is already a model's description in words."""
     return value if isinstance(value, str) and " " in value else repr(value)
 
 
 def _aborted_read(
     finding: Finding, operations: Sequence[Operation], model: Model[Any], describe: Describe
 ) -> Finding | None:
-    """Returns a better finding if one of its last operations saw what only a failed one tried to write."""
+    """Returns an "aborted read" finding to replace `finding`, or None if that label does not apply.
+
+    It applies if one of the finding's last operations saw a value that only a failed operation tried to
+    write.
+    """
     for reader in finding.operations[-NAMED_IN_WORDS:]:
         for seen in failed_writes_seen(reader, operations, model):
             if seen.only_source:
@@ -145,7 +154,11 @@ def _aborted_read(
 def _contradicts_itself(
     found: SearchResult, shrunk: Shrunk | None, model: LastWriter[Any], describe: Describe
 ) -> Finding | None:
-    """An operation that says what it saw, and is rejected in the very state that holds it."""
+    """Returns a finding for a self-contradictory response, or None if there is none.
+
+    Such a response names the value that it saw, yet the model rejects it in the very state that has this
+    value.
+    """
     recorded = shrunk.recorded if shrunk is not None else {}
     for end in found.dead_ends:
         for operation in end.pending:

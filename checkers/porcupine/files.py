@@ -38,7 +38,10 @@ _ARCHIVES: Final = {b"PK\x03\x04": "zip", b"\xfd7zX": "xz", b"BZh9": "bzip2", b"
 
 
 class _Peeked(io.RawIOBase):
-    """A stream whose first bytes are known. A pipe cannot seek, and its `peek` may return a single byte."""
+    """A stream wrapper that exposes the first four bytes as `head` without consuming them.
+
+    It is needed because a pipe cannot seek, and its `peek` may return a single byte.
+    """
 
     def __init__(self, stream: Any) -> None:
         self._stream = stream
@@ -53,13 +56,16 @@ class _Peeked(io.RawIOBase):
 
 
 def read_lines(path: Path | str, limit: int = MAX_FILE, *, strict: bool = True) -> Generator[str]:
-    """The lines of a file of at most `limit` characters. Unless `strict`, bytes that are not UTF-8 become
-    lone surrogates, which suits logs."""
+    """Yields the lines of a file, which may have at most `limit` characters.
+
+    If `strict` is False, bytes that are not UTF-8 become lone surrogates instead of an error, which suits
+    logs.
+    """
     yield from lines_of(read_blocks(path, limit), strict)
 
 
 def lines_of(blocks: Iterable[list[str]], strict: bool) -> Iterator[str]:
-    """Returns the lines in the blocks of `read_blocks`. `strict` is as for `read_lines`."""
+    """Flattens the blocks of `read_blocks` into lines. If `strict`, invalid UTF-8 raises HistoryError."""
 
     def checked() -> Iterator[Iterable[str]]:
         number = 1
@@ -71,7 +77,10 @@ def lines_of(blocks: Iterable[list[str]], strict: bool) -> Iterator[str]:
 
 
 def read_document(path: Path | str, parse: Callable[[str], T], limit: int = MAX_LINE) -> T:
-    """A whole file through `json.loads` or `tomllib.loads`, whose errors pass."""
+    """Reads a whole file and parses it with `parse`, such as `json.loads` or `tomllib.loads`.
+
+    The parser's errors propagate.
+    """
     text = "".join(read_lines(path, limit))
     try:
         value = parse(text)
@@ -82,19 +91,19 @@ def read_document(path: Path | str, parse: Callable[[str], T], limit: int = MAX_
 
 
 def plain_or_gzip(path: Path) -> Path | None:
-    """The file, or else its compressed form NAME.gz; None if neither exists."""
+    """Returns `path` if that file exists, else its compressed form NAME.gz, or None if neither exists."""
     return next(filter(Path.is_file, (path, path.with_name(f"{path.name}.gz"))), None)
 
 
 def refuse_overwrite(source: Path, *outputs: Path | str | None) -> None:
-    """ValueError if one of the outputs is the file that was read."""
+    """Raises ValueError if one of the `outputs` is the same file as `source`."""
     for output in filter(None, outputs):
         if source.is_file() and Path(output).exists() and source.samefile(output):
             raise ValueError(f"writing {output} would overwrite the history")
 
 
 def check_depth(value: object, line: int | None = None) -> None:
-    """HistoryError if lists and dictionaries nest deeper than `MAX_DEPTH`."""
+    """Raises HistoryError if lists and dictionaries nest deeper than `MAX_DEPTH`."""
     level = [value]
     for _ in range(MAX_DEPTH + 1):
         nested = [v.values() if isinstance(v, dict) else v for v in level if isinstance(v, (dict, list))]
@@ -105,7 +114,7 @@ def check_depth(value: object, line: int | None = None) -> None:
 
 
 def only_utf8(lines: Iterable[str], start: int = 1) -> Iterator[str]:
-    """Passes on lines that were read without `strict`. HistoryError for the first that was not UTF-8."""
+    """Yields leniently decoded lines unchanged, and raises HistoryError at the first that was not UTF-8."""
     for number, line in enumerate(lines, start):
         if not line.isascii():
             try:

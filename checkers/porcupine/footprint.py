@@ -1,7 +1,8 @@
-"""How much memory the states of a search hold, for any model.
+"""Estimates how much memory the states of a search take, for any model.
 
-A state mostly shares its parts with the one before it, so only what is new in it counts. To find that takes
-longer than a step, so only some states are measured, and those that follow are taken to be like them.
+A state mostly shares its parts with the one before it, so only what is new in it counts. Measuring that takes
+longer than a step, so only some states are measured, and those that follow are assumed to be of the same
+size.
 """
 
 from __future__ import annotations
@@ -17,11 +18,11 @@ _SMALL: Final = 256  # bytes, which `BYTES_PER_CONFIGURATION` has already
 
 
 class Full(Exception):
-    """The states fill the memory allowed."""
+    """Raised when the states of a search reach the memory limit."""
 
 
 class Footprint:
-    """`bytes`: of all states so far. `Full` is raised at `limit`."""
+    """A running estimate, in `bytes`, of the memory of a search's states. `add` raises `Full` at `limit`."""
 
     __slots__ = ("_due", "_each", "_states", "bytes", "limit")
 

@@ -1,7 +1,7 @@
-"""Without Python's cycle collector while a history is read or judged.
+"""Pauses Python's cyclic garbage collector while a history is read or checked.
 
-Both make millions of objects that live on and hold no cycles. The collector would walk all of them again and
-again and find nothing, for most of the time at a million operations.
+Both create millions of long-lived objects without cycles. The collector would traverse all of them again and
+again and find nothing, which takes most of the time at a million operations.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def gc_paused() -> Iterator[None]:
-    """The collector rests, and is as it was afterwards."""
+    """Disables the cyclic garbage collector inside the block, and restores its previous state afterwards."""
     running = gc.isenabled()
     gc.disable()
     try:

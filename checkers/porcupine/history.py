@@ -1,14 +1,14 @@
-"""What clients asked a system, what it answered, and when: the one input of every checker.
+"""Histories, the input of every checker: the requests of clients, the responses, and their times.
 
 An operation has one of three outcomes:
 
-- ``ok``: the answer arrived; the operation took effect at one moment between its call and its return.
+- ``ok``: the response arrived; the operation took effect at one moment between its call and its return.
 - ``failed``: a definite error; the operation did not happen and never will.
-- ``unknown``: a time-out or a lost connection; it may have happened at any moment after its call, even after
+- ``unknown``: a timeout or a lost connection; it may have happened at any moment after its call, even after
   the client gave up, or never. A return time, where there is one, only says when the client gave up.
 
 Operation A comes before operation B in real time when A returned strictly before B was called. Equal times
-count as concurrent, which never accuses a system of more than the clock can show.
+count as concurrent, so that no violation is reported that the clock cannot prove.
 """
 
 from __future__ import annotations
@@ -74,13 +74,13 @@ class Failure(NamedTuple):
 
 
 def failure_of(operation: Operation) -> Failure | None:
-    """Returns the failure that the operation stands for, if it stands for one."""
+    """Returns the original call and error if `operation` is a read derived from a failure, else None."""
     failure = operation.tags.get(FAILURE)
     return failure if isinstance(failure, Failure) else None
 
 
 def as_invoked(operation: Operation) -> Operation:
-    """Returns the failed operation that this one stands for, or else this one."""
+    """Returns the original failed operation if `operation` is a read derived from one, else `operation`."""
     failure = failure_of(operation)
     if failure is None:
         return operation
@@ -89,7 +89,9 @@ def as_invoked(operation: Operation) -> Operation:
 
 
 def with_call(operation: Operation, call: Hashable) -> Operation:
-    """`dataclasses.replace`, which is several times slower."""
+    """Returns a copy of the operation with another `call`, several times faster than
+    `dataclasses.replace`.
+    """
     if type(old := operation) is not Operation:
         return replace(old, call=call)
     return Operation(
@@ -98,7 +100,7 @@ def with_call(operation: Operation, call: Hashable) -> Operation:
 
 
 class HistoryError(ValueError):
-    """A history that contradicts itself, or a line that cannot be read (`line` counts from 1)."""
+    """Raised for an inconsistent history, or for a line that cannot be parsed (`line` counts from 1)."""
 
     def __init__(self, reason: str, line: int | None = None) -> None:
         super().__init__(reason if line is None else f"line {line}: {reason}")
@@ -138,10 +140,10 @@ class History(Sequence[Operation]):
 
 
 def validate(operations: Sequence[Operation]) -> None:
-    """Refuse a history, sorted by call time, that no client could have recorded.
+    """Raises HistoryError if no clients could have recorded these operations, which are sorted by call time.
 
-    A client has one operation at a time. After an unknown operation without a return time it may go on:
-    nobody knows when it gave up.
+    A client runs one operation at a time. It may continue after an indeterminate operation without a return
+    time, because the time at which it gave up is unknown.
     """
     busy_until: dict[Hashable, Operation] = {}
     for operation in operations:

@@ -1,4 +1,4 @@
-"""States and kinds of operations as small integers, and each pair of them stepped once."""
+"""Numbers a model's states and kinds of operations, and caches the model's step for each pair of them."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ Step = int | tuple[int, ...]
 
 
 class Interned:
-    """States as integers, and each (state, kind of operation) stepped once.
+    """A memoizing wrapper of a model, which represents states and kinds of operations as integers.
 
-    A state behaves the same wherever it is met, so its row of answers is shared by all configurations. Rows
-    are a cache: they are dropped together when they have grown past `limit` answers.
+    A state behaves the same wherever it is reached, so all configurations share its row of step results. The
+    rows are a cache, and are dropped together when they have grown past `limit` results.
     """
 
     __slots__ = (
@@ -42,7 +42,7 @@ class Interned:
     )
 
     def __init__(self, model: Model[Any], limit: int = 2_000_000, memory: int | None = None) -> None:
-        """memory: bytes of states, at which a step raises `footprint.Full`."""
+        """Wraps `model`. A step raises `footprint.Full` once the states take `memory` bytes."""
         self.footprint = Footprint(memory)
         self._model = model
         self._plain_identity = type(model).identity is Model.identity and not model.uses_client
@@ -64,7 +64,7 @@ class Interned:
             ) from error
 
     def kind_of(self, operation: Operation) -> int:
-        """The number of those that behave as this one does in every state."""
+        """Returns the ID of the operation's kind. Operations of one kind behave alike in every state."""
         key: Hashable
         if self._plain_identity:
             key = (operation.call, operation.response, operation.outcome is _OK)
@@ -84,7 +84,7 @@ class Interned:
         return number
 
     def keep_only(self, numbers: Collection[int]) -> None:
-        """Lets go of the other states. Their numbers are not used again."""
+        """Frees all states except those with the given IDs. The IDs of freed states are not reused."""
         for number in (each for each in self._ids.values() if each not in numbers):
             self.states[number] = None
         self._ids = {self.states[number]: number for number in numbers}
@@ -101,7 +101,10 @@ class Interned:
         return row
 
     def step(self, state: int, kind: int) -> Step:
-        """The state that follows, several for `OneOf`, or REJECTED."""
+        """Applies an operation of this kind to a state, using the cache.
+
+        Returns the ID of the next state, a tuple of IDs for `OneOf`, or REJECTED.
+        """
         row = self.row(state)
         known = row.get(kind)
         if known is None:
@@ -111,7 +114,7 @@ class Interned:
         return known
 
     def ask(self, row: dict[int, Step], state: int, kind: int) -> Step:
-        """The step that the state's row does not know yet."""
+        """Calls the model for a step that is not cached yet, stores the result in `row` and returns it."""
         self.steps += 1
         answer = self._model.step(self.states[state], self.kinds[kind])
         following: Step | None
@@ -152,7 +155,10 @@ class Interned:
 
 @cache
 def _may_forget(step: Callable[..., object]) -> bool:
-    """Can it end without a `return`? Where None is a state, only the source tells that apart."""
+    """Returns whether a model's `step` function may reach its end without a `return`, judging by its source.
+
+    If None is a valid state, only the source can distinguish it from a forgotten `return`.
+    """
     if step.__module__.startswith("porcupine."):
         return False
     try:

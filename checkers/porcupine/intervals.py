@@ -1,7 +1,7 @@
-"""When each operation can have taken effect, and who wrote and read what.
+"""The interval in which each operation can have taken effect, and the writers and readers of each value.
 
-The material of `porcupine.tighten` and `porcupine.contradiction`. Rule 3 of the former is applied here
-(`Groups.promote`), because who counts as a reader depends on it.
+These are the inputs of `porcupine.tighten` and `porcupine.contradiction`. Rule 3 of the former is applied
+here (`Groups.promote`), because it determines which operations count as readers.
 """
 
 from __future__ import annotations
@@ -18,8 +18,11 @@ NEVER = float("inf")
 
 @dataclass(slots=True)
 class Intervals:
-    """For each operation: effect lies in [low, high]; `required` is False for unknown ones that may be
-    skipped, `dropped` True for those that cannot matter."""
+    """The time interval [low, high] in which each operation took effect, as lists parallel to the operations.
+
+    `required` is False for indeterminate operations that may be skipped, and `dropped` is True for those that
+    cannot matter.
+    """
 
     low: list[float]
     high: list[float]
@@ -30,7 +33,7 @@ class Intervals:
 
 
 def plain(operations: Sequence[Operation]) -> Intervals:
-    """The intervals as recorded: [call, return], open for unknown outcomes."""
+    """Returns each operation's interval as recorded: [call, return], with no end for an unknown outcome."""
     return Intervals(
         [operation.call_time_ns for operation in operations],
         [
@@ -44,7 +47,7 @@ def plain(operations: Sequence[Operation]) -> Intervals:
 
 @dataclass(slots=True)
 class Groups:
-    """Who wrote each token and who read it."""
+    """An index of the operations that wrote and read each token (the identity of a written value)."""
 
     operations: Sequence[Operation]
     model: LastWriter[Any]
@@ -69,7 +72,10 @@ class Groups:
         self.readers = {}
 
     def promote(self, intervals: Intervals) -> None:
-        """Rule 3: fill `readers`, make observed unknown writes required, drop unobservable ones."""
+        """Marks indeterminate writes as required if they were observed, and as dropped if they cannot be.
+
+        It also fills `readers`. This is rule 3 of `porcupine.tighten`.
+        """
         read_by_someone: set[Hashable] = set()
         opaque = ANYTHING in self.reads  # does something depend on the state beyond tokens?
         work = [index for index, required in enumerate(intervals.required) if required]
@@ -95,7 +101,7 @@ class Groups:
         self._keep_what_the_kept_read(intervals)
 
     def _keep_what_the_kept_read(self, intervals: Intervals) -> None:
-        """A kept optional operation may need the token of one that was dropped: bring that one back."""
+        """Restores each dropped write whose value is read by an optional operation that was kept."""
         writers: dict[Hashable, list[int]] = {}
         for index, token in enumerate(self.writes):
             if token is not NOTHING and intervals.dropped[index]:

@@ -1,7 +1,7 @@
-"""JSON values read from a text that is never held whole.
+"""A streaming JSON reader, which never holds the whole text in memory.
 
-A file of one object may hold a million events in one list. Whoever reads it goes down to that list and takes
-its elements one by one; what is held is the element and the text that was read ahead.
+A file of one object may hold a million events in one list. The caller descends to that list and takes its
+elements one by one. Only the current element and the read-ahead text are held.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ class JsonError(HistoryError):
 
 
 class JsonStream:
-    """Errors are HistoryErrors with the number of the line. `line` counts from 1."""
+    """A pull parser that reads JSON piece by piece from lines of text.
+
+    It raises HistoryError with the line number, counted from 1.
+    """
 
     def __init__(self, lines: Iterable[str]) -> None:
         self._lines = iter(lines)
@@ -35,13 +38,15 @@ class JsonStream:
 
     @property
     def line(self) -> int:
-        """Where it stands."""
+        """The number of the line at the current read position, counted from 1."""
         self._line += self._text.count("\n", self._counted, self._at)
         self._counted = self._at
         return self._line
 
     def next(self) -> str:
-        """The next character that is no space, without taking it; empty at the end."""
+        """Skips whitespace and returns the next character without consuming it, or "" at the end of the
+        text.
+        """
         while True:
             while self._at < len(self._text):
                 if self._text[self._at] not in _SPACE:
@@ -58,7 +63,7 @@ class JsonStream:
         self._at += 1
 
     def value(self) -> Any:
-        """The next value, whole."""
+        """Parses and returns the next complete JSON value."""
         self.next()
         wanted = AHEAD
         while True:
@@ -83,19 +88,25 @@ class JsonStream:
                 return found
 
     def objects(self) -> Iterator[int]:
-        """The line of each top-level value, or of each element where that is a list. The caller takes the
-        value before it asks for the next."""
+        """Yields the line number of each top-level value, or of each element if the value is a list.
+
+        The caller must consume each value before it advances the iterator.
+        """
         while found := self.next():
             for _ in self.elements() if found == "[" else [""]:
                 self.next()
                 yield self.line
 
     def fields(self) -> Iterator[str]:
-        """The names of an object's fields; the caller takes each value before it asks for the next name."""
+        """Yields the field names of the next JSON object. The caller must consume each value before
+        advancing.
+        """
         yield from self._members("{", "}", "an object")
 
     def elements(self) -> Iterator[str]:
-        """One for each element of a list; the caller takes it before it asks for the next."""
+        """Yields "" once for each element of the next JSON list. The caller must consume each before
+        advancing.
+        """
         yield from self._members("[", "]", "a list")
 
     def _members(self, first: str, last: str, where: str) -> Iterator[str]:
@@ -117,7 +128,10 @@ class JsonStream:
             self.take(",", where)
 
     def _more(self, characters: int) -> bool:
-        """Reads so much more; False at the end of the text. What was taken is let go."""
+        """Reads whole lines until about `characters` more are buffered, and discards the consumed text.
+
+        Returns False at the end of the input.
+        """
         read, wanted = [], characters
         for line in self._lines:
             read.append(line)

@@ -38,7 +38,10 @@ _REFORMATTED = re.compile(r"\s*(?:[\[{]\s*$|\[\s*\{)")
 
 
 def frozen(value: object, depth: int = 0) -> Hashable:
-    """The hashable twin of a JSON value that lies `depth` levels deep. ValueError beyond `MAX_DEPTH`."""
+    """Converts a JSON value to a hashable one: lists become tuples, and objects sorted tuples of pairs.
+
+    `depth` is the value's own nesting level. Raises ValueError beyond `MAX_DEPTH`.
+    """
     if value is None or type(value) in _FROZEN:
         return value
     if depth == MAX_DEPTH:
@@ -52,15 +55,17 @@ def frozen(value: object, depth: int = 0) -> Hashable:
 
 
 def plain_call(record: Record) -> tuple[Hashable, Hashable]:
-    """The decode of the envelope above."""
+    """Returns the record's "call" and "response" fields as hashable values. This is the default `decode`."""
     return frozen(record["call"]), frozen(record.get("response"))
 
 
 def read_records(
     lines: Iterable[str], loads: Callable[[str], object] = json.loads
 ) -> Iterator[tuple[int, Record]]:
-    """(line number, object) for every line that is not empty. The objects may also be indented, or in an
-    array. Raises HistoryError with the line's number."""
+    """Yields (line number, object) for each JSON object in the lines, skipping empty lines.
+
+    The objects may also be indented, or in an array. Raises HistoryError with the line's number.
+    """
     for number, record in _values(iter(lines), loads):
         if not isinstance(record, dict):
             raise HistoryError(f"not an object but {type(record).__name__}", number)
@@ -89,7 +94,7 @@ def _values(lines: Iterator[str], loads: Callable[[str], object]) -> Iterator[tu
 
 
 def check_version(record: Record, what: str, newest: int, line: int | None = None) -> None:
-    """HistoryError if the record states a format that this release cannot read."""
+    """Raises HistoryError if the record states a format version that this release cannot read."""
     found = record.get(VERSION_FIELD, newest)
     if type(found) is not int or found < 1:
         raise HistoryError(f"{VERSION_FIELD} is {found!r}, not a version number", line)
@@ -101,7 +106,9 @@ def check_version(record: Record, what: str, newest: int, line: int | None = Non
 
 
 def read_operations(lines: Iterable[str], decode: Decode = plain_call) -> Iterator[Operation]:
-    """The operations of a file of JSON lines, in its order. Raises HistoryError with the line's number."""
+    """Yields the operations of a JSON lines file, in file order. Raises HistoryError with the line's
+    number.
+    """
     for number, record in read_records(lines):
         if VERSION_FIELD in record:
             check_version(record, "history", HISTORY_FORMAT, number)
@@ -114,7 +121,9 @@ def read_operations(lines: Iterable[str], decode: Decode = plain_call) -> Iterat
 
 
 def operation_of(record: Record, decode: Decode = plain_call) -> Operation:
-    """One line's operation. ValueError, TypeError or KeyError for one that makes no sense."""
+    """Converts one JSON record to an operation. Raises ValueError, TypeError or KeyError if it is
+    malformed.
+    """
     called, returned, outcome = record["call_ns"], record.get("return_ns"), record["outcome"]
     if type(called) is not int:  # nor a bool
         raise ValueError(f"call_ns is {called!r}, not an integer")

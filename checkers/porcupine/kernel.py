@@ -1,13 +1,13 @@
-"""Which kernel searches: the one in Python, or the native one of the distribution ``porcupine-py-native``.
+"""Selects the implementation (kernel) of the search: Python, or Rust from ``porcupine-py-native``.
 
 The native kernel is taken when it is installed and its version fits. ``PORCUPINE_KERNEL=python`` or
 ``native`` in the environment, or the argument `kernel` of `porcupine.check`, decides otherwise. Both follow
-the same rules and give the same verdicts; orders and stuck points may be others that are as good.
+the same rules and give the same verdicts; the orders and stuck points may differ, but are equally valid.
 
 - The models of `porcupine.models` are stepped in Rust, their partitions in threads; each valid verdict was
   verified there, by a verifier that shares nothing with the search.
-- Any other model is narrowed here and searched in Rust, which asks for each state and kind of operation once;
-  its orders are verified by `porcupine.verify`, as always.
+- For any other model, the intervals are narrowed here and the search runs in Rust. It calls the model once
+  for each state and kind of operation; its orders are verified by `porcupine.verify`, as always.
 
 This is the one module of porcupine that looks at the environment.
 """
@@ -55,12 +55,12 @@ Found = tuple[Hashable, list[Operation], SearchResult]
 
 
 class KernelError(ValueError):
-    """A kernel was asked for that does not exist or is not installed."""
+    """Raised when the requested kernel (search implementation) does not exist or is not installed."""
 
 
 @dataclass(frozen=True)
 class Kernel:
-    """A kernel that was chosen. `name` is "python", or "native" with its version."""
+    """An implementation of the linearizability search. `name` is "python", or "native" with its version."""
 
     name: str
     native: Any = None
@@ -74,7 +74,10 @@ class Kernel:
         clock: Clock | None = None,
         quick: bool = True,
     ) -> SearchResult:
-        """As `porcupine.search.search`."""
+        """Searches for a linearization of one partition, like `porcupine.search.search`.
+
+        Falls back to Python for input that the native kernel cannot handle.
+        """
         if self.native is not None:
             reductions, budget = reductions or ALL, budget or Budget()
             limits = _limits(reductions, budget, clock)
@@ -102,8 +105,10 @@ class Kernel:
         verdict_only: bool = False,
         hasty: bool = False,  # an alias of verdict_only
     ) -> tuple[list[Found], list[Hashable]] | None:
-        """All partitions at once, the valid ones verified, and the keys of those that were left out; None
-        where this kernel cannot do that. Of `first_failure` and `verdict_only` see `porcupine.check`.
+        """Searches all partitions of a history in one native call, and verifies the valid ones.
+
+        Returns their results and the keys of the partitions that were skipped, or None if this kernel cannot
+        check the history in that way. For `first_failure` and `verdict_only`, see `porcupine.check`.
         """
         if self.native is None or type(model) not in _BUILT_IN or isinstance(model, Set):
             return None  # a set is partitioned here
@@ -115,7 +120,9 @@ class Kernel:
             return None
 
     def columns(self, history: History) -> Any:
-        """The history as the native kernel reads it; made once and kept by the history."""
+        """Returns the history in the native kernel's format. It is converted once and cached on the
+        history.
+        """
         if history.columns is None:
             history.columns = self.native.Columns(list(history))
         return history.columns
@@ -150,7 +157,9 @@ class Kernel:
         reductions: Reductions,
         limits: dict[str, Any],
     ) -> SearchResult:
-        """Lay the operations out for `porcupine_native.search`."""
+        """Runs the native search with a model written in Python, laying out the operations as it expects
+        them.
+        """
         candidates = [operation for operation in operations if operation.is_ok or operation.is_unknown]
         narrowed = tighten(candidates, model) if reductions.tighten else plain(candidates)
         interned, kinds = Interned(model, memory=limits["memory"]), dict[Hashable, int]()
@@ -196,7 +205,10 @@ class Kernel:
 
 
 def _where(crowd: Sequence[Operation], model: Model[Any]) -> str:
-    """In words, where a search that gave up spent most."""
+    """Returns a message suffix naming the concurrent operations on which an abandoned search spent most.
+
+    The suffix is empty if `crowd` is.
+    """
     if not crowd:
         return ""
     first = model.describe(crowd[0])
@@ -204,7 +216,7 @@ def _where(crowd: Sequence[Operation], model: Model[Any]) -> str:
 
 
 def _state(state: Any, model: Model[Any]) -> Any:
-    """A state of the native kernel as the model has it."""
+    """Converts a state from the native kernel's representation to the Python model's."""
     if isinstance(model, KvWhole):
         return tuple(sorted((key, UNSEEN if text is ... else text) for key, text in state))
     if isinstance(model, Register):
@@ -213,7 +225,7 @@ def _state(state: Any, model: Model[Any]) -> Any:
 
 
 class _Numbers:
-    """Tokens as small integers."""
+    """Assigns a small integer to each token (the identity of a written value), for the native kernel."""
 
     def __init__(self) -> None:
         self._known: dict[Hashable, int] = {NOTHING: _ACCEPTED_EVERYWHERE, ANYTHING: _NO_TOKEN_DECIDES}
@@ -252,7 +264,7 @@ PYTHON: Final = Kernel("python")
 
 @lru_cache(maxsize=1)
 def _installed() -> tuple[Kernel | None, str]:
-    """The native kernel, or the reason why there is none."""
+    """Returns (the native kernel, ""), or (None, the reason) if it is missing or has the wrong version."""
     try:
         module = importlib.import_module(MODULE)
     except ImportError as error:
@@ -264,9 +276,9 @@ def _installed() -> tuple[Kernel | None, str]:
 
 
 def choose(wanted: str | None = None) -> Kernel:
-    """The kernel asked for, by the argument or else by the environment; the best one if nobody asks.
+    """Returns the search kernel named by `wanted` or else by the environment; by default, the best installed.
 
-    Raises KernelError for a name that is none, and for a native kernel that is not there.
+    Raises KernelError for an unknown name, or if the native kernel is requested but not available.
     """
     wanted = wanted or os.environ.get(VARIABLE) or None
     if wanted == "python":

@@ -1,4 +1,4 @@
-"""Names for what went wrong in a history of reads and writes (`LastWriter` models).
+"""Classifies the anomaly in a non-linearizable history of reads and writes (`LastWriter` models).
 
 Each rule looks for two or three operations that contradict each other whatever else happened.
 """
@@ -45,8 +45,10 @@ Describe = Callable[[Operation, Model[Any]], str]
 
 
 def with_failure(operation: Operation, describe: Callable[[Operation], str]) -> str:
-    """Returns the description of an operation. For one that stands for a failure, that is
-    ``write(5) -> :not-found, so read() -> None``."""
+    """Returns the description of an operation, including the error if it is a read derived from a failure.
+
+    For example: ``write(5) -> :not-found, so read() -> None``.
+    """
     text, failure = describe(operation), failure_of(operation)
     if failure is None:
         return text
@@ -57,14 +59,16 @@ def with_failure(operation: Operation, describe: Callable[[Operation], str]) -> 
 
 
 def describe_briefly(operation: Operation, model: Model[Any]) -> str:
-    """``put('b') by client 3 on m2``."""
+    """Describes an operation without its times, as in ``put('b') by client 3 on m2``."""
     member = operation.tags.get("member")
     where = f" on {member}" if member else ""
     return f"{with_failure(operation, model.describe)} by client {operation.client}{where}"
 
 
 def describe_fully(operation: Operation, model: Model[Any]) -> str:
-    """``put('b') by client 3 on m2 (1.204110 s to 1.210377 s)``."""
+    """Describes an operation with its times, as in ``put('b') by client 3 on m2 (1.204110 s to 1.210377
+    s)``.
+    """
     when = moment(operation, operation.call_time_ns)
     if operation.is_ok and operation.return_time_ns is not None:
         when += f" to {moment(operation, operation.return_time_ns)}"
@@ -74,13 +78,15 @@ def describe_fully(operation: Operation, model: Model[Any]) -> str:
 
 
 def moment(operation: Operation, time_ns: int) -> str:
-    """A time of the operation for people: seconds, or a line or an event of a history without clock times."""
+    """Formats a time of the operation: in seconds, or as a line or event number if the history has no
+    clock.
+    """
     counted = operation.tags.get("times")
     return f"{counted} {time_ns}" if counted else seconds(time_ns)
 
 
 class _Facts:
-    """Who wrote and who read what, in the whole history of the part."""
+    """An index of the writers and readers of each value in a partition's whole history."""
 
     def __init__(self, operations: Sequence[Operation], model: LastWriter[Any], describe: Describe) -> None:
         self.model = model
@@ -106,7 +112,10 @@ def classify(
     model: LastWriter[Any],
     describe: Describe = describe_fully,
 ) -> Finding | None:
-    """The first rule that fits the small history, and whose operations have no order; or None."""
+    """Returns the first anomaly, such as a stale read, found in the shrunk history `small`, or None.
+
+    An anomaly counts only if its operations are not linearizable by themselves.
+    """
     facts = _Facts(operations, model, describe)
     readers = [
         operation
@@ -156,7 +165,7 @@ def _future(facts: _Facts, _small: Sequence[Operation], readers: Sequence[Operat
 
 
 def _misplaced(facts: _Facts, small: Sequence[Operation], _readers: Sequence[Operation]) -> Iterator[Finding]:
-    """Two effects with one place, or in an order that real time forbids."""
+    """Yields a finding for two operations with the same revision, or whose revisions contradict real time."""
     placed: list[tuple[int, Operation]] = []
     for operation in small:
         place = facts.model.sequence(operation)
@@ -179,7 +188,7 @@ def _misplaced(facts: _Facts, small: Sequence[Operation], _readers: Sequence[Ope
 def _lost_update(
     facts: _Facts, small: Sequence[Operation], readers: Sequence[Operation]
 ) -> Iterator[Finding]:
-    """Two operations replaced one and the same write: the second overwrote the first without seeing it."""
+    """Yields a finding for two operations that replaced the same write, so that one missed the other."""
     initial = facts.model.initial_token()
     consumers: dict[Hashable, Operation] = {}
     for reader in readers:
@@ -198,7 +207,7 @@ def _lost_update(
 
 
 def _sources(facts: _Facts, token: Hashable) -> list[Operation | None]:
-    """Where a token can come from: its writers, and the beginning (None)."""
+    """Returns the operations that wrote the value `token`, plus None if it is also the initial value."""
     sources: list[Operation | None] = list(facts.writers.get(token, ()))
     if token == facts.model.initial_token():
         sources.append(None)
@@ -208,8 +217,10 @@ def _sources(facts: _Facts, token: Hashable) -> list[Operation | None]:
 def _overwritten(
     facts: _Facts, small: Sequence[Operation], readers: Sequence[Operation]
 ) -> Iterator[Finding]:
-    """A read of what had been overwritten for certain: stale read or lost write. Named is the last write that
-    the reader should have seen."""
+    """Yields a stale-read or lost-write finding for each read of a value that was certainly overwritten.
+
+    The finding names the last write that the reader should have seen.
+    """
     for reader in readers:
         token = facts.model.reads(reader)
         sources = _sources(facts, token)
@@ -227,9 +238,11 @@ def _overwritten(
 
 
 def _gone(facts: _Facts, _small: Sequence[Operation], readers: Sequence[Operation]) -> Iterator[Finding]:
-    """A read of a value that several wrote, none of whom can have left it there: each had been overwritten
-    for certain before the read was called, or was called after it had returned. Whether the read was stale
-    or the newer write was lost is more than repeated values can tell."""
+    """Yields a finding for each read of a value that has several writers, none of which can explain the read.
+
+    Each write had certainly been overwritten before the read was called, or was called after the read had
+    returned. With repeated values, a stale read cannot be distinguished from a lost write.
+    """
     certain = [each for each in facts.operations if each.is_ok and facts.model.writes(each) is not NOTHING]
     for reader in readers:
         token = facts.model.reads(reader)
@@ -262,7 +275,10 @@ def _gone(facts: _Facts, _small: Sequence[Operation], readers: Sequence[Operatio
 
 
 def _follows(facts: _Facts, newer: Operation, source: Operation | None) -> bool:
-    """Did `newer` take effect after `source` for certain? By time, by what it replaced, or by its place."""
+    """Returns whether `newer` certainly took effect after `source`, where None is the initial state.
+
+    The proof is real time, the value that `newer` replaced, or their sequence numbers.
+    """
     if source is None or returned(source) < newer.call_time_ns:
         return True
     written = facts.model.writes(source)
@@ -312,7 +328,7 @@ def _stale_or_lost(
 
 
 def _missed_again(facts: _Facts, newer: Operation, reader: Operation) -> bool:
-    """Did another read miss the newer write as well, though nobody had written anything since?"""
+    """Returns whether another read also missed the write `newer`, although nothing was written after it."""
     since = [each for each in facts.operations if each.call_time_ns > returned(newer) and each is not reader]
     return all(facts.model.writes(each) is NOTHING for each in since) and any(
         each.is_ok and facts.model.reads(each) not in (NOTHING, ANYTHING, facts.model.writes(newer))
@@ -321,8 +337,11 @@ def _missed_again(facts: _Facts, newer: Operation, reader: Operation) -> bool:
 
 
 def _replaced_later(facts: _Facts, newer: Operation, reader: Operation) -> bool:
-    """Nobody saw the newer write, but it was soon overwritten: then its absence later proves no loss, unless
-    a second read agrees with the reader before anything else was written."""
+    """Returns whether the unobserved write `newer` may have been overwritten rather than lost.
+
+    That requires a later write of another value, and that no other client read the same old value as `reader`
+    after `newer` had returned.
+    """
     token = facts.model.reads(reader)
     again = [
         other
@@ -338,7 +357,7 @@ def _replaced_later(facts: _Facts, newer: Operation, reader: Operation) -> bool:
 
 
 def _went_back(facts: _Facts, _small: Sequence[Operation], readers: Sequence[Operation]) -> Iterator[Finding]:
-    """Two reads, one after the other, that saw two writes in the wrong order."""
+    """Yields a finding for two consecutive reads of which the later saw an older write than the earlier."""
     for later in readers:
         old = facts.model.reads(later)
         sources = _sources(facts, old)
@@ -358,7 +377,9 @@ def _went_back(facts: _Facts, _small: Sequence[Operation], readers: Sequence[Ope
 def _certainly_before(
     facts: _Facts, sources: Sequence[Operation | None], earlier: Operation, new: Hashable
 ) -> bool:
-    """Was the old token in place for the last time before the new one was seen?"""
+    """Returns whether all writes of the old value (`sources`) preceded the read `earlier` of the value
+    `new`.
+    """
     writers = facts.writers.get(new, [])
     for source in sources:
         if source is None:

@@ -32,7 +32,7 @@ _UNDECIDED = re.compile(r"[\s,\[({]*(?:#[\w./-]+[\s{]*)?(?:;.*)?", re.DOTALL)
 
 
 def detect(lines: Iterable[str]) -> str | None:
-    """The format of the text that begins with these lines; None when it is none of ours."""
+    """Returns the name of the history format that these first lines have, or None if none is recognized."""
     rest = islice(lines, LOOKED_AT)
     head, opening = [], ""
     for line in rest:
@@ -82,7 +82,10 @@ def first_fields(lines: Iterable[str]) -> set[str]:
 
 
 def read_exchanges(lines: Iterable[str], format: str) -> list[Exchange]:
-    """The client operations of a history in any format but `JSONL`. HistoryError if there is none."""
+    """Reads a history in any format but `JSONL`, and returns its invocations paired with their completions.
+
+    Raises HistoryError if it has no client operation.
+    """
     exchanges = jepsen.exchanges_of({LOG: logged, JSON: from_json}.get(format, from_edn)(lines))
     if not exchanges:
         raise HistoryError(f"there is no operation in it ({FORMATS[format]} was expected)")
@@ -90,7 +93,10 @@ def read_exchanges(lines: Iterable[str], format: str) -> list[Exchange]:
 
 
 def translate(exchanges: list[Exchange], format: str, model: str) -> History:
-    """Their history for that model. ValueError for a model that the format has no operations for."""
+    """Translates paired Jepsen events into a history for the named model.
+
+    Raises ValueError if the format has no operations for that model.
+    """
     if model not in jepsen.VOCABULARIES:
         raise ValueError(f"{FORMATS[format]} has no operations for the model {model}")
     writes = (each.invocation.function in ("put", "append") for each in exchanges)
@@ -100,8 +106,10 @@ def translate(exchanges: list[Exchange], format: str, model: str) -> History:
 
 
 def read(lines: Iterable[str], format: str, model: str) -> History:
-    """The history of the lines for a model of `porcupine.models`. HistoryError names a broken line;
-    ValueError for a model that the format has no words for."""
+    """Parses the lines into a history for the named model of `porcupine.models`.
+
+    Raises HistoryError for a malformed line, and ValueError if the format has no operations for that model.
+    """
     if format == JSONL:
         return History(read_operations(lines))
     exchanges = read_exchanges(lines, format)
@@ -109,7 +117,7 @@ def read(lines: Iterable[str], format: str, model: str) -> History:
 
 
 def decoded(lines: Iterable[bytes]) -> Iterator[str]:
-    """Lines as text. HistoryError for the first that is not UTF-8."""
+    """Decodes lines as UTF-8. Raises HistoryError at the first invalid line."""
     for number, line in enumerate(lines, start=1):
         try:
             yield line.decode("utf-8-sig" if number == 1 else "utf-8")

@@ -1,4 +1,4 @@
-"""EDN (extensible data notation), with what Clojure's printer adds to it. One pass, line by line.
+"""A one-pass, line-by-line parser of EDN (extensible data notation) and of what Clojure's printer adds.
 
 Values become Python's, all hashable: nil None, booleans, integers, floats, ratios `Fraction`, strings,
 characters and symbols str, keywords `Keyword`, vectors and lists tuple, maps `Map`, sets frozenset. Tags
@@ -23,7 +23,7 @@ class EdnError(ValueError):
 
 
 class LineError(EdnError):
-    """`line` is where reading stopped, counted from 1."""
+    """An EDN syntax or limit error with the number of the `line` where reading stopped, counted from 1."""
 
     def __init__(self, reason: str, line: int) -> None:
         super().__init__(reason)
@@ -31,13 +31,13 @@ class LineError(EdnError):
 
 
 class Keyword(str):
-    """``:read`` is Keyword("read"); it compares as the string without its colon."""
+    """An EDN keyword. ``:read`` is Keyword("read"), which equals the string without the colon."""
 
     __slots__ = ()
 
 
 class Map(dict[Any, Any]):
-    """A map that can be a key or an element. It must not be changed."""
+    """A hashable EDN map, which can be a key or a set element. It must not be changed."""
 
     __slots__ = ()
 
@@ -76,7 +76,7 @@ _SYMBOL = re.compile(r"(?![+-]?\d)[\w.*+!?<>=$%&/'#-]")
 
 
 def read(text: str) -> object:
-    """The one value in the text. Raises EdnError."""
+    """Parses text that has exactly one EDN value, and returns the value. Raises EdnError."""
     values = list(read_all(text))
     if len(values) != 1:
         raise EdnError(f"expected one value, found {len(values)}")
@@ -84,7 +84,7 @@ def read(text: str) -> object:
 
 
 def write(value: object) -> str:
-    """Returns the text that `read` reads as this value."""
+    """Serializes a value as EDN text. This is the inverse of `read`."""
     if isinstance(value, Keyword):
         return f":{value}"
     if isinstance(value, tuple):
@@ -100,18 +100,20 @@ def write(value: object) -> str:
 
 
 def read_all(text: str) -> Iterator[object]:
-    """Every value in the text, one after the other."""
+    """Yields every top-level EDN value in the text."""
     return (value for _, _, value in _values([text], unwrap=False))
 
 
 def read_first(text: str) -> tuple[object, str]:
-    """The first value (None if there is none), and the text after it, which need not be EDN."""
+    """Returns the first EDN value (None if there is none) and the text after it, which need not be EDN."""
     return next(((value, text[end:]) for _, end, value in _values([text], unwrap=False)), (None, ""))
 
 
 def read_lines(lines: Iterable[str]) -> Iterator[tuple[int, object]]:
-    """(line of its beginning, value) for each value of a text, which is read line by line. A vector or list
-    around everything is not a value: its items are. Raises LineError."""
+    """Parses EDN line by line, and yields (number of its first line, value) for each top-level value.
+
+    If a vector or list encloses everything, its items are yielded instead. Raises LineError.
+    """
     return ((line, value) for line, _, value in _values(lines, unwrap=True))
 
 
@@ -123,7 +125,10 @@ def _values(lines: Iterable[str], unwrap: bool) -> Iterator[tuple[int, int, obje
 
 
 class Reader:
-    """Takes one line after the other. unwrap: as in `read_lines`. Raises LineError."""
+    """An incremental EDN parser that is given one line at a time. It raises LineError.
+
+    With `unwrap`, a vector or list that encloses everything is returned item by item.
+    """
 
     def __init__(self, unwrap: bool) -> None:
         self._unwrap = unwrap
@@ -135,7 +140,7 @@ class Reader:
 
     @property
     def is_between_values(self) -> bool:
-        """Then a line with whole values may be left out, and nothing else changes."""
+        """Whether the parser is between top-level values, so that a line of complete values may bypass it."""
         return not (self._unwrap or self._stack or self._string)
 
     def finish(self, last: int) -> None:
@@ -147,7 +152,7 @@ class Reader:
             raise LineError(f"{self._around!r} is never closed", last)
 
     def read(self, number: int, line: str) -> Iterator[tuple[int, int, object]]:
-        """(first line, column after its end, value) of those that end on this line."""
+        """Parses one more line, and yields (first line, end column, value) for each value that ends on it."""
         stack = self._stack
         value: object
         try:
@@ -189,7 +194,7 @@ class Reader:
             raise LineError(str(error), self._begun) from error
 
     def _tokens(self, number: int, line: str) -> Iterator[tuple[int, int, str]]:
-        """(first line, column after its end, token), without comments."""
+        """Yields (first line, end column, token) for each token that ends on this line, skipping comments."""
         start = 0
         if self._string:
             rest = _STRING_END.match(line)
@@ -230,7 +235,7 @@ def _collection(opening: str, items: list[object], closing: str) -> object:
 
 @lru_cache(maxsize=4096)
 def atom(token: str) -> object:
-    """A number, keyword, symbol, character or constant. Raises EdnError."""
+    """Parses an EDN token that is a number, keyword, symbol, character or constant. Raises EdnError."""
     if token.isdecimal() and len(token) <= 20:
         return int(token)
     if token in _CONSTANTS:

@@ -1,5 +1,4 @@
-"""From a list of events (invoke, ok, fail, info by process) to operations: what Jepsen and its relatives
-record.
+"""Pairs the events that Jepsen and similar tools record (invoke, ok, fail, info) into operations.
 
 There are no clock times in many of these logs; the position of an event is its time, which is exactly the
 order that was recorded: the number of its line, or its place where lines hold several events. A process whose
@@ -30,7 +29,7 @@ def called_again(process: Hashable, line: int, hint: str = "") -> HistoryError:
 
 @dataclass(slots=True)
 class Pairing:
-    """Feed it the events in order, then take the history."""
+    """Builds a history by pairing invocations with completions, which must be given in recorded order."""
 
     operations: list[Operation] = field(default_factory=list)
     _open: dict[Hashable, Operation] = field(default_factory=dict)

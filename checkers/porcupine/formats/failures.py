@@ -22,7 +22,7 @@ from porcupine.models.keyed import On
 
 
 class Claim(Enum):
-    """What an error says of the object."""
+    """What an operation's error implies about the object's state, such as that the key is absent."""
 
     ABSENT = auto()
     PRESENT = auto()
@@ -48,8 +48,11 @@ Observation = tuple[Hashable, Hashable]
 
 
 def error_name(error: object) -> str:
-    """Returns the name in ``:name``, ``[:name details]``, or a map such as ``{:type :name}``, in lower
-    case and with hyphens, or an empty string. Each form may also be text, as in a log."""
+    """Returns the name of a Jepsen error, in lower case and with hyphens, or "" if it has none.
+
+    The error may be ``:name``, ``[:name details]``, or a map such as ``{:type :name}``. Each form may also be
+    text, as in a log.
+    """
     if isinstance(error, tuple) and error:
         error = error[0]
     elif isinstance(error, dict):
@@ -72,8 +75,11 @@ def _name_in_text(text: str) -> str:
 
 
 def observe(history: History, exchanges: Sequence[Exchange], model: str) -> tuple[History, list[Operation]]:
-    """Returns the history with each failure that states something replaced by its observation, or the same
-    history if there is none. Also returns the failures whose statement the model cannot express."""
+    """Turns failed operations whose error reveals state, such as "key not found", into reads of that state.
+
+    Returns the resulting history (the same object if nothing changed), and the failed operations whose error
+    the model cannot express.
+    """
     observed: dict[Operation, Operation] = {}
     unchecked = []
     for exchange in exchanges:
@@ -105,7 +111,9 @@ def observe(history: History, exchanges: Sequence[Exchange], model: str) -> tupl
 
 
 def _observation(model: str, claim: Claim, call: Any) -> Observation | None:
-    """Returns the claim as an operation of the model, or None if it has none that says so."""
+    """Returns the (call, response) of a read that observes what `claim` states, or None if the model has
+    none.
+    """
     match model, claim, call:
         case "register" | "cas-register", Claim.ABSENT, _:
             return ("read",), None

@@ -21,7 +21,9 @@ MICRO_OPERATIONS |= {name.upper(): meant for name, meant in MICRO_OPERATIONS.ite
 
 @dataclass(slots=True)
 class Exchange:
-    """An invocation with its ``:ok`` or ``:fail``, if it has one, and the operation that they will become."""
+    """A Jepsen invocation, its ``:ok`` or ``:fail`` event if any, and the operation that is built from
+    them.
+    """
 
     operation: Operation
     invocation: Event
@@ -44,14 +46,14 @@ def is_pair(value: object) -> bool:
 
 
 def is_transaction(value: object) -> bool:
-    """Is it a vector of micro-operations?"""
+    """Returns whether the value is a vector of micro-operations, such as ``[[:r k nil] [:w k 1]]``."""
     return isinstance(value, tuple) and all(
         isinstance(each, tuple) and len(each) in (2, 3) and each[0] in MICRO_OPERATIONS for each in value
     )
 
 
 def key_of(event: Event) -> Hashable:
-    """The key, if the value can be read as ``[key value]``; else None."""
+    """Returns the event's key if its value can be read as ``[key value]``, else None."""
     if not is_pair(event.value):
         return None
     key, value = event.value
@@ -101,7 +103,7 @@ def _on_key(event: Event, key: Hashable, value: object) -> Event:
 
 
 def _nest_flat_swaps(exchanges: Sequence[Exchange]) -> None:
-    """``cas [key old new]`` is ``cas [key [old new]]``."""
+    """Rewrites each ``cas [key old new]`` to ``cas [key [old new]]``, in place."""
 
     def nested(event: Event) -> Event:
         flat = isinstance(value := event.value, tuple) and len(value) == 3
@@ -137,7 +139,10 @@ def _must_be_keyed(event: Event) -> bool:
 
 
 def _is_register_of_pairs(exchanges: Sequence[Exchange]) -> bool:
-    """``cas [[1 2] [3 4]]`` swaps two pairs, unless the other operations have vectors as keys too."""
+    """Returns whether the history is of one register whose values are pairs, and so has no keys.
+
+    ``cas [[1 2] [3 4]]`` swaps two pairs, unless the other operations have vectors as keys too.
+    """
     if any(_must_be_keyed(each.invocation) for each in exchanges):
         return False
     vector_keys = {
@@ -147,7 +152,10 @@ def _is_register_of_pairs(exchanges: Sequence[Exchange]) -> bool:
 
 
 def _is_set_of_pairs(exchanges: Sequence[Exchange]) -> bool:
-    """Where every read returns a collection without a key, the pairs that were added are elements."""
+    """Returns whether the history is of one set whose elements are pairs, and so has no keys.
+
+    That is so if it has adds, and every read returns a collection without a key.
+    """
     results = [each.result for each in exchanges if each.ok and each.invocation.function in READS]
     return (
         bool(results)

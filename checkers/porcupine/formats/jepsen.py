@@ -1,4 +1,4 @@
-"""What the events of a Jepsen history mean, as operations of the models of `porcupine.models`.
+"""Translates the events of a Jepsen history into operations of the models in `porcupine.models`.
 
 1. ``:ok`` took effect, ``:fail`` did not, and ``:info`` or no completion may have.
 2. Two failures are responses, because their error names the state: a compare-and-swap with one of
@@ -45,7 +45,10 @@ End = Callable[[Event, Any], tuple[Outcome, Hashable]]
 
 
 def exchanges_of(events: Iterable[Event]) -> list[Exchange]:
-    """The events in pairs, with their keys split off. HistoryError with the number of a broken line."""
+    """Pairs invocations with their completions, and splits the keys off their values.
+
+    Raises HistoryError with the number of a malformed line.
+    """
     exchanges = _paired(events)
     split_keys(exchanges)
     lookalikes.separate(exchanges)
@@ -53,7 +56,10 @@ def exchanges_of(events: Iterable[Event]) -> list[Exchange]:
 
 
 def history_of(exchanges: Sequence[Exchange], model: str) -> History:
-    """The history for a model of `VOCABULARIES`. HistoryError for an operation that it does not have."""
+    """Translates paired Jepsen events into a history for the named model of `VOCABULARIES`.
+
+    Raises HistoryError for an operation that the model does not have.
+    """
     call, end = VOCABULARIES[model]
     if model != "txn" and exchanges and UNTIMED in exchanges[0].operation.tags:
         raise HistoryError(f"it has no invocations, and the model {model} needs their times")
@@ -65,7 +71,10 @@ def history_of(exchanges: Sequence[Exchange], model: str) -> History:
 
 
 def keyed_history(exchanges: Sequence[Exchange], call: Call, end: End) -> History:
-    """The history in that vocabulary, with `On` around calls that do not name their key themselves."""
+    """Builds a history, translating invocations with `call` and completions with `end`.
+
+    A call on a key is wrapped in `On`, unless the call names its key itself.
+    """
     _translate(exchanges, call, end)
     if call not in (map_call, _txn_call):
         for each in exchanges:
@@ -75,14 +84,20 @@ def keyed_history(exchanges: Sequence[Exchange], call: Call, end: End) -> Histor
 
 
 def read_events(events: Iterable[Event], call: Call, end: End) -> History:
-    """The history in a vocabulary that gets the values as recorded. HistoryError names a broken line."""
+    """Builds a history from events, translating invocations with `call` and completions with `end`.
+
+    Both get the values as recorded, without keys split off. Raises HistoryError for a malformed line.
+    """
     exchanges = _paired(events)
     _translate(exchanges, call, end)
     return History(each.operation for each in exchanges)
 
 
 def has_versions(exchanges: Sequence[Exchange]) -> bool:
-    """Are these the registers of Jepsen's etcd test, which are invoked with ``[nil value]``?"""
+    """Returns whether the history is of the versioned registers of Jepsen's etcd test.
+
+    Their operations are invoked with ``[nil value]``.
+    """
     return bool(exchanges) and all(
         is_pair(value := each.invocation.value)
         and value[0] is None
@@ -92,7 +107,7 @@ def has_versions(exchanges: Sequence[Exchange]) -> bool:
 
 
 def _paired(events: Iterable[Event]) -> list[Exchange]:
-    """As `events.Pairing` does it, in one loop."""
+    """Pairs each invocation with its completion. It works like `events.Pairing`, but in a single loop."""
     exchanges: list[Exchange] = []
     running: dict[Hashable, Exchange] = {}
     now, rest = 0, iter(events)
@@ -140,7 +155,10 @@ def _has_transaction(event: Event) -> bool:
 
 
 def _without_invocations(events: Sequence[Event]) -> list[Exchange]:
-    """Elle takes transactions by their completions alone."""
+    """Builds operations from a transaction history that has only completions, as Elle accepts it.
+
+    Raises HistoryError if the history has invocations after all, or is not of transactions.
+    """
     first, invoked = events[0], any(each.kind.lower() == "invoke" for each in events)
     if invoked or not _has_transaction(first):
         hint = "" if invoked else ": the history has no invocations, which linearizability needs"
@@ -190,7 +208,10 @@ def _one_register_call(event: Event) -> Hashable:
 
 
 def register_call(event: Event) -> Hashable:
-    """For `read_events`: of one register, or of many if this event's value can be ``[key value]``."""
+    """Translates a register invocation into a model's call, for `read_events`.
+
+    If the event's value can be ``[key value]``, the call is on that key's register.
+    """
     key = key_of(event)
     if key is None:
         return _one_register_call(event)
@@ -280,7 +301,9 @@ def object_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
 
 
 def _set_end(event: Event, call: Any) -> tuple[Outcome, Hashable]:
-    """In Clojure nil is an empty collection."""
+    """Returns the outcome and response of a set operation. As in Clojure, nil counts as an empty
+    collection.
+    """
     return object_end(event._replace(value=()) if event.value is None else event, call)
 
 

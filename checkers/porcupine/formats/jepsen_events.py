@@ -1,4 +1,4 @@
-"""The client events of a Jepsen history, from each of its three notations::
+"""Reads the client events of a Jepsen history in any of its three notations::
 
     {:type :invoke, :process 0, :f :write, :value 3}
     {"type": "invoke", "process": 0, "f": "write", "value": 3}
@@ -45,7 +45,7 @@ class Event(NamedTuple):
 
 
 def event_text(line: str) -> str | None:
-    """The part of a log line that must be an event; None for any other line."""
+    """Returns the part of a Jepsen log line that holds an event, or None if the line is not an event."""
     line = _COLOUR.sub("", line) if "\x1b" in line else line
     if _BARE.match(line):
         return line
@@ -54,7 +54,9 @@ def event_text(line: str) -> str | None:
 
 
 def logged(lines: Iterable[str]) -> Iterator[Event]:
-    """The events of a log; lines of other loggers are skipped. The error column is free text."""
+    """Yields the client events of a Jepsen log, skipping other loggers' lines. The error column is free
+    text.
+    """
     begun = False
     for number, line in enumerate(lines, start=1):
         text = event_text(line)
@@ -71,7 +73,9 @@ def logged(lines: Iterable[str]) -> Iterator[Event]:
 
 
 def _columns(text: str) -> tuple[str, str, str, Any, None, str | None]:
-    """The fields of an `Event` after its line. ValueError says why there are none."""
+    """Parses a logged event into the fields of an `Event` after `line`. Raises ValueError if it is
+    malformed.
+    """
     columns = _COLUMNS.match(text)
     if columns is None:
         raise ValueError(f"expected process, :type, :f and value in {text.strip()[:200]!r}")
@@ -96,7 +100,10 @@ _remembered = lru_cache(maxsize=4096)(_columns)
 
 
 def from_edn(lines: Iterable[str]) -> Iterator[Event]:
-    """The events of an EDN history, one map each, with or without a vector around them; read line by line."""
+    """Yields the client events of an EDN history, reading it line by line.
+
+    Each event is one map, and a vector may enclose them all.
+    """
     reader, shapes, values = edn.Reader(unwrap=True), regular.Shapes(), regular.Values({"": None})
     usable: Iterable[regular.Shape] = ()
     number, new = 0, tuple.__new__
@@ -129,13 +136,16 @@ def from_edn(lines: Iterable[str]) -> Iterator[Event]:
 
 
 def from_json(lines: Iterable[str]) -> Iterator[Event]:
-    """The events of a JSON history, one object each, with or without an array around them."""
+    """Yields the client events of a JSON history. Each is one object, and an array may enclose them all."""
     for number, record in read_records(lines):
         yield from _of_maps([(number, _as_edn(record, number, MAX_DEPTH))])
 
 
 def _as_edn(value: Any, line: int, levels: int) -> object:
-    """Of a list or a dictionary."""
+    """Converts a JSON list or dictionary to hashable EDN values: tuples and `edn.Map`s.
+
+    Raises HistoryError if it is nested deeper than `levels`.
+    """
     if not levels:
         raise HistoryError(TOO_DEEP, line)
     items = value.values() if type(value) is dict else value

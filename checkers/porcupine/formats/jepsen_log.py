@@ -17,6 +17,6 @@ from porcupine.history import History
 
 
 def read(lines: Iterable[str]) -> History:
-    """The history of a log. Raises HistoryError with the number of a broken line."""
+    """Parses a Jepsen log of a CAS register into a history. Raises HistoryError naming a malformed line."""
     exchanges = exchanges_of(logged(lines))
     return observe(history_of(exchanges, "cas-register"), exchanges, "cas-register")[0]

@@ -14,5 +14,5 @@ from porcupine.history import History
 
 
 def read(lines: Iterable[str]) -> History:
-    """The history in the lines. Raises HistoryError with the number of a broken line."""
+    """Parses a key-value log of Go porcupine into a history. Raises HistoryError naming a malformed line."""
     return read_events(from_edn(lines), map_call, map_end)

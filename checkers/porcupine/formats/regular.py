@@ -1,6 +1,7 @@
-"""Reads the lines of an EDN history that look like earlier ones, with one regular expression each.
+"""A fast path for EDN histories: parses a line that looks like an earlier one with a regular expression.
 
-It never refuses anything. What it is not sure of it leaves to `edn`, which has the rules and the errors.
+It never rejects input. Anything doubtful is left to the full parser in `edn`, which has the rules and reports
+the errors.
 """
 
 from __future__ import annotations
@@ -38,11 +39,15 @@ Shape = tuple[Callable[[str], re.Match[str] | None], Callable[[tuple[Any, ...]],
 
 
 class Irregular(Exception):
-    """The text is for `edn` to read."""
+    """Raised when the fast path cannot parse a text, so that the full parser in `edn` has to."""
 
 
 def value_of(text: str) -> object:
-    """Of integers, names, plain strings, flat sets, and vectors of those; a flat collection at a time."""
+    """Quickly parses a simple EDN value, and raises `Irregular` for any other text.
+
+    Simple values are integers, names, plain strings, flat sets, and vectors of those. Each flat collection is
+    parsed in one step.
+    """
     items: list[object] = []
     outer: list[list[object]] = []
     atom = edn.atom
@@ -72,7 +77,7 @@ def value_of(text: str) -> object:
 
 
 class Values(dict[str | None, Any]):
-    """`value_of` each text, remembered if it is short."""
+    """A map from EDN text to its value, which parses missing texts with `value_of` and caches short ones."""
 
     def __missing__(self, text: str) -> object:
         value = int(text) if text.isdecimal() and len(text) <= _LONGEST_TEXT else value_of(text)
@@ -82,7 +87,7 @@ class Values(dict[str | None, Any]):
 
 
 class Shapes(dict[str, Shape]):
-    """The shapes of lines that were learned from one file, keyed by their regular expressions."""
+    """The line layouts that were learned from one EDN history file, keyed by their regular expressions."""
 
     _tries = 0
 
@@ -99,7 +104,7 @@ class Shapes(dict[str, Shape]):
 
 
 def _names(line: str) -> tuple[str, ...]:
-    """Of the fields, if the line is an event."""
+    """Returns the field names of the EDN event on this line, or () if the line is not a plain event."""
     with suppress(edn.EdnError):
         fields = edn.read(line)
         if isinstance(fields, dict) and fields.keys() >= {"process", "type", "f"}:
@@ -121,5 +126,5 @@ def _printed_shape(names: tuple[str, ...]) -> re.Pattern[str]:
 
 
 def _absent(names: tuple[str, ...]) -> str:
-    """Returns an empty group for each field that the line lacks."""
+    """Returns a regular expression with an empty named group for each event field that is not in `names`."""
     return "".join(f"(?P<{name}>)" for name in _FIELDS if name not in names)

@@ -1,4 +1,4 @@
-"""Which operations each built-in model has: to infer the model of a history, and to refuse a misfit."""
+"""Lists the operations of each built-in model, to infer a history's model and to reject a wrong one."""
 
 from __future__ import annotations
 
@@ -48,13 +48,15 @@ _RESPONSES: Final[dict[tuple[str, str], Callable[[Any], bool]]] = {
 
 
 def micros_of(fields: Any) -> list[tuple[str, Hashable, Hashable]]:
-    """The well-formed micro-operations under "txn"."""
+    """Returns the well-formed micro-operations under the name "txn" in a tuple of (name, value) pairs."""
     txn: Any = dict(fields).get("txn") if _is_map(fields) else None
     return [each for each in txn if len(each) == 3] if is_transaction(txn) else []
 
 
 def require_fit(operations: Sequence[Operation], model: str) -> None:
-    """HistoryError for the first operation that the model does not have, even one that no search reaches."""
+    """Raises HistoryError for the first operation that does not fit the model, even if no search reaches
+    it.
+    """
     arguments = ARGUMENTS[model]
     responses = {function: fits for (name, function), fits in _RESPONSES.items() if name == model}
     transactions = operations if model == "txn" else ()
@@ -78,7 +80,10 @@ def require_fit(operations: Sequence[Operation], model: str) -> None:
 
 
 def infer(operations: Iterable[tuple[str, object]]) -> str:
-    """The model for these (function, response or None). HistoryError unless they decide it."""
+    """Returns the name of the built-in model that fits these (function, response or None) pairs.
+
+    Raises HistoryError unless exactly one model fits.
+    """
     seen = {("read" if function in READS else function, type(response)) for function, response in operations}
     functions = {function for function, _ in seen}
     others = functions - {"read"}
