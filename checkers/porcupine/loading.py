@@ -1,5 +1,7 @@
-"""From a user's file to a history, its model and the verdict. `python -m porcupine` and `gauntlet check`
-both go through here, so that they agree."""
+"""Loads a user's history file, chooses its model and checks it.
+
+`python -m porcupine` and `gauntlet check` both use this module, so that they agree.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +45,7 @@ STORE_FILES: Final = ("history.edn", "history.json", "history.txt", "jepsen.log"
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """What a history does not say about its system. Each field is a flag of the same name."""
+    """Facts about the system that its history does not contain. Each field is a command-line flag."""
 
     isolation: str | None = None
     initial: str | None = None  # in EDN
@@ -51,7 +53,7 @@ class Options:
     allow_negative_balances: bool = False
 
     def require_fit(self, *models: str) -> None:
-        """ValueError for an option that these models would ignore."""
+        """Raises ValueError if an option was given that none of these models uses."""
         for flag, given, users in (
             ("--isolation", self.isolation is not None, [TXN]),
             ("--initial", self.initial is not None, ["register", "cas-register", "multi-register", TXN]),
@@ -72,7 +74,7 @@ class Source:
             raise HistoryError("the file is empty")
 
     def _is_long(self) -> bool:
-        """Returns whether the file goes on after the lines in which its format is looked for."""
+        """Returns whether the file has more lines than format detection examines."""
         return next(islice(self.peek(), detect.LOOKED_AT, None), None) is not None
 
     def peek(self) -> Iterator[str]:
@@ -82,12 +84,14 @@ class Source:
             yield from block
 
     def lines(self, strict: bool = True) -> Iterator[str]:
-        """All lines, once."""
+        """Returns an iterator over all lines of the file. It can be used only once."""
         blocks, self._head = chain(self._head, self._rest), []
         return lines_of(blocks, strict)
 
     def format(self, given: str) -> str:
-        """One of `detect.FORMATS`: the given one, or for "auto" the one that the content has."""
+        """Returns the file's format, one of `detect.FORMATS`: `given`, or the detected one if that is
+        "auto".
+        """
         if given not in ("auto", *detect.FORMATS):
             raise ValueError(unknown("format", given, ["auto", *detect.FORMATS]))
         found = detect.detect(self.peek()) if given == "auto" else given
@@ -123,7 +127,7 @@ class Loaded:
 
     @property
     def missing_evidence(self) -> str:
-        """Why an order of this history would prove nothing; empty if it would."""
+        """The reason why a linearization would prove nothing, such as "no read succeeded", or else ""."""
         history = self.as_invoked or self.history  # errors alone do not show that a system works
         # In JSON lines, other operations of a set can show its state too.
         needs_read = (Bank.name,) if self.format == detect.JSONL else (Bank.name, "set")
@@ -134,14 +138,19 @@ class Loaded:
         return "" if any(each.is_ok for each in history) else "no operation succeeded"
 
     def searched(self) -> Model[Any]:
-        """The model. ValueError if there is none."""
+        """Returns the model with which to search the history. Raises ValueError if porcupine has none for
+        it.
+        """
         if self.model is None:
             what = "Elle's transactions" if self.name == TXN else "queues with drains"
             raise ValueError(f"porcupine has no model for {what}: use `gauntlet check`")
         return self.model
 
     def check(self, **options: Any) -> Result:
-        """`porcupine.check` with these options, but unknown where evidence is missing."""
+        """Checks the history with `porcupine.check` and these options.
+
+        A valid result becomes unknown if it proves nothing, as when no operation succeeded.
+        """
         clock, budget = options.get("clock"), options.get("budget") or Budget()
         deadline = clock() + budget.seconds if clock and budget.seconds is not None else None
         result = check(self.history, self.searched(), **options)
@@ -176,7 +185,11 @@ class Loaded:
                 return
 
     def doubt_initial(self, value: Hashable) -> None:
-        """Notes that the reported violation may be due to the initial value, and hide the real one."""
+        """Adds a note that a wrong initial value may cause the reported violation, and suggests `value`
+        instead.
+
+        Such a violation may hide the real one.
+        """
         if self.options.initial is None and not self.valid_with:
             self.assumptions.append(
                 "registers start at nil, which no read returned:"
@@ -184,11 +197,15 @@ class Loaded:
             )
 
     def headline(self, violation: str) -> str:
-        """Returns what follows "INVALID: " on the first line."""
+        """Returns the text that follows "INVALID: " on the report's first line."""
         return f"valid with {self.valid_with}; without it, {violation}" if self.valid_with else violation
 
     def recheck(self, certificate: Iterable[Record]) -> tuple[Verdict, str]:
-        """(the verdict that the certificate proves, how). CertificateError if it proves nothing."""
+        """Verifies a certificate against the history. Returns the verdict that it proves and a sentence on
+        how.
+
+        Raises CertificateError if it proves nothing.
+        """
         records, model = list(certificate), self.searched()
         return self.certified(
             lambda history: recheck_lines(iter(records), history, model),
@@ -198,8 +215,12 @@ class Loaded:
     def certified(
         self, verify: Callable[[History], tuple[Verdict, str]], check_again: Callable[[], Verdict]
     ) -> tuple[Verdict, str]:
-        """Returns what `verify` says of a certificate. One by an earlier release does not cover what errors
-        state, and holds only if a new check agrees with it."""
+        """Runs `verify` on the history, and returns the verdict that the certificate proves and a sentence on
+        how.
+
+        A certificate from an earlier release does not cover what the errors of failed operations imply. It is
+        accepted only if `check_again` gives the same verdict.
+        """
         reason = self.missing_evidence
         if reason and (self.as_invoked is None or check_again() is not Verdict.INVALID):
             raise CertificateError(f"it is inconclusive: {reason}")
@@ -215,7 +236,10 @@ class Loaded:
 
 
 def _suspected_writes(result: Result) -> Iterator[str]:
-    """Names a failed write of what the unexplained operation saw, where others wrote that value too."""
+    """Yields at most one note about a failed write whose value the unexplained operation saw.
+
+    It applies only if other operations wrote that value too.
+    """
     part = result.failed[0]
     if part.found.frontier is None:
         return
@@ -250,7 +274,7 @@ def _other_initials(result: Result) -> list[Hashable]:
 
 
 def history_in(directory: Path) -> Path | None:
-    """The history in a Jepsen test's directory, or in the `latest` test of a store."""
+    """Returns the path of the history in a Jepsen test's directory or a store's `latest` test, or None."""
     for folder in (directory, directory / "latest"):
         for name in STORE_FILES:
             if path := plain_or_gzip(folder / name):
@@ -261,7 +285,10 @@ def history_in(directory: Path) -> Path | None:
 
 
 def load(source: Source, format: str, model: str | None, options: Options) -> Loaded:
-    """Reads all of the source. Without a model, the operations decide it. ValueError says why not."""
+    """Reads the whole history from `source`, and sets up its model.
+
+    If `model` is None, it is inferred from the operations. Raises ValueError if the history cannot be loaded.
+    """
     format = source.format(format)
     lines = source.lines(strict=format != detect.LOG)
     name = ALIASES.get(model or "", model)
@@ -303,7 +330,7 @@ def load(source: Source, format: str, model: str | None, options: Options) -> Lo
 
 
 def _configure(loaded: Loaded) -> None:
-    """Applies the options: to the history for transactions, and otherwise to a new model."""
+    """Applies `loaded.options` in place: to the history if it has transactions, otherwise to a new model."""
     history, initial = loaded.history, loaded.options.initial
     if loaded.name == TXN:
         if initial is not None:
@@ -315,7 +342,7 @@ def _configure(loaded: Loaded) -> None:
 
 
 def keys_as_tags(operations: Iterable[Operation]) -> list[Operation]:
-    """Without `On`: the key is in the tag "key", as in JSON lines."""
+    """Returns the operations with each `On` call unwrapped and its key in the tag "key", as in JSON lines."""
     return [
         replace(each, call=each.call.call, tags={**each.tags, "key": each.call.key})
         if isinstance(each.call, On)
@@ -341,7 +368,7 @@ def _successful_reads(history: History) -> Iterator[Operation]:
 
 
 def _objects(history: History, name: str) -> History:
-    """The JSON lines about objects of that kind, as calls of its model."""
+    """Returns the operations of a JSON lines history on objects of kind `name`, as calls of that model."""
     operations = [each for each in history if each.tags.get("object", name) == name]
     keys = [frozen(each.tags.get("key")) for each in operations]
     keyed = len(set(keys)) > 1
@@ -357,7 +384,10 @@ def _jepsen_function(event: Event) -> str:
 
 
 def _jepsen_model(exchanges: list[Exchange], name: str | None, options: Options) -> str:
-    """The model, or the variant of it that the values call for."""
+    """Returns the name of the model for a Jepsen history: `name`, or one inferred from the operations.
+
+    If the values require a variant of that model, such as versioned-register, the variant is returned.
+    """
     name = name or signatures.infer((_jepsen_function(each.invocation), each.result) for each in exchanges)
     if name in ("register", "cas-register") and has_versions(exchanges):
         return "versioned-register"
@@ -389,7 +419,10 @@ def _register_values(history: History) -> tuple[set[Hashable], set[Hashable]]:
 
 
 def initials_of_transactions(history: History) -> list[Hashable]:
-    """Returns the one value besides nil at which their registers can have started, if there is one."""
+    """Returns the one value other than nil at which the transactions' registers may have started.
+
+    The value is in a list, which is empty if there is no single such value.
+    """
     written, unwritten = _register_values(history)
     if len(unwritten) != 1:
         return []
@@ -397,7 +430,10 @@ def initials_of_transactions(history: History) -> list[Hashable]:
 
 
 def _starting_at(history: History, text: str) -> History:
-    """Returns transactions that read nil in place of this initial value, as their check expects."""
+    """Returns the transactions with each read of the initial value (`text`, in EDN) changed to read nil.
+
+    The transaction check expects registers to start at nil.
+    """
     initial, (written, unwritten) = _initial(text), _register_values(history)
     if initial is not None and (None in unwritten or initial in written):
         raise ValueError(f"with --initial {text}, no transaction may write that value or read nil")

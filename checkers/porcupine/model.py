@@ -1,6 +1,6 @@
-"""How to tell the checker what a system should do: the model interface.
+"""The model interface, which specifies for the checker how a system should behave.
 
-A model is the system as it would be if it ran one operation at a time. It has two duties and some options::
+A model is the system as it would be if it ran one operation at a time. Only two methods are required::
 
     from porcupine import History, Model, Operation, Rejected, check
 
@@ -30,9 +30,9 @@ A model is the system as it would be if it ran one operation at a time. It has t
 
 Rules for `step`:
 
-1. It is pure: same state and operation, same answer; it never changes the state it is given.
+1. It is pure: same state and operation, same result; it never changes the state it is given.
 2. States are hashable, and equal states behave equally from then on. None is a state only if `init` gives it.
-3. An operation of unknown outcome has no response to compare: answer with the state that it would leave
+3. An operation of unknown outcome has no response to compare: return the state that it would leave
    behind, or reject it where it could not have taken effect.
 4. It looks at `operation.call` and `operation.response`, never at times or tags; at `operation.client`
    only when the class says ``uses_client = True``.
@@ -51,8 +51,10 @@ S = TypeVar("S", bound=Hashable)
 
 
 class Rejected:
-    """Returned by a model for an operation that is impossible in the current state. Says why, and what was
-    expected against what was answered."""
+    """Returned by a model for an operation that is impossible in the current state.
+
+    It holds the reason, and the expected and the actual response.
+    """
 
     __slots__ = ("expected", "got", "reason")
 
@@ -66,7 +68,7 @@ class Rejected:
 
 
 class OneOf(Generic[S]):
-    """Any of these states may follow; the search tries them in the order given."""
+    """Returned by a model's `step` if any of several states may follow. The search tries them in order."""
 
     __slots__ = ("states",)
 
@@ -75,9 +77,9 @@ class OneOf(Generic[S]):
 
 
 class Shortcut(NamedTuple):
-    """What a model finds without a search: an order of a whole part, or else operations that have none.
+    """The result of a model's own algorithm: a linearization of a partition, or operations that have none.
 
-    Neither is believed: the order is verified, and the suspects are searched on their own. So they must be a
+    Neither is trusted: the order is verified, and the suspects are searched on their own. So they must be a
     history that is linearizable whenever the whole is.
     """
 
@@ -111,43 +113,53 @@ class Model(Generic[S]):
     uses_client: ClassVar[bool] = False
 
     def init(self) -> S:
-        """The state before the first operation."""
+        """Returns the state before the first operation."""
         raise NotImplementedError
 
     def step(self, state: S, operation: Operation) -> S | Rejected | OneOf[S]:
-        """The state after the operation, or the reason why it cannot come next."""
+        """Returns the state after applying `operation` to `state`, or `Rejected` if it is impossible there.
+
+        Returns `OneOf` if several states may follow.
+        """
         raise NotImplementedError
 
     def partition(self, operations: Sequence[Operation]) -> Mapping[Hashable, Sequence[Operation]]:
-        """Split into parts that never touch each other (keys of a map); each is checked on its own.
+        """Splits the operations into independent parts, such as the keys of a map. Each is checked on its
+        own.
 
         A history is linearizable if and only if each part is (Herlihy and Wing's locality).
         """
         return {None: operations}
 
     def for_part(self, operations: Sequence[Operation]) -> Model[S]:
-        """The model to check one part with, when looking at the whole of it first teaches something: which
-        revision a write of unknown outcome got, which writes a value was put together from.
+        """Returns the model with which to search one partition. By default that is this model.
+
+        Override it to specialize the model with facts from the whole partition, such as which revision an
+        indeterminate write got, or which writes a value was built from.
         """
         return self
 
     def plain(self, operations: Sequence[Operation]) -> Model[S]:
-        """The model that an order of one part is verified with: as it is written, without what `for_part`
-        learns to save the search work.
+        """Returns the model with which a linearization of one partition is verified.
+
+        This is the model as written, without what `for_part` learns to speed up the search.
         """
         return self
 
     def shortcut(self, operations: Sequence[Operation]) -> Shortcut | None:
-        """For a model with an algorithm of its own. It is asked when a brief search has not decided."""
+        """Decides a partition with a model-specific algorithm, or returns None if there is none.
+
+        It is called when a brief search has not reached a verdict.
+        """
         return None
 
     @AddedProperty
     def has_shortcut(self) -> bool:
-        """Whether the class has a `shortcut` of its own."""
+        """Whether the model's class overrides `shortcut` with an algorithm of its own."""
         return type(self).shortcut is not Model.shortcut and not is_users_own(self, "shortcut")
 
     def describe(self, operation: Operation) -> str:
-        """The operation in words, for people: ``get() -> 7``."""
+        """Returns a readable description of the operation, such as ``get() -> 7``."""
         call = operation.call
         if isinstance(call, tuple) and call and isinstance(call[0], str):
             text = f"{call[0]}({', '.join(repr(argument) for argument in call[1:])})"
@@ -158,7 +170,7 @@ class Model(Generic[S]):
         return text if operation.response is None else f"{text} -> {operation.response!r}"
 
     def is_read(self, operation: Operation) -> bool:
-        """True when the operation, answered as it was, never changes any state.
+        """Returns whether the operation, with its recorded response, leaves every state unchanged.
 
         The search places such operations without trying alternatives, and explanations leave them out freely.
         """
@@ -167,31 +179,42 @@ class Model(Generic[S]):
     def without(
         self, operations: Sequence[Operation], chunk: Collection[Operation]
     ) -> Sequence[tuple[Operation, Operation]] | None:
-        """For explanations: (operation, what stands for it) of those that stay when the chunk goes, with all
-        that has to go with it. An answer that tells of what is gone is given anew.
+        """Removes `chunk`, and whatever must be removed with it, from `operations`, to shrink a failing
+        history.
 
-        What stays must be linearizable whenever the whole is. None: nothing may go but what `is_read` allows.
+        Returns an (original, replacement) pair for each remaining operation. The replacement has an adjusted
+        response if the original reflected a removed operation. The remainder must be linearizable whenever
+        the whole is. None means that only operations for which `is_read` holds may be removed.
         """
         return None
 
     def told(self, value: Any, given: Operation, recorded: Operation) -> Any:
-        """What `Rejected` said of an operation that `without` gave, in terms of the one recorded."""
+        """Translates a `Rejected` expected or actual `value` from a shrunk history back to the recorded one.
+
+        `given` is the replacement that `without` returned for the operation `recorded`.
+        """
         return value
 
     def sequence(self, operation: Operation) -> int | None:
-        """The place in the order of effects, when the system itself tells it (a revision, a log index).
+        """Returns the operation's position in the order of effects, if the system reports one, else None.
 
-        Give it only where `step` rejects every order in which these do not grow strictly.
+        Examples are a revision and a log index. Return one only if `step` rejects every order in which they
+        do not strictly increase.
         """
         return None
 
     def hint(self, operation: Operation) -> int | None:
-        """A guess at the place in the order, of reads as well. It decides only what is tried first."""
+        """Returns a guess at the operation's position in the order, or None. It may be given for reads too.
+
+        It affects only what the search tries first.
+        """
         return self.sequence(operation)
 
     def identity(self, operation: Operation) -> Hashable:
-        """Operations with equal identity behave equally in every state: the search treats them as one
-        kind."""
+        """Returns a key that is equal for operations that behave alike in every state.
+
+        The search treats such operations as interchangeable.
+        """
         identity = (operation.call, operation.response, operation.outcome)
         return (operation.client, identity) if self.uses_client else identity
 
@@ -204,45 +227,59 @@ class LastWriter(Model[S]):
     """
 
     def initial_token(self) -> Hashable:
-        """The token of the state before the first write."""
+        """Returns the token (the identity of a value) of the state before the first write."""
         raise NotImplementedError
 
     def writes(self, operation: Operation) -> Hashable:
-        """The token it leaves behind if it takes effect, or NOTHING. For ok operations: it did so."""
+        """Returns the token of the value that the operation leaves if it takes effect, or NOTHING.
+
+        For an ok operation, a token means that it did write the value.
+        """
         raise NotImplementedError
 
     def reads(self, operation: Operation) -> Hashable:
-        """The token that must be there for it to happen as recorded; NOTHING (blind), or ANYTHING."""
+        """Returns the token of the value that the state must hold for the operation to happen as recorded.
+
+        Returns NOTHING for a blind operation, and ANYTHING if no single token describes what it needs.
+        """
         raise NotImplementedError
 
     def weaker(self, operation: Operation) -> Operation | None:
-        """An ok operation that leaves the same behind and is accepted in more states: a plain write for a
-        compare-and-swap that succeeded. Lets explanations stay small; None when there is none.
+        """Returns an ok operation with the same effect that is accepted in more states, or None if there is
+        none.
+
+        An example is a plain write for a successful compare-and-swap. This keeps explanations small.
         """
         return None
 
     def token(self, state: S) -> Hashable:
-        """The token that a state holds: what `reads` must name for an operation to be accepted there."""
+        """Returns the token of the value in `state`, which `reads` must name for an operation to be
+        accepted.
+        """
         raise NotImplementedError
 
     def is_read(self, operation: Operation) -> bool:
         return self.writes(operation) is NOTHING
 
     def agrees(self, reader: Operation, writer: Operation) -> bool:
-        """Can `reader` have been answered as it was by what `writer`, which wrote the token it read, left?
+        """Returns whether `reader`'s response is consistent with `writer`, which wrote the token that it
+        read.
 
-        False only where tokens are less than the whole state, for example a revision without its value.
+        It can be False only if a token is less than the whole state, such as a revision without its value.
         """
         return True
 
     def resembles(self, reader: Operation, writer: Operation) -> bool:
-        """Did `reader` see what `writer` wrote, only under another token (a value, at another revision)?"""
+        """Returns whether `reader` saw `writer`'s value but under another token, such as at another
+        revision.
+        """
         return False
 
     def claims(self, reader: Operation, write: Operation) -> bool | None:
-        """Did the answer to `reader` claim to come from a state that includes `write` (by a revision)?
+        """Returns whether `reader`'s response claims, by its revision, to come from a state that includes
+        `write`.
 
-        Tells a lost write from a stale read; None when answers claim no such thing.
+        This distinguishes a lost write from a stale read. Returns None if responses make no such claim.
         """
         return None
 

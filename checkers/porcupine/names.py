@@ -1,4 +1,4 @@
-"""Names that people type, and what they may have meant."""
+"""Resolves names that users type, and suggests corrections for unknown ones."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from typing import Any
 def unknown(
     what: str, name: str, known: Iterable[str], listed_by: str = "", meant: Mapping[str, str] | None = None
 ) -> str:
-    """The one line for a name that there is not: `unknown model 'regster': did you mean register?`
+    """Returns the error message for an unknown name: `unknown model 'regster': did you mean register?`
 
-    Where nothing is near, it lists what there is, or names the command that does (`listed_by`). `meant`:
-    by the words of other tools, which are no typing errors.
+    If no known name is similar, the message lists them all, or names the command that does (`listed_by`).
+    `meant` maps terms of other tools, which are not typos, to the names to suggest.
     """
     known = list(known)
     spelled = {each.lower(): each for each in known}
@@ -34,8 +34,11 @@ def unknown(
 
 
 def imported(what: str, name: str, kind: type) -> Any:
-    """The class that `module:Class` names; the working directory is searched last. ValueError says in a line
-    why there is none: also for an error in the module."""
+    """Imports and returns the subclass of `kind` that `name` gives as `module:Class`.
+
+    The working directory is searched last. Raises ValueError with a one-line reason on failure, including an
+    error inside the module.
+    """
     module, _, attribute = name.partition(":")
     if "" not in sys.path:
         sys.path.append("")
@@ -52,7 +55,9 @@ def imported(what: str, name: str, kind: type) -> Any:
 
 
 def where(error: BaseException, module: str) -> str:
-    """The last line of that module that the error passed, as ` (bank.py, line 7)`; or nothing."""
+    """Returns the traceback's last location in `module`, such as ` (bank.py, line 7)`, or "" if it has
+    none.
+    """
     places = [
         f" ({module.rpartition('.')[2]}.py, line {line})"
         for frame, line in traceback.walk_tb(error.__traceback__)

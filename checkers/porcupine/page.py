@@ -1,7 +1,8 @@
-"""A result as a page: each client's operations as bars with their text, the order that was found as a line
-through them, and the state after each of its steps. One file that fetches nothing, for any model.
+"""Renders a check's result, for any model, as a self-contained HTML page.
 
-Time is not drawn to scale: between two calls or returns there is as much room as the texts need.
+The page shows each client's operations as labelled bars, the order that was found as a line through them, and
+the state after each step. Time is not drawn to scale: between two calls or returns there is as much room as
+the labels need.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _RANK: Final = {Verdict.INVALID: 0, Verdict.UNKNOWN: 1, Verdict.VALID: 2}
 
 
 def draw(result: Result, title: str = "") -> str:
-    """The page."""
+    """Returns a self-contained HTML page that shows the result's operations and the order that was found."""
     first, *more = str(result).splitlines()
     word, _, said = first.partition(": ")
     parts = sorted(result.parts, key=lambda part: _RANK[part.verdict])
@@ -81,7 +82,7 @@ def _around(operations: Sequence[Operation], named: Sequence[Operation]) -> Sequ
 
 
 def _steps(order: Sequence[Operation], model: Model[Any]) -> Iterator[tuple[Operation, str]]:
-    """Each operation of the order with the state after it."""
+    """Replays `order` on the model, and yields each operation with the state after it as text."""
     states: list[Any] = [model.init()]
     for operation in order:
         following: dict[Any, None] = {}
@@ -95,7 +96,9 @@ def _steps(order: Sequence[Operation], model: Model[Any]) -> Iterator[tuple[Oper
 
 
 class _Drawing:
-    """Places are in characters from the left, and rows."""
+    """The HTML timeline of one partition's operations. Positions are in characters from the left, and
+    rows.
+    """
 
     def __init__(
         self,
@@ -116,7 +119,10 @@ class _Drawing:
         self.names, self.rows = self._rows()
 
     def _lay(self) -> int:
-        """Sets where each bar begins and ends: in the order of their times, with room for the texts."""
+        """Sets the start and end column of each operation's bar, and returns the total width.
+
+        Bars follow the order of their times, with room for their labels.
+        """
         events = [(each.call_time_ns, 0, at) for at, each in enumerate(self.operations)]
         events += [
             (each.return_time_ns, 1, at)
@@ -138,7 +144,10 @@ class _Drawing:
         return len(self.texts[operation]) + len(str(self.place.get(operation, ""))) + 4
 
     def _rows(self) -> tuple[list[str], dict[int, int]]:
-        """(their names, the row of each operation). Many clients share rows, where there is room."""
+        """Assigns operations to rows. Returns the row labels, and the row of each operation by its `id()`.
+
+        Each client has its own row. If there are too many, they share rows where there is room.
+        """
         clients = dict.fromkeys(each.client for each in self.operations)
         if len(clients) <= ROWS:
             numbers = {client: row for row, client in enumerate(clients)}
@@ -192,8 +201,11 @@ class _Drawing:
         )
 
     def _line(self) -> tuple[str, str]:
-        """The order as a line from bar to bar, each at a moment at which it was running. It touches their
-        lower edges and passes behind them, so that it crosses no text."""
+        """Returns the SVG points and the HTML dots of the line that connects the bars in linearization order.
+
+        The line meets each bar at a moment when its operation was running. It touches their lower edges and
+        passes behind them, so that it crosses no text.
+        """
         at, points, dots = 0, [], []
         for operation, _ in self.steps:
             if id(operation) not in self.begin:
@@ -233,7 +245,7 @@ def _table(
 
 
 def _stuck(part: Part) -> str:
-    """What could have come next, and why it could not."""
+    """Returns an HTML table of the operations that could have come next and why each was rejected, or ""."""
     expectations = part.explanation.expectations if part.explanation is not None else []
     if not expectations:
         return ""

@@ -1,8 +1,8 @@
-"""Partitions of one history side by side, in whatever processes the caller has.
+"""Searches the partitions of one history in parallel, on an executor that the caller provides.
 
-porcupine starts no process by itself: the caller passes an executor, for example
-``concurrent.futures.ProcessPoolExecutor(2)``. What goes out and comes back are plain values; operations come
-back as positions, so that verdicts, orders and explanations name the caller's own operations.
+porcupine starts no process by itself: the caller passes, for example,
+``concurrent.futures.ProcessPoolExecutor(2)``. Only plain values are sent and returned. Operations come back
+as indices, so that verdicts, orders and explanations refer to the caller's own operations.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Positions = list[int]
 
 
 class Executor(Protocol):
-    """What is asked of an executor: `concurrent.futures` has several."""
+    """The interface needed of an executor, which those of `concurrent.futures` have."""
 
     def map(self, fn: Callable[..., Any], *iterables: Iterable[Any]) -> Iterator[Any]: ...
 
@@ -34,7 +34,7 @@ def search_apart(
     budget: Budget,
     clock: Clock | None,
 ) -> dict[Hashable, SearchResult]:
-    """The outcome of every partition, by its key. The clock must be one that can be pickled."""
+    """Searches all partitions on `executor`, and returns the results by key. The clock must be picklable."""
     tasks = [
         # Tags decide nothing, and may be anything.
         ([replace(operation, tags={}) for operation in operations], model, reductions, budget, clock)
@@ -48,7 +48,10 @@ def search_apart(
 
 
 def search_one(task: Task) -> tuple[SearchResult, list[Positions]]:
-    """In the other process: the outcome without its operations, and where those stand."""
+    """Searches one partition in a worker process.
+
+    Returns the result stripped of its operations, and the indices from which the caller restores them.
+    """
     operations, model, reductions, budget, clock = task
     found = search(operations, model.for_part(operations), reductions, budget, clock)
     number = {id(operation): position for position, operation in enumerate(operations)}

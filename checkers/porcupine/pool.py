@@ -1,4 +1,4 @@
-"""Operations of unknown outcome: a pool that the search draws from only where it makes a difference.
+"""The pool of indeterminate operations, which the search applies only where they make a difference.
 
 Those of equal call and response form a group. A group of m has m bits, and using one sets its lowest free
 bit, for the one that was called first: so "used no more than" is a subset test.
@@ -7,8 +7,8 @@ An unknown operation is used only where some operation that may come next is acc
 somewhere else than without it, or than before it. Take a shortest order with its unknown operations as late
 as possible: an unknown operation that the next one ignores could be left out or moved behind it.
 
-So unknown operations stand in chains, each of which ends just before a required operation that tells the
-difference. Where the state is what the last write left (`LastWriter`), that one reads what the last of the
+So unknown operations form chains, each of which ends just before a required operation that observes
+the change. Where the state is what the last write left (`LastWriter`), that one reads what the last of the
 chain wrote, which reads what the one before it wrote, and so on: the chain is found backwards, from the
 tokens that the required operations wait for.
 """
@@ -36,13 +36,15 @@ class Group:
     needs: Hashable  # the token it reads: NOTHING when it is accepted everywhere, whatever was there before
 
     def free(self, used: int, end: float) -> bool:
-        """Is there a member that was called by then and not used?"""
+        """Returns whether the group has an operation that was called by the time `end` and is not yet
+        `used`.
+        """
         member = (used >> self.shift & self.full).bit_length()
         return member < len(self.calls) and self.calls[member] <= end
 
 
 class _Waits(dict[int, Hashable]):
-    """By kind: the token that an operation reads."""
+    """A lazily filled map from a kind of operation to the token (value) that it reads."""
 
     def __init__(self, model: LastWriter[Any], interned: Interned) -> None:
         self.model = model
@@ -54,7 +56,11 @@ class _Waits(dict[int, Hashable]):
 
 
 class Pool:
-    """`operations[i]` by number. Without `reduced` each is a group of its own, and tried everywhere."""
+    """The indeterminate operations that the search may apply, in groups of interchangeable ones.
+
+    They are numbered by their index in `operations`. If `reduced` is False, each is a group of its own and is
+    tried everywhere.
+    """
 
     def __init__(
         self,
@@ -64,7 +70,7 @@ class Pool:
         interned: Interned,
         reduced: bool = True,
     ) -> None:
-        """The operations are given in the order of their calls."""
+        """Groups the indeterminate `operations`, which must be sorted by their call times, `calls`."""
         self._model = model
         self._interned = interned
         self._reduced = reduced
@@ -110,11 +116,12 @@ class Pool:
             shift += len(group.members)
 
     def branches(self, state: int, used: int, pending: Sequence[int], end: float) -> list[tuple[int, int]]:
-        """(-1 - group, following state) of those worth using now, the most promising first.
+        """Returns (-1 - group, next state) for each group of indeterminate operations worth applying in
+        `state`.
 
         `pending` are the kinds of the required operations that may come next, the first of which returns at
-        `end`. Tried first is what a required operation waits for rather than another of unknown outcome; and
-        of those, what can be used in fewer places.
+        `end`. The most promising groups come first: those that a required operation needs, before those that
+        only another indeterminate one needs; and among them, those that can be used in fewer places.
         """
         if self._waits is not None:
             # A set's order varies between processes, and so would the order that is found.
@@ -146,7 +153,7 @@ class Pool:
     def _chains(
         self, model: LastWriter[Any], state: int, used: int, waited: dict[Hashable, None], end: float
     ) -> list[tuple[int, int]]:
-        """The beginnings of chains that lead to a token that is waited for."""
+        """Returns the branches that start a chain of indeterminate writes leading to a value in `waited`."""
         now = model.token(self._interned.states[state])
         waited.pop(now, None)
         work = list(waited)
@@ -175,13 +182,19 @@ class Pool:
         return [(-1 - number, after) for _, _, number, after in found]
 
     def ignored(self, kind: int) -> bool:
-        """Does a required operation that is accepted tell no difference that an unknown one could make?"""
+        """Returns whether indeterminate operations can be ignored before an accepted required one of this
+        kind.
+
+        That is so if it could not observe any change that they make.
+        """
         return not self.groups or (self._waits is not None and self._waits[kind] is not ANYTHING)
 
     def _matters(self, state: int, kind: int, after: int, pending: Sequence[int], end: float) -> int:
-        """Is there an operation that may come next and that tells `state` from `after`?
+        """Ranks an indeterminate step from `state` to `after` by which next operation would notice the
+        change.
 
-        1 for a required operation, 2 only for another of unknown outcome, 0 for none.
+        Returns 1 if a required operation would, 2 if only another indeterminate one would, and 0 if none
+        would.
         """
         step_of = self._interned.step
         row, row_after = self._interned.row(state), self._interned.row(after)
@@ -211,20 +224,24 @@ class Pool:
         return 0
 
     def use(self, branch: int, used: int) -> tuple[int, int]:
-        """(operation, used with it)."""
+        """Takes the next unused operation of the branch's group. Returns its index and the updated `used`
+        mask.
+        """
         group = self.groups[-1 - branch]
         member = (used >> group.shift & group.full).bit_length()
         return group.members[member], used | 1 << (group.shift + member)
 
     def _at(self, state: int) -> list[int]:
-        """The groups that may be accepted in a state, by number: earliest first call first."""
+        """Returns the numbers of the groups whose operations may be accepted in `state`, by earliest call."""
         known = self._groups_at.get(state)
         if known is None:
             known = self._groups_at[state] = sorted(self._anywhere + self._choosy_at(state))
         return known
 
     def _choosy_at(self, state: int) -> list[int]:
-        """Those of them that are not accepted everywhere."""
+        """Returns the numbers of the groups that may be accepted in `state`, but are not accepted in all
+        states.
+        """
         known = self._choosy.get(state)
         if known is None:
             known = self._vague

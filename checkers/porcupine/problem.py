@@ -1,4 +1,4 @@
-"""One partition of a history, laid out for the search: small integers instead of operations and states.
+"""Prepares one partition of a history for the search, with small integers for operations and states.
 
 Required operations are numbered by the end of their interval. The search keeps a *frontier*: the first number
 not yet placed. Everything before it is placed; an operation after it can come next when its interval began no
@@ -25,7 +25,10 @@ from porcupine.tighten import tighten
 
 @dataclass(frozen=True, slots=True)
 class Reductions:
-    """What the search may leave out without changing a verdict. All on; tests turn them off one by one."""
+    """Switches for the optimizations that prune the search without changing a verdict.
+
+    All are on by default. Tests turn them off one by one.
+    """
 
     no_effect: bool = True
     """An enabled operation that never changes any state is placed at once, without a branch."""
@@ -47,7 +50,9 @@ class Reductions:
 
     @property
     def as_recorded(self) -> bool:
-        """May `porcupine.quick` try a short history? It always applies some of these."""
+        """Whether `porcupine.quick` may be used for a short history: all reductions that it assumes are
+        on.
+        """
         return self.no_effect and self.pool and self.tighten
 
 
@@ -61,7 +66,11 @@ _BY_RETURN = attrgetter("return_time_ns")
 
 
 class Problem:
-    """See the module's text. `required[i]` and `pool.operations[j]` are the operations by number."""
+    """One partition of a history, prepared for the search: its operations numbered, with their intervals.
+
+    `required[i]` are the operations that must be placed, and `pool.operations[j]` the optional ones. The
+    module's docstring explains frontiers and layers.
+    """
 
     def __init__(
         self,
@@ -117,7 +126,10 @@ class Problem:
         return [candidates[index] for index in optional], [low[index] for index in optional]
 
     def _blocked(self) -> int:
-        """The first required operation whose interval is empty, or that ends a known contradiction."""
+        """Returns the index of the first required operation that cannot be placed, or -1 if none is known.
+
+        Such an operation has an empty interval, or is the last of a known contradiction.
+        """
         culprits = [
             index for index, (low, high) in enumerate(zip(self.low, self.high, strict=True)) if low > high
         ]
@@ -127,7 +139,10 @@ class Problem:
         return min(culprits, default=-1)
 
     def _order_of_effects(self) -> list[int]:
-        """For each operation the one that the system itself says took effect just before it, or -1."""
+        """Returns, for each required operation, the index of its predecessor by sequence number, or -1.
+
+        The list is empty if the system reports no sequence numbers.
+        """
         places = [(self.model.sequence(operation), index) for index, operation in enumerate(self.required)]
         numbered = sorted((place, index) for place, index in places if place is not None)
         if not numbered:
@@ -139,10 +154,10 @@ class Problem:
         return before
 
     def layer(self, frontier: int) -> tuple[Entry, ...]:
-        """What may come next while `frontier` is the first one not placed, lowest number first.
+        """Returns the operations that may come next while `frontier` is the first unplaced one, by number.
 
-        Layers are made when the search gets there. Bits are given out on arrival and used again: those that
-        share a layer differ.
+        Such layers are built when the search reaches them. An operation gets a bit when it first enters a
+        layer. Bits are reused, but differ within a layer.
         """
         layers, pending, free = self.layers, self._pending, self._free
         low, by_call, arrived, no_effect = self.low, self._by_call, self._arrived, self.reductions.no_effect
@@ -173,6 +188,6 @@ class Problem:
         return layers[frontier]
 
     def optional_before(self, frontier: int) -> list[Operation]:
-        """The operations of unknown outcome that had been called by then."""
+        """Returns the indeterminate operations called by the time that required operation `frontier` ends."""
         end = self.high[frontier]
         return [operation for operation in self.pool.operations if operation.call_time_ns <= end]

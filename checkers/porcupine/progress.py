@@ -1,4 +1,4 @@
-"""What both command lines say about a check that takes long or does not fit in memory."""
+"""The messages that both command-line tools print when a check takes long or runs out of memory."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ OUT_OF_MEMORY = (
 
 @contextmanager
 def progress(operations: int, budget: float | None) -> Iterator[None]:
-    """Writes a line to stderr now and then while the block runs. `budget` is in seconds."""
+    """Prints a progress line to stderr at growing intervals while the block runs. `budget` is in seconds."""
     done, begun = threading.Event(), time.monotonic()
     advice = "--budget SECONDS limits the search" if budget is None else f"--budget is {budget:g} s"
 

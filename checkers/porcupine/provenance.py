@@ -1,6 +1,6 @@
-"""Where the value that an operation saw can have come from: a write, a failed write, or the initial state.
+"""Traces a value that an operation saw to its sources: a write, a failed write or the initial state.
 
-This serves explanations and never decides a verdict. It knows the calls of the built-in models only.
+This is used for explanations and never decides a verdict. It knows only the calls of the built-in models.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ def _written(operation: Operation) -> list[Value]:
 
 
 def _seen(operation: Operation, model: Model[Any]) -> list[Value]:
-    """Returns what the object held, according to the operation's response."""
+    """Returns the (key, value) pairs that the operation observed, according to its response."""
     response: Any = operation.response
     match model.name, operation.call if operation.is_ok else None:
         case "set", ("read",) if isinstance(response, tuple | frozenset):
@@ -109,8 +109,11 @@ def _seen(operation: Operation, model: Model[Any]) -> list[Value]:
 
 
 def _unexplained_pieces(reader: Operation, writers: dict[Value, list[Operation]]) -> list[Value]:
-    """For a get of a map, returns the written pieces that cover the first character of its text that
-    cannot be explained without a failed write."""
+    """Returns the (key, written string) pairs that may explain a get whose value needs a failed write.
+
+    They are the strings that cover the first character of the value that cannot be explained without a failed
+    write. The list is empty for other operations.
+    """
     match reader.call, reader.response:
         case ("get", key), str(text):
             pieces = [piece for own, piece in writers if own == key and isinstance(piece, str) and piece]

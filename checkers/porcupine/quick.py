@@ -1,4 +1,4 @@
-"""A short history, tried as it was recorded: most need less than it costs to prepare the search.
+"""A fast search for short histories, without preprocessing, which mostly costs more than their search.
 
 The rules are those of `porcupine.search` that need no preparation (1 to 3 and 5). Required operations are
 numbered by their calls; a configuration is (what is placed, state, unknown operations used). What may come
@@ -43,9 +43,11 @@ returned, branches not tried, whether unknown operations are still to be added t
 def quick(
     operations: Sequence[Operation], model: Model[Any], most: int = CONFIGURATIONS, memory: int | None = None
 ) -> SearchResult:
-    """An order, or that there is none; unknown when that takes more than `most` configurations.
+    """Searches for a linearization of a short history, of up to `OPERATIONS` operations, without
+    preprocessing.
 
-    For up to `OPERATIONS` operations. memory: as for `Interned`.
+    The verdict is unknown if that takes more than `most` configurations. `memory` limits the bytes of states,
+    as for `Interned`.
     """
     return _Quick(operations, model, memory).run(most)
 
@@ -166,7 +168,9 @@ class _Quick:
             order = (number, order)
 
     def _ranks(self, ends: list[float]) -> list[float]:
-        """What to try first: what the model guesses to come first, otherwise what returned first."""
+        """Returns each required operation's rank, lowest tried first: the model's hint, or else its return
+        time.
+        """
         model = type(self.model)
         if model.hint is Model.hint and model.sequence is Model.sequence:
             return ends

@@ -94,9 +94,10 @@ def search(
     clock: Clock | None = None,
     quick: bool = True,
 ) -> SearchResult:
-    """Find an order of the operations that the model accepts, or show that there is none.
+    """Finds an order of the operations that the model accepts, or shows that there is none.
 
-    Without `quick` a short history is prepared like a long one: then a contradiction of a few is looked for.
+    If `quick` is False, a short history is preprocessed like a long one, which includes looking for a
+    contradiction among a few operations.
     """
     budget = budget or Budget()
     reductions = reductions or ALL
@@ -106,7 +107,10 @@ def search(
 
 
 def within_memory(searching: Callable[[], SearchResult], operations: Sequence[Operation]) -> SearchResult:
-    """Unknown if it runs out, so that what other searches have found is not lost."""
+    """Returns `searching()`, or an unknown result if that runs out of memory.
+
+    The results of other searches are then not lost.
+    """
     try:
         return searching()
     except Full:
@@ -242,9 +246,9 @@ class _Search:
     def _close(
         self, frontier: int, mask: int, state: int, order: Order
     ) -> tuple[int, int, Order, list[tuple[int, int]] | None]:
-        """Place what changes nothing, move the frontier, and list the branches that remain; None for them at
-        the cut where states are collected.
+        """Places all enabled read-only operations, advances the frontier, and lists the remaining branches.
 
+        Returns (frontier, mask, order, branches). `branches` is None at a cut, where states are collected.
         Sets `waiting` to the least hint of an operation that the state rejects.
         """
         problem, interned = self.problem, self.interned
@@ -300,14 +304,20 @@ class _Search:
         return (-1 if hint is None else hint, branch[0])
 
     def _waits_for_unknown(self, branches: list[tuple[int, int]]) -> bool:
-        """By the hints, a rejected operation comes before all that could come now: something unknown did."""
+        """Returns whether the model's hints suggest that an indeterminate operation took effect next.
+
+        They do if they put a currently rejected operation before all `branches`.
+        """
         if self.waiting == NEVER:
             return False
         first = self.problem.hint[branches[0][0]]
         return first is not None and self.waiting < first
 
     def _is_new(self, key: int, used: int) -> bool:
-        """Remember the configuration; False when it, or one that leaves at least as much open, was met."""
+        """Records a configuration as visited. Returns False if it was visited before.
+
+        An earlier visit that used a subset of the indeterminate operations in `used` counts too.
+        """
         entries = self.seen_used.get(key)
         if entries is None:
             self.seen_used[key] = [used]
@@ -334,7 +344,7 @@ class _Search:
         return problem.pool.branches(state, used, pending, problem.high[frontier])
 
     def _next(self) -> tuple[int, int, int, int, Order] | None:
-        """The next untried branch, deepest first; None when all have been tried."""
+        """Returns the configuration after the next untried branch, deepest first, or None if none is left."""
         stack, deferred, problem = self.stack, self.deferred, self.problem
         while True:
             if deferred and (not stack or stack[-1].frontier < self.best - self.window):
@@ -382,8 +392,11 @@ class _Search:
             self.stack.append(where)
 
     def _forget(self, *states: int) -> None:
-        """Nothing earlier is left to try and nothing later was met: nothing remembered can be met again.
-        states: those that the search goes on from."""
+        """Clears the visited configurations, once none of them can be reached again.
+
+        That is so when nothing earlier is left to try and nothing later was visited. `states` are those from
+        which the search continues, and are kept.
+        """
         if self.interned.footprint.bytes > STATE_BYTES:
             self.interned.keep_only({*states, *(state for _, state in self.best_ends)})
         self.peak = max(self.peak, self.remembered)
@@ -392,7 +405,9 @@ class _Search:
         self.seen_used.clear()
 
     def _go_on(self, cut_after: float) -> None:
-        """From the states collected at the cut, the first one found first."""
+        """Resumes the search from the states collected at a cut (a moment with nothing pending), in found
+        order.
+        """
         self.stack.extend(reversed(self.ends))
         self.ends, self.stop, self.patience, self.cut_after = [], 0, NEVER, cut_after
 
@@ -428,7 +443,9 @@ class _Search:
         return ""
 
     def _crowded(self) -> tuple[tuple[Operation, ...], str]:
-        """Where most configurations lie: the operations concurrent there, and the same in words."""
+        """Returns the concurrent operations at the point with the most configurations, and a text about
+        them.
+        """
         problem = self.problem
         counts = Counter((key >> 32) & 0xFFFFFFFF for key in (self.seen_used or self.seen) if key >= 0)
         if not counts:

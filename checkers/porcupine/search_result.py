@@ -1,4 +1,4 @@
-"""What a search is given and what it answers: budget, verdict, cost, the order or the dead end it found."""
+"""The types of a search's limits and results: budget, verdict, cost, and the order or dead end found."""
 
 from __future__ import annotations
 
@@ -62,7 +62,10 @@ class Stats:
 
 @dataclass(slots=True)
 class DeadEnd:
-    """A configuration at the furthest frontier: the state, and the operations that could have come next."""
+    """A point at which the search got stuck, furthest into the history.
+
+    It has the model's state there, and the operations that could have come next.
+    """
 
     state: Any
     pending: tuple[Operation, ...]

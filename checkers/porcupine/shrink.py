@@ -1,4 +1,4 @@
-"""From a history that fails to a small one that still fails, without inventing a failure.
+"""Shrinks a non-linearizable history to a small one that still fails, without inventing a failure.
 
 Leaving operations out must never turn a good history into a bad one. These steps cannot:
 
@@ -9,8 +9,8 @@ Leaving operations out must never turn a good history into a bad one. These step
    have seen it (`porcupine.dependence`).
 4. An operation may be replaced by one that leaves the same behind and is accepted in more states
    (`LastWriter.weaker`): a compare-and-swap that succeeded by a plain write.
-5. An element of a set or of a queue may go with everything that was done to it, and out of the answers that
-   tell of it; so may an amount that was added to a counter before anybody read it (`Model.without`).
+5. An element of a set or of a queue may go with everything that was done to it, and out of the responses that
+   show it; so may an amount that was added to a counter before anybody read it (`Model.without`).
 
 Every step is checked again by the search. The result is judged once more by `porcupine.exhaustive`, which
 shares nothing with the search; where there are too many orders for that, by the search in Python without its
@@ -35,7 +35,11 @@ UNREDUCED = Reductions(no_effect=False, interchangeable=False, pool=False, tight
 
 @dataclass(slots=True)
 class Shrunk:
-    """`operations` are as recorded; `checked` are the same or weaker, and they fail; `found` says why."""
+    """A small non-linearizable history that shrinking produced.
+
+    `operations` are as recorded. `checked` are the same operations or weaker forms of them, and are what
+    fails the check. `found` is the result of that failed search.
+    """
 
     operations: list[Operation]
     checked: list[Operation]
@@ -69,7 +73,10 @@ class Shrinker:
         self._copies: list[Operation] = []  # keeps their ids from being used again
 
     def shrink(self, found: SearchResult) -> Shrunk | None:
-        """None when nothing smaller than the whole could be confirmed within the bounds."""
+        """Shrinks the history on which the search `found` no linearization.
+
+        Returns None if no smaller failing history could be confirmed within the limits.
+        """
         kept = self._minimise(self._core(found) or self._prefix(found))
         if self._agree_as_recorded(kept):
             self._as_recorded = True
@@ -93,7 +100,11 @@ class Shrinker:
         return Shrunk(operations, kept, again, self.checks, self.recorded, confirmed)
 
     def _agree_as_recorded(self, operations: Sequence[Operation]) -> bool:
-        """Responses that were given anew may fail where the recorded ones do not."""
+        """Returns whether shrinking altered responses of operations that are linearizable as they were
+        recorded.
+
+        Altered responses may fail where the recorded ones do not.
+        """
         recorded = [self.recorded.get(id(each), each) for each in operations]
         anew = any(
             new.is_ok and new.response != old.response for new, old in zip(operations, recorded, strict=True)
@@ -121,8 +132,12 @@ class Shrinker:
         return self.checks_left > 0
 
     def _core(self, found: SearchResult) -> list[Operation] | None:
-        """The suspects of a shortcut, or the operations that the rules of `porcupine.contradiction` named and
-        what they may have seen."""
+        """Returns a small starting set for shrinking, from the contradiction in `found`, or None if there is
+        none.
+
+        It has the suspects of a model's shortcut, or the operations that `porcupine.contradiction` named and
+        the writes that they may have seen.
+        """
         model = self.model.for_part(self.operations)
         if not found.contradiction:
             return None
@@ -154,8 +169,11 @@ class Shrinker:
         return weaker
 
     def _prefix(self, found: SearchResult) -> list[Operation]:
-        """The shortest prefix tried that fails. Narrowing may have used later reads, so it may be longer than
-        what the search looked at."""
+        """Returns the shortest failing prefix of the history among those tried, or else the whole history.
+
+        Narrowing of intervals may have used later reads, so the prefix may be longer than what the search
+        examined.
+        """
         if found.frontier is None or found.frontier.return_time_ns is None:
             return list(self.operations)
         calls = sorted(operation.call_time_ns for operation in self.operations)
@@ -187,7 +205,9 @@ class Shrinker:
         return kept
 
     def _minimise(self, kept: list[Operation]) -> list[Operation]:
-        """Delta debugging (Zeller and Hildebrandt 2002) over what may be removed."""
+        """Returns a smaller subset of `kept` that still fails, by delta debugging (Zeller and Hildebrandt
+        2002).
+        """
         granularity = 2
         while len(kept) > 1 and self._may_go_on():
             size = max(1, len(kept) // granularity)
@@ -209,7 +229,9 @@ class Shrinker:
         return kept
 
     def _without(self, kept: Sequence[Operation], chunk: Iterable[Operation]) -> list[Operation] | None:
-        """`kept` without the chunk and all that must go with it; None when nothing may go."""
+        """Returns `kept` without `chunk` and the operations that depend on it, or None if nothing can be
+        removed.
+        """
         model = self.model.for_part(kept)
         if not isinstance(model, LastWriter):
             staying = model.without(kept, list(chunk))
@@ -234,7 +256,9 @@ class Shrinker:
 def writers_by_token(
     operations: Iterable[Operation], model: LastWriter[Any]
 ) -> dict[Hashable, list[Operation]]:
-    """Who may have written each token, in the order given."""
+    """Returns, for each token (written value), the operations that may have written it, in the given
+    order.
+    """
     writers: dict[Hashable, list[Operation]] = {}
     for operation in operations:
         token = model.writes(operation)

@@ -1,4 +1,4 @@
-"""Keeps a name that is added to one of our classes from breaking users' subclasses that already had it.
+"""Keeps an attribute that is added to a library class from breaking user subclasses that use its name.
 
 A user's fault may have had a list `spans` before `Fault` got a dictionary of that name. So our code reads and
 writes every name that was added after a class's first release through a view:
@@ -34,7 +34,7 @@ _signature = lru_cache(inspect.signature)
 
 
 class AddedProperty(Generic[T]):
-    """A property whose name an instance may take for a value of its own, which `property` would refuse."""
+    """A read-only property that an instance attribute of the same name may shadow, unlike `property`."""
 
     def __init__(self, getter: Callable[[Any], T]) -> None:
         self.getter, self.__doc__ = getter, getter.__doc__
@@ -44,13 +44,19 @@ class AddedProperty(Generic[T]):
 
 
 def as_meant(owner: T) -> T:
-    """Returns a view of a class or an instance that passes over the user's own attributes."""
+    """Returns a view of a class or instance that gives the library's own meaning of each attribute.
+
+    The view ignores attributes that a user's subclass defines under the same name for another purpose.
+    """
     kind = owner if isinstance(owner, type) else type(owner)
     return owner if _is_ours(kind) else cast(T, _View(owner))
 
 
 def is_users_own(owner: object, name: str) -> bool:
-    """Says whether a class or an instance has the name for a purpose of its user's."""
+    """Returns whether a user's subclass or instance uses the attribute `name` for a purpose of its own.
+
+    A compatible override of the library's attribute does not count.
+    """
     kind = owner if isinstance(owner, type) else type(owner)
     defining = next((base for base in kind.__mro__ if name in vars(base)), None)
     ours = _our_class_with(kind, name)
@@ -91,7 +97,7 @@ def _is_ours(kind: type) -> bool:
 
 @cache
 def _our_class_with(kind: type, name: str) -> type | None:
-    """Returns the nearest of our base classes that defines the name. None means that instances have it."""
+    """Returns the nearest library base class that defines `name`, or None if it is an instance attribute."""
     return next((base for base in kind.__mro__ if _is_ours(base) and name in vars(base)), None)
 
 
@@ -106,7 +112,7 @@ def _our_value(owner: object, name: str) -> Any:
 
 @cache
 def _declared_type(kind: type, name: str) -> Any:
-    """Returns our annotation of an attribute or a property, or `Callable` for a method."""
+    """Returns the type that the library's class declares for attribute `name`, or `Callable` for a method."""
     for base in filter(_is_ours, reversed(kind.__mro__)):
         if name in inspect.get_annotations(base):
             return get_type_hints(base)[name]
@@ -124,7 +130,7 @@ def _has_declared_type(owner: object, name: str) -> bool:
 
 
 def _fits(value: Any, declared: Any) -> bool:
-    """Says whether the value has that type. A list does for a tuple, and 0 or 1 for a truth value."""
+    """Returns whether `value` has the `declared` type. A list passes for a tuple, and 0 or 1 for a bool."""
     origin, parts = get_origin(declared), get_args(declared)
     if origin is ClassVar or origin is UnionType:
         return any(_fits(value, part) for part in parts)
@@ -146,7 +152,10 @@ def _fits(value: Any, declared: Any) -> bool:
 
 
 def _with_fallback(theirs: Callable[..., Any], ours: Callable[..., Any]) -> Callable[..., Any]:
-    """Returns a function that calls the user's method, or ours where theirs turns out to be another thing."""
+    """Returns a function that calls the user's method `theirs`, or the library's `ours` if that is unrelated.
+
+    The user's method is unrelated if it differs in being async, in its parameters or in its return type.
+    """
     if inspect.iscoroutinefunction(theirs) != inspect.iscoroutinefunction(ours):
         return ours
 

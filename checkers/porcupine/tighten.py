@@ -36,7 +36,7 @@ ROUNDS = 4
 
 
 def tighten(operations: Sequence[Operation], model: Model[Any]) -> Intervals:
-    """The narrowed intervals of operations that are ok or unknown."""
+    """Returns the narrowed interval in which each operation, ok or indeterminate, can have taken effect."""
     intervals = plain(operations)
     groups = Groups(operations, model) if isinstance(model, LastWriter) else None
     if groups is not None:
@@ -53,7 +53,9 @@ def tighten(operations: Sequence[Operation], model: Model[Any]) -> Intervals:
 
 
 def contradiction(operations: Sequence[Operation], model: LastWriter[Any]) -> tuple[Operation, ...]:
-    """Operations that cannot all have happened, where `porcupine.contradiction` shows some."""
+    """Returns a few operations that cannot all have happened, or () if `porcupine.contradiction` finds
+    none.
+    """
     candidates = [operation for operation in operations if operation.is_ok or operation.is_unknown]
     intervals = plain(candidates)
     groups = Groups(candidates, model)
@@ -62,7 +64,10 @@ def contradiction(operations: Sequence[Operation], model: LastWriter[Any]) -> tu
 
 
 def narrow_members(groups: Groups, intervals: Intervals) -> bool:
-    """Rules 2 and 4."""
+    """Narrows the intervals of each unique write and its readers against each other (rules 2 and 4).
+
+    Returns whether any interval changed.
+    """
     low, high = intervals.low, intervals.high
     changed = False
     for token, members in groups.readers.items():
@@ -95,7 +100,11 @@ def narrow_members(groups: Groups, intervals: Intervals) -> bool:
 
 
 def keep_others_out(groups: Groups, intervals: Intervals) -> bool:
-    """Rule 5. Zones that overlap contradict each other (`porcupine.contradiction`); the first counts."""
+    """Moves other operations' intervals out of each zone in which one value had to be current (rule 5).
+
+    Returns whether any interval changed. Zones that overlap contradict each other
+    (`porcupine.contradiction`), and only the first of them is used.
+    """
     zones = groups.zones(intervals)
     disjoint: list[tuple[float, float, Hashable]] = []
     for zone in zones:

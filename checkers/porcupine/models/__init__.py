@@ -39,8 +39,11 @@ MODELS: dict[str, type[Model[Any]]] = {
 
 
 def by_name(name: str) -> Model[Any]:
-    """A new model with its defaults: one of ours, or ``module:Class``, found from the working directory too.
-    ValueError says why not, which was meant, or which there are."""
+    """Creates a model with default settings, from the name of a built-in model or from ``module:Class``.
+
+    The module may also be in the working directory. Raises ValueError with the reason, a suggestion or the
+    known names.
+    """
     if ":" in name:
         try:
             made: Model[Any] = imported("model", name, Model)()

@@ -16,7 +16,7 @@ from porcupine.model import Model, Rejected
 
 
 class Bank(Model[int]):
-    """The state is the total, which never changes."""
+    """A model of Jepsen's bank test. Its state is the total of all balances, which never changes."""
 
     name = "bank"
     about = "Accounts whose balances always add up to the same total, and are never negative."

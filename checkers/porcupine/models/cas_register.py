@@ -1,7 +1,7 @@
-"""A register with compare-and-swap.
+"""A model of a register with compare-and-swap.
 
-Calls: those of `Register`, and ``("cas", expected, value)`` answered by True (swapped) or False.
-A compare-and-swap of unknown outcome can only have changed anything where the expected value was there.
+Its calls are those of `Register`, and ``("cas", expected, value)``, which returns True (swapped) or False. An
+indeterminate compare-and-swap can have had an effect only while the register held the expected value.
 """
 
 from __future__ import annotations

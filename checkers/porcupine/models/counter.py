@@ -33,8 +33,13 @@ class Counter(Model[int]):
     def without(
         self, operations: Sequence[Operation], chunk: Collection[Operation]
     ) -> Sequence[tuple[Operation, Operation]]:
-        """A read goes alone. An add that told no sum goes alone when all that tell a sum had returned before
-        it was called, and, taken off all their answers, when it returned before any of them was called."""
+        """Removes the operations of `chunk` that can safely go, and returns (original, replacement) for the
+        rest.
+
+        A read can be removed by itself. An add that returned no sum can be removed if all operations that
+        return a sum had returned before it was called. It can also be removed if it returned before any of
+        them was called, and its amount is then subtracted from their responses.
+        """
         wanted = {id(operation) for operation in chunk}
         telling = [each for each in operations if each.is_ok and each.response is not None]
         staying_tellers = [each for each in telling if id(each) not in wanted or each.call != ("get",)]

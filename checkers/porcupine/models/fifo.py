@@ -1,10 +1,10 @@
-"""The order of a first-in first-out queue without a search, in O(n log n), where no element goes in twice.
+"""Linearizes a FIFO queue's history without a search, in O(n log n), if no element is enqueued twice.
 
-Each element has a time in which it goes in and one in which it comes out. From the end of the first to the
-beginning of the second it is *certainly there*.
+Each element has an interval in which it is enqueued and one in which it is dequeued. From the end of the
+first to the beginning of the second it is *certainly there*.
 
-1. Dequeues of unknown outcome are given to the elements that nobody got, the earliest to the one that was
-   certainly there first. No other choice leaves the elements certainly there for less.
+1. Dequeues of unknown outcome are assigned to the elements that no dequeue returned, the earliest to the one
+   that was certainly there first. No other choice leaves the elements certainly there for less time.
 2. A dequeue that found nothing needs a moment at which no element is certainly there. These moments cut the
    history into stretches, and each element goes into the first one in which it can come out.
 3. In a stretch, the next element is the one that must go in first, or the one that must come out first. If
@@ -45,7 +45,10 @@ class _NoOrderError(Exception):
 
 
 def solve(operations: Sequence[Operation]) -> Shortcut | None:
-    """None where an element is enqueued twice, or an operation is not a queue's."""
+    """Returns a linearization of a FIFO queue's history, or operations that have none, without a search.
+
+    Returns None if an element is enqueued twice, or if an operation is not a queue's.
+    """
     elements: dict[Hashable, _Element] = {}
     dequeues: list[Operation] = []
     for operation in operations:
@@ -87,7 +90,10 @@ def _hand_out(elements: dict[Hashable, _Element], dequeues: Sequence[Operation])
 
 
 def _order(elements: Sequence[_Element], empty: Sequence[Operation]) -> list[Operation]:
-    """`elements` are sorted by `in_by`."""
+    """Returns a linearization of the elements' enqueues and dequeues and of the `empty` dequeues.
+
+    `elements` must be sorted by `in_by`. Raises `_NoOrderError` if there is no linearization.
+    """
     cuts = sorted(_empty_moments(elements, empty), key=itemgetter(0))
     stretches: list[list[_Element]] = [[] for _ in range(len(cuts) + 1)]
     for element in elements:
@@ -101,7 +107,11 @@ def _order(elements: Sequence[_Element], empty: Sequence[Operation]) -> list[Ope
 def _empty_moments(
     elements: Sequence[_Element], empty: Sequence[Operation]
 ) -> Iterator[tuple[float, Operation]]:
-    """For each of these dequeues, its first moment at which no element is certainly there."""
+    """Yields (time, dequeue) for each dequeue that found nothing: its first moment when the queue may be
+    empty.
+
+    Raises `_NoOrderError` if some element was certainly in the queue at every moment of such a dequeue.
+    """
     in_by = [each.in_by for each in elements]
     stays_longest = list(accumulate(elements, _later_out))
 
@@ -129,7 +139,10 @@ def _later_out(one: _Element, other: _Element) -> _Element:
 
 
 def _timed(stretch: Sequence[_Element]) -> list[Operation]:
-    """Each operation as early as it can be. What stands behind an element that stays, stays too."""
+    """Returns the elements' enqueues and dequeues in order, each placed as early as possible.
+
+    Elements behind one that is never dequeued are not dequeued either.
+    """
     goes_in: list[tuple[float, Operation]] = []
     comes_out: list[tuple[float, Operation]] = []
     put = taken = -inf

@@ -11,14 +11,17 @@ from porcupine.subclasses import AddedProperty, as_meant
 
 
 class On(NamedTuple):
-    """A call on the object of a key."""
+    """A call addressed to the object with this `key`, in a history of many independent objects."""
 
     key: Hashable
     call: Hashable
 
 
 class Keyed(Model[Any]):
-    """`one` judges each key. Calls are `On`; within a partition they are those of `one`."""
+    """A model of many independent objects, which checks each key with the single-object model `one`.
+
+    Calls are wrapped in `On`. Within a partition they are unwrapped to the calls of `one`.
+    """
 
     def __init__(self, one: Model[Any]) -> None:
         self.one = one

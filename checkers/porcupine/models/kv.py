@@ -15,7 +15,7 @@ from porcupine.model import ANYTHING, NOTHING, LastWriter, Model, Rejected
 
 
 class Kv(Model[str]):
-    """One key: the state is its value."""
+    """A model of a string map with put, append and get. It is partitioned by key, so a state is one value."""
 
     name = "kv"
     about = "A map with put, append and get; each key is checked by itself."
@@ -39,7 +39,11 @@ class Kv(Model[str]):
         return by_key(operations)
 
     def for_part(self, operations: Sequence[Operation]) -> Model[str]:
-        """Where what was read comes apart in only one way, it tells where each append stood."""
+        """Returns a `KvSeen` model that knows each append's position, or this model if that cannot be
+        learned.
+
+        It can be learned if the values that were read split into written values in only one way.
+        """
         return KvSeen.learn(operations) or self
 
     def is_read(self, operation: Operation) -> bool:
@@ -47,12 +51,12 @@ class Kv(Model[str]):
 
 
 class KvSeen(LastWriter[str]):
-    """One key of which no written value is the beginning of another, so that what was read comes apart in
-    only one way. Two things follow.
+    """A faster model of one key of `Kv`, for histories in which no written value is a prefix of another.
 
-    A value that no read begins with was seen by nobody until the next put: one state stands for all those.
-    And where only one operation wrote a part, the reads tell what stood before it: such an append is a
-    compare-and-swap whose expectation is revealed, and most orders need not be tried.
+    Each value that was read then splits into written values in only one way, which has two consequences. A
+    value that is not a prefix of any read is never observed before the next put, so one state represents all
+    such values. And if only one operation wrote a piece, the reads show what preceded it. Such an append acts
+    as a compare-and-swap with a known expected value, so most orders need not be tried.
     """
 
     name = "kv"
@@ -65,7 +69,10 @@ class KvSeen(LastWriter[str]):
 
     @classmethod
     def learn(cls, operations: Sequence[Operation]) -> KvSeen | None:
-        """None when some written value is the beginning of another, or it would take too much memory."""
+        """Builds the model from one key's operations, by splitting the values read into the values written.
+
+        Returns None if some written value is a prefix of another, or if it would take too much memory.
+        """
         writers: dict[str, list[str]] = {}
         for operation in operations:
             match operation.call:
@@ -135,7 +142,9 @@ class KvSeen(LastWriter[str]):
         return NOTHING
 
     def _named(self, state: Hashable) -> Hashable:
-        """What stands there after a write that several operations made is nobody's token."""
+        """Returns the token for a state: the state itself, or ANYTHING if it ends in a value written
+        repeatedly.
+        """
         return ANYTHING if state in self._blurred else state
 
 
@@ -159,8 +168,11 @@ def _take_apart(
     known: set[str],
     room: int,
 ) -> int:
-    """Note what stood before each part of a value that was read; stop at a part that cannot stand there.
-    Gives the room that is left, in characters."""
+    """Splits a value that was read into the written `values`, and records what preceded each piece.
+
+    It stops at a piece that cannot be at its position. Returns the remaining memory budget (`room`), in
+    characters.
+    """
     position = _known_length(text, known)
     while position < len(text) and room >= 0:
         index = bisect_right(values, text[position:]) - 1
@@ -178,7 +190,10 @@ def _take_apart(
 
 
 def _known_length(text: str, known: set[str]) -> int:
-    """How much of it is taken apart already: reads of a growing value share all but their ends."""
+    """Returns the length of the longest prefix of `text` that is in `known`, and so is already split up.
+
+    Reads of a growing value share everything but their ends.
+    """
     return next(length for length in range(len(text), -1, -1) if text[:length] in known)
 
 

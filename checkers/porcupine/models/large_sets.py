@@ -1,9 +1,10 @@
-"""The set of a long history, with states that do not hold the elements.
+"""A model of a set for long histories, whose states are compact because they do not hold the elements.
 
-Most elements are *plain*: one operation adds them, and no other names them. They never go, so of two reads
-one shows all plain elements that the other does. An add belongs just before the smallest read that shows it:
-it is accepted once all that smaller reads show is there. Then the number of plain elements tells which they
-are, and the adds between two reads are interchangeable. Each other element is a bit.
+Most elements are *plain*: one operation adds them, and no other names them. They are never removed, so of two
+reads, one shows all plain elements that the other does. An add belongs just before the smallest read that
+shows it: it is accepted once everything that smaller reads show is in the set. The number of plain elements
+then determines which they are, and the adds between two reads are interchangeable. Each other element is a
+bit.
 """
 
 from __future__ import annotations
@@ -22,7 +23,11 @@ class Tally(NamedTuple):
 
 
 class Counted(Model[Tally]):
-    """For these operations only, which are those of `whole`. shown: the elements of each answered read."""
+    """A compact set model, whose state counts the elements that are only added and has a bit for each other.
+
+    It is valid only for the given `operations`, which are calls of the ordinary set model `whole`. `shown`
+    has the elements of each successful read.
+    """
 
     name = "set"
 
@@ -91,7 +96,7 @@ class Counted(Model[Tally]):
 
 
 class InPlace(set[Hashable]):
-    """The state of a replay, which never goes back and so need not copy."""
+    """A set that `|` and `-` change in place: the state for replaying one order, which never backtracks."""
 
     __or__, __sub__ = set.__ior__, set.__isub__  # `Set.step` then changes it
     __hash__ = object.__hash__  # type: ignore[assignment]  # a page keeps states in a dict; set has none

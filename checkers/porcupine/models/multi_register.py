@@ -16,7 +16,7 @@ State = frozenset[tuple[Hashable, Hashable]]
 
 
 def micro_operations(operation: Operation) -> Sequence[tuple[str, Hashable, Hashable]]:
-    """As they were answered, or else as they were called."""
+    """Returns a transaction's micro-operations: from its response if it succeeded, else from its call."""
     fields: Any = operation.response if operation.is_ok else (operation.call,)
     return tuple(dict(fields)["txn"])
 

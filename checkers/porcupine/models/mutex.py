@@ -18,7 +18,7 @@ _QUESTIONS = (("locked",), ("holds",))
 
 
 def _wrong_answer(holder: Hashable, operation: Operation) -> Rejected | None:
-    """Returns why the response to one of `_QUESTIONS` is wrong, or None if it is right."""
+    """Returns why the response to a "locked" or "holds" query is wrong, or None if it is right."""
     expected = holder != () if operation.call == ("locked",) else holder == (operation.client,)
     if operation.is_unknown or operation.response == expected:
         return None
@@ -28,7 +28,10 @@ def _wrong_answer(holder: Hashable, operation: Operation) -> Rejected | None:
 
 
 class Mutex(Model[Hashable]):
-    """The state is the client that holds it, wrapped so that any client name is told from nobody."""
+    """A model of a mutex. The state is ``(client,)`` while it is held, and ``()`` while it is free.
+
+    The tuple keeps any client name distinct from the free state.
+    """
 
     name = "mutex"
     about = "A lock that one client holds at a time."
@@ -59,7 +62,10 @@ FencedState = tuple[Hashable, int, int]
 
 
 class FencedMutex(Model[FencedState]):
-    """The state is (holder or (), greatest token seen, acquires of unknown token since)."""
+    """A model of a mutex whose acquires return strictly increasing fencing tokens.
+
+    The state is (holder or (), greatest token seen, number of acquires with an unknown token since then).
+    """
 
     name = "fenced-mutex"
     about = "A lock that hands out a greater token to each new holder."

@@ -23,7 +23,9 @@ Elements = tuple[Hashable, ...]
 
 
 def _element(operation: Operation) -> Hashable:
-    """What was put in or taken out; None for a dequeue that found nothing, or of which nobody knows."""
+    """Returns the element that the operation added or removed, or None for an empty or indeterminate
+    dequeue.
+    """
     call: Any = operation.call
     answer = operation.response if operation.is_ok else None
     return call[1] if len(call) == 2 else answer
@@ -37,11 +39,16 @@ class _Container(Model[Elements], ABC):
 
     @abstractmethod
     def with_it(self, state: Elements, element: Hashable) -> Elements | Rejected:
-        """The elements in the order in which they will be taken, or why this one cannot be added."""
+        """Returns the state after adding `element`, in the order of removal, or `Rejected` if it cannot be
+        added.
+        """
 
     @cached_property
     def __names(self) -> tuple[str, str]:
-        """`puts` and `takes`, read once: the view costs several times as much as a step."""
+        """The names of the adding and the removing call (`puts`, `takes`).
+
+        They are cached, because reading them through `as_meant` costs several times as much as a step.
+        """
         meant = as_meant(self)
         return meant.puts, meant.takes
 
@@ -60,9 +67,14 @@ class _Container(Model[Elements], ABC):
     def without(
         self, operations: Sequence[Operation], chunk: Collection[Operation]
     ) -> Sequence[tuple[Operation, Operation]]:
-        """An element goes with its enqueues and dequeues: a queue without it serves the others in the same
-        order, and is empty whenever the whole was. A dequeue that found nothing goes alone. So does one of
-        unknown outcome, unless an element stays that it may have taken."""
+        """Removes the elements that `chunk` touches, with all their enqueues and dequeues, to shrink a
+        history.
+
+        Returns an (original, replacement) pair for each remaining operation. This is sound: a queue without
+        an element serves the others in the same order, and is empty whenever the whole was. A dequeue that
+        found nothing is removed by itself. So is an indeterminate dequeue, unless an element remains that it
+        may have taken.
+        """
         gone = {_element(operation) for operation in chunk} - {None}
         staying = [operation for operation in operations if _element(operation) not in gone]
         take = (self.__names[1],)

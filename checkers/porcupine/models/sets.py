@@ -17,12 +17,15 @@ LARGE = 12  # operations, beyond which states do not hold the elements
 
 
 def _element(call: Any) -> Hashable:
-    """None for a read of all."""
+    """Returns the element that a set call names, or None for a read of the whole set."""
     return call[1] if len(call) == 2 else None
 
 
 def _seen(operation: Operation) -> object:
-    """JSON has no sets: a read shows a list. One that shows an element twice stays what it is."""
+    """Returns a read's response as a frozenset if it is a list without duplicates, else unchanged.
+
+    JSON has no sets, so reads arrive as lists.
+    """
     shown = operation.response
     return frozenset(shown) if isinstance(shown, tuple) and len(set(shown)) == len(shown) else shown
 
@@ -56,7 +59,9 @@ class Set(Model[Elements]):
         raise ValueError(f"not an operation of a set: {operation.call!r}")
 
     def partition(self, operations: Sequence[Operation]) -> Mapping[Hashable, Sequence[Operation]]:
-        """Elements do not touch each other: where nobody reads the whole set, each is judged alone."""
+        """Splits the operations by element, since elements are independent, unless one reads the whole
+        set.
+        """
         if any(operation.call == ("read",) for operation in operations):
             return {None: operations}
         parts: dict[Hashable, list[Operation]] = {}
@@ -74,7 +79,10 @@ class Set(Model[Elements]):
         return _Replayed() if self.__is_large(operations) else self
 
     def __is_large(self, operations: Sequence[Operation]) -> bool:
-        """A subclass may have other rules."""
+        """Returns whether the history is large enough to use the compact set models.
+
+        Always False for a subclass, which may have other rules.
+        """
         return (
             type(self) is Set
             and len(operations) > LARGE
@@ -92,8 +100,12 @@ class Set(Model[Elements]):
     def without(
         self, operations: Sequence[Operation], chunk: Collection[Operation]
     ) -> Sequence[tuple[Operation, Operation]]:
-        """An element goes with all that was done to it, and from the answers of reads. Elements do not touch
-        each other, so what stays is as linearizable as the whole was. A read goes alone."""
+        """Removes the elements that `chunk` touches from all operations and read responses, to shrink a
+        history.
+
+        Returns an (original, replacement) pair for each remaining operation. Elements are independent, so the
+        remainder is linearizable if the whole was. A read in `chunk` is removed by itself.
+        """
         gone = {_element(operation.call) for operation in chunk} - {None}
         reads = {id(operation) for operation in chunk if operation.call == ("read",)}
         staying = []
