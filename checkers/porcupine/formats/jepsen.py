@@ -134,9 +134,8 @@ def _paired(events: Iterable[Event]) -> list[Exchange]:
             exchanges.append(exchange)
         elif kind == "invoke":
             alone = process == 0 and all(each.operation.client == 0 for each in exchanges)
-            raise called_again(
-                process, line, ': events without a field "process" are all of process 0' * alone
-            )
+            hint = ': events without a field "process" are all of process 0' if alone else ""
+            raise called_again(process, line, hint)
         elif kind != "info":
             _, _, _, invoked, _, own_key, _ = exchange.invocation
             if function != invoked:

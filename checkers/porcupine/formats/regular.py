@@ -109,7 +109,7 @@ def _names(line: str) -> tuple[str, ...]:
         fields = edn.read(line)
         if isinstance(fields, dict) and fields.keys() >= {"process", "type", "f"}:
             plain = all(isinstance(name, edn.Keyword) and re.fullmatch(_NAME, name) for name in fields)
-            return tuple(fields) * plain
+            return tuple(fields) if plain else ()
     return ()
 
 

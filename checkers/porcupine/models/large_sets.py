@@ -61,7 +61,7 @@ class Counted(Model[Tally]):
             return Rejected("the set holds other elements", held, self._whole.describe(operation))
         if len(call) == 2 and (bit := self._bit.get(call[1])) is not None:
             there = state.others >> bit & 1
-            alone = self._whole.step(frozenset([call[1]] * there), operation)
+            alone = self._whole.step(frozenset([call[1]] if there else []), operation)
             if isinstance(alone, Rejected):
                 return alone
             return state if bool(alone) == there else Tally(state.plain, state.others ^ 1 << bit)

@@ -133,7 +133,7 @@ class _Search:
         against = forbidden(model)
         self._rule = next(name for name in _STRONGEST_FIRST if name in against)
         self._has_rw = self._rule in (G2_ITEM, G_NONADJACENT)
-        self._begin = len(txns) * (self._rule == G_NONADJACENT)
+        self._begin = len(txns) if self._rule == G_NONADJACENT else 0
         self._calls: list[tuple[int, int]] = []  # the node of that moment, and the transaction
         self._graph = self._in_time(needed(model))
         self._writers: dict[Key, list[int]] = defaultdict(list)
@@ -316,7 +316,8 @@ class _Search:
         size = len(self._txns)
         for moment, number in self._calls:
             self._spend(1)
-            fact = _Before(number=number - size * (1 + self._txns[number].writes))
+            offset = 2 * size if self._txns[number].writes else size
+            fact = _Before(number=number - offset)
             fact.guesses, fact.follows = frozenset([fact]), [fact]
             self._graph.add(moment, self._begin + number, fact)
 
