@@ -1,13 +1,16 @@
-"""What need not be tried where the state is what the last write left (`LastWriter`).
+"""Prunes the linearizability search for models whose state is the last value written (`LastWriter`).
 
-1. *Nothing leaves a token behind that is still needed.* Where a required operation reads the token of the
-   current state and no operation that is left can write it again, only the readers of that token may come
-   next; a reader that overwrites it only as the last of them.
-2. *A write that nobody reads goes along.* A plain write, of a token that no operation still has to read, can
-   be placed just before any other plain write: nobody sees it there. So all such writes that may come next
-   are placed together, and only one of them is tried as the last. Operations whose answer depends on the
-   state in a way that no token names (a refused compare-and-swap) could tell: the rule is left aside where
-   one of them can come before the write has certainly been overwritten.
+A token identifies a written value. There are two rules:
+
+1. *A token that is still needed is not overwritten.* If a required operation reads the token of the current
+   state and no remaining operation can write that token again, only its readers may come next. A reader that
+   also overwrites the token must be the last of them.
+2. *Writes that nobody reads are placed together.* An unconditional write, of a token that no operation still
+   has to read, can be placed just before any other unconditional write, where nobody sees it. So all such
+   writes that may come next are placed together, and only one of them is tried as the last. An operation
+   whose response depends on the state in a way that no token names (a failed compare-and-swap) could observe
+   the difference. The rule is skipped if such an operation can come before the write has certainly been
+   overwritten.
 """
 
 from __future__ import annotations
@@ -46,7 +49,10 @@ class Tokens:
 
     @staticmethod
     def of(problem: Problem) -> Tokens | None:
-        """None where the rules cannot help: another kind of model, or not asked for."""
+        """Returns the token-based pruning rules for a search problem.
+
+        Returns None if the model is not a `LastWriter`, or if the reduction `tokens` or `tighten` is off.
+        """
         if (
             not problem.reductions.tokens
             or not problem.reductions.tighten
@@ -96,7 +102,10 @@ class Tokens:
     def prune(
         self, frontier: int, mask: int, state: int, branches: list[Branch]
     ) -> tuple[list[Branch], tuple[int, ...]]:
-        """The branches worth trying, and the writes that go along with a plain one."""
+        """Returns the search branches worth trying, and the indices of the writes that nobody reads.
+
+        Those writes are placed together with the next unconditional write.
+        """
         token = self._token(state)
         left = self.still_needed(state, frontier, mask)
         if left >= 0:
@@ -117,11 +126,15 @@ class Tokens:
         return self._token_of[state]
 
     def is_plain(self, index: int) -> bool:
-        """A write that is accepted whatever was there."""
+        """Returns whether the operation at `index` is an unconditional write: valid in every state."""
         return self.reads[index] is NOTHING and self.writes[index] is not NOTHING
 
     def still_needed(self, state: int, frontier: int, mask: int) -> int:
-        """Rule 1: -1 when the state may be left; else its only reader not placed, or `len` for several."""
+        """Returns the index of the operation that must still read `state` before it is overwritten.
+
+        Returns -1 if the state may be overwritten, and the number of required operations if several readers
+        are not placed yet. This is rule 1 of the module.
+        """
         token = self._token(state)
         readers = self._readers.get(token)
         if readers is None or readers[-1] < frontier or token in self._pooled:
@@ -135,7 +148,7 @@ class Tokens:
         return found[0] if len(found) == 1 else len(self.reads)
 
     def _open(self, indices: list[int], frontier: int, mask: int, most: int) -> list[int]:
-        """Up to `most` of the operations that are not placed."""
+        """Returns up to `most` of `indices` whose operations are not placed in the linearization yet."""
         found: list[int] = []
         bit, low, end = self._bit, self._low, self._high[frontier]
         for position in range(len(indices) - 1, -1, -1):

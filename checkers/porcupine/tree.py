@@ -94,7 +94,7 @@ def _equal(one: _Node | None, other: _Node | None) -> bool:
 
 
 class Tree(Generic[V]):
-    """Treat it as a value: `put` and `remove` give another one."""
+    """An immutable sorted map with byte keys. `put` and `remove` return a new map."""
 
     __slots__ = ("_root",)
 
@@ -105,7 +105,7 @@ class Tree(Generic[V]):
         return Tree(_put(self._root, key, value, crc32(key)))
 
     def remove(self, key: bytes) -> Tree[V]:
-        """The map without the key, which need not be there."""
+        """Returns a copy of the map without `key`. A missing key is not an error."""
         return Tree(_remove(self._root, key))
 
     def get(self, key: bytes) -> V | None:

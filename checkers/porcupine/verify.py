@@ -1,4 +1,4 @@
-"""The judge of the judge: does this order really explain these operations?
+"""Verifies independently that the order found by the search is a linearization of the operations.
 
 Shares nothing with the search but the model and the operations. It is run on every valid verdict.
 """
@@ -15,7 +15,10 @@ _OK, _UNKNOWN = Outcome.OK, Outcome.UNKNOWN
 
 
 class CertificateError(AssertionError):
-    """An order that proves nothing: a bug of the search (or of the model), never of the system under test."""
+    """Raised when the order that the search found is not a linearization of the history.
+
+    This is a bug of the search (or of the model), never of the system under test.
+    """
 
 
 def verify(operations: Sequence[Operation], order: Sequence[Operation], model: Model[Any]) -> None:
@@ -55,7 +58,7 @@ def verify(operations: Sequence[Operation], order: Sequence[Operation], model: M
 
 
 def _play(states: list[Any], order: Sequence[Operation], model: Model[Any]) -> None:
-    """From any of several states."""
+    """Raises CertificateError unless the model accepts `order` from at least one of `states`."""
     for operation in order:
         following: dict[Any, None] = {}
         for state in states:

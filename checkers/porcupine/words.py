@@ -1,4 +1,4 @@
-"""A result for people: the verdict, the sentence that explains it, the operations it names, and when."""
+"""Formats a check's result as text: the verdict, its explanation, and the operations involved with times."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ UNITS = (("ns", 1), ("µs", 10**3), ("ms", 10**6), ("s", 10**9))
 
 
 def in_words(result: Result) -> str:
-    """A few lines. Times count from the first call of the history."""
+    """Returns the verdict and its explanation as a few lines of text.
+
+    Times are relative to the first call of the history.
+    """
     if result.verdict is Verdict.VALID:
         return f"VALID: an order explains every response of {result.stats.operations:,} operations"
     if result.verdict is Verdict.UNKNOWN:
@@ -34,7 +37,7 @@ def in_words(result: Result) -> str:
 
 
 def table(named: Sequence[Operation], part: Part, parts: Sequence[Part]) -> list[str]:
-    """A line for each of these operations of the part."""
+    """Returns an aligned text line for each operation in `named`: its times, client and description."""
     begin = min(operation.call_time_ns for part in parts for operation in part.operations)
     when = clock(named, begin)
     rows = [
@@ -46,7 +49,10 @@ def table(named: Sequence[Operation], part: Part, parts: Sequence[Part]) -> list
 
 
 def clock(named: Sequence[Operation], begin: int) -> Callable[[Operation], str]:
-    """Says when an operation was, in the unit in which the shortest of them is no less than 1."""
+    """Returns a function that formats an operation's call and return times, relative to `begin`.
+
+    It uses the largest unit in which the shortest operation of `named` lasts at least 1.
+    """
     lasted = [each.return_time_ns - each.call_time_ns for each in named if each.return_time_ns is not None]
     shortest = min(filter(None, lasted), default=1)
     unit, size = next((each for each in reversed(UNITS) if each[1] <= shortest), UNITS[0])

@@ -1,7 +1,7 @@
-"""Alarms: which members are out of space or hold data that differs. Source: etcd 3.7, v3alarm.
+"""etcd's alarms, which mark members that are out of space or corrupt. Source: etcd 3.7, v3alarm.
 
-Raised and lowered by log entries, so every member has the same. Kept in the bucket `alarm`: the key is the
-AlarmMember message itself, the value is empty.
+Log entries activate and deactivate them, so every member has the same alarms. They are stored in the bucket
+`alarm`: the key is the AlarmMember message itself, the value is empty.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from gauntlet.reference.backend import Backend
 
 
 def alarm_name(alarm: int) -> str:
-    """As etcd prints it: the number, where the log holds one that has no name."""
+    """Returns the name of an alarm type as etcd prints it, or its number if the type is unknown."""
     known = pb.AlarmType.values()
     return pb.AlarmType.Name(alarm) if alarm in known else str(alarm)
 
@@ -32,7 +32,7 @@ class Alarms:
             self.up[member.alarm, member.memberID] = member
 
     def activate(self, member_id: int, alarm: int) -> pb.AlarmMember:
-        """Raises the alarm; one that is up already stays as it is."""
+        """Activates an alarm for a member and returns it. An alarm that is already active is unchanged."""
         member = self.up.get((alarm, member_id))
         if member is None:
             member = pb.AlarmMember(memberID=member_id, alarm=alarm)
@@ -41,14 +41,14 @@ class Alarms:
         return member
 
     def deactivate(self, member_id: int, alarm: int) -> pb.AlarmMember | None:
-        """Lowers the alarm; None when it was not up."""
+        """Deactivates a member's alarm and returns it, or returns None if it was not active."""
         member = self.up.pop((alarm, member_id), None)
         if member is not None:
             self._backend.delete(buckets.ALARM, member.SerializeToString())
         return member
 
     def get(self, alarm: int = pb.NONE) -> list[pb.AlarmMember]:
-        """The alarms of one type that are up, or of all types for NONE, by type and member."""
+        """Returns the active alarms of one type (of all types for NONE), sorted by type and member."""
         return [self.up[key] for key in sorted(self.up) if alarm in (pb.NONE, key[0])]
 
     def active(self, alarm: int) -> bool:

@@ -1,19 +1,17 @@
-"""The replicated state machine: one committed entry in, one change of state and one answer out.
+"""The replicated state machine: applies each committed Raft entry and produces its response.
 
 Rules:
-
-- Every member applies the same entries in the same order and comes to the same state and the same answers.
-  Nothing here depends on the clock but the deadlines of leases, which are each member's own and matter only
-  to the leader.
-- An entry is applied once: `commit` keeps the index of the last one with the data, and entries at or before
-  it are left out when the log is replayed. It is called between entries, after as many as one likes.
-- An answer is a response or an error, never an exception: the entry counts as applied either way.
-- An entry about very many keys `is_long`: it is applied in steps, and others come between. Until the last one
-  the store is read as it was, and there is no state to commit.
-- Leases follow the keys: a put attaches its key to the lease it names and takes it off the one it had; a
-  delete takes it off; revoking a lease deletes its keys as one revision.
-- While an alarm says that space has run out, what would add data is refused; while one says that data
-  differs between members, nearly everything is.
+- Every member applies the same entries in the same order and reaches the same state and the same responses.
+  Only lease deadlines depend on the clock; they are local to each member and matter only to the leader.
+- An entry is applied once: `commit` stores the index of the last applied entry with the data, and entries up
+  to that index are skipped when the log is replayed. It is called between entries, after any number of them.
+- The result is a response or an error, never an exception: the entry counts as applied either way.
+- An entry that touches very many keys (`is_long`) is applied in steps, and other tasks run in between. Until
+  the last step, reads see the store as it was, and there is no state to commit.
+- Leases follow the keys: a put attaches its key to the lease it names and detaches it from its previous
+  lease; a delete detaches it; revoking a lease deletes its keys in one revision.
+- While a NOSPACE alarm is active, requests that would add data are rejected. While a CORRUPT alarm is active,
+  nearly all requests are.
 """
 
 from __future__ import annotations
@@ -60,12 +58,11 @@ UNKNOWN_ACTION = RpcError(errors.Code.INVALID_ARGUMENT, "etcdserver: unknown ala
 
 @dataclass(slots=True)
 class Applied:
-    """What applying an entry gave: a response (None where that is nothing but a header), or the error that is
-    the answer.
+    """The result of applying a log entry: a response (None if it is only a header), or an error.
 
-    `revision` is the store's right after the entry, for the header. `job` is the physical part of a
-    compaction, for a caller that wants to wait for it. `late` is what the response still lacks, for a caller
-    who wants it (`txn.complete`).
+    `revision` is the store's revision right after the entry, for the header. `job` is the physical part of a
+    compaction, for a caller that wants to wait for it. `late` holds the parts of the response that are not
+    read yet; `txn.complete` fills them in.
     """
 
     response: Any = None
@@ -77,7 +74,10 @@ class Applied:
 
 
 class StateMachine:
-    """Everything the log decides: keys, leases, members, alarms; and the watchers, who follow the keys."""
+    """A member's replicated state (keys, leases, members, alarms), to which log entries are applied.
+
+    It also holds the watchers, which it notifies of changes to keys.
+    """
 
     def __init__(
         self,
@@ -92,8 +92,12 @@ class StateMachine:
         lease_checkpoints: bool = False,
         persist_checkpoints: bool = False,
     ) -> None:
-        """`store` as for `open`. The last two are feature gates: remaining TTLs are logged, and are stored
-        even by a cluster whose version is not yet one that always does."""
+        """Loads the state from `store`, as `open` does.
+
+        The last two arguments are feature gates. With `lease_checkpoints`, remaining TTLs are written to the
+        log. With `persist_checkpoints`, they are stored even if the cluster version is too old to store them
+        by default.
+        """
         self.store = store
         self.watches = WatchHub(store)
         nothing = MemoryBackend()
@@ -134,8 +138,10 @@ class StateMachine:
     # The whole.
 
     def open(self, store: Store) -> None:
-        """Becomes what `store` and its backend hold: at the start of a member, and when it gets a
-        snapshot."""
+        """Replaces all state with the contents of `store` and its backend.
+
+        Called when the member starts and when it receives a snapshot.
+        """
         if self.store is not store:
             self.store.close()
         self.store = store
@@ -155,20 +161,25 @@ class StateMachine:
         self.watches.open(store)
 
     def commit(self) -> None:
-        """What is applied so far may be kept, as a whole."""
+        """Marks everything applied so far as a consistent state that may be persisted."""
         self.backend.commit(self.applied_index, self.applied_term)
 
     def take_changes(self) -> Changes:
-        """What brings the database to where this is."""
+        """Commits, and returns the changes since the last call, to be written to the database file."""
         self.commit()
         return self.backend.take_changes()
 
     def snapshot(self) -> Snapshot:
-        """What raft is told of the present state. The state itself is the database's affair."""
+        """Returns the Raft snapshot for the applied index. It has only metadata; the data is in the
+        database.
+        """
         return Snapshot(self.applied_index, self.applied_term, self.conf_state, self.cluster.in_v2_form())
 
     def _stored_conf_state(self) -> ConfState:
-        """Members decide where the two differ: etcdutl makes new ones and leaves the rest."""
+        """Returns the stored Raft configuration, rebuilt from the member list if the two disagree.
+
+        They can disagree because etcdutl writes new members and leaves the rest unchanged.
+        """
         stored = self.backend.get(buckets.META, CONF_STATE)
         state = ConfState() if stored is None else ConfState(**json.loads(stored))
         members = self.cluster.members()
@@ -206,7 +217,7 @@ class StateMachine:
         return False
 
     def apply_in_steps(self, index: int, term: int, request: Request) -> Steps[Applied]:
-        """`apply` for a request that `is_long`."""
+        """Applies a request that touches very many keys (`is_long`), yielding between steps."""
         try:
             self._check(request)
             late: list[txn.Late] = []
@@ -219,11 +230,14 @@ class StateMachine:
         return applied
 
     def skip(self, index: int, term: int) -> None:
-        """An entry without content, such as a new leader's first."""
+        """Advances the applied index past an empty entry, such as a new leader's first."""
         self.applied_index, self.applied_term = index, term
 
     def apply_conf_change(self, index: int, term: int, *changes: ConfChange) -> Applied:
-        """Applies membership changes, all of them, or refuses them as every member will."""
+        """Applies all of the membership changes or none, and returns the new member list or the error.
+
+        Every member reaches the same result.
+        """
         self.applied_index, self.applied_term = index, term
         try:
             self.cluster.apply_all(changes)
@@ -232,19 +246,22 @@ class StateMachine:
         return Applied(response=self.cluster.members())
 
     def set_conf_state(self, conf_state: ConfState) -> None:
-        """Keeps raft's configuration with the data."""
+        """Stores Raft's membership configuration in the backend."""
         self.conf_state = conf_state
         self.backend.put(buckets.META, CONF_STATE, encode_conf_state(conf_state))
 
     def compact_some(self) -> None:
-        """One step of the oldest physical compaction under way, if there is one."""
+        """Runs one batch of the oldest unfinished physical compaction, if there is one."""
         if self.store.compactions:
             self.store.compactions[0].step(self._compaction_batch)
 
     # The inside.
 
     def _check(self, request: Request) -> None:
-        """Raises what alarms or the proposer's rights refuse; that space has run out is said first."""
+        """Raises RpcError if an active alarm or the caller's permissions forbid the request.
+
+        Alarms, such as NOSPACE, are checked before permissions.
+        """
         name, body = request.name, request.body
         if self.alarms.active(pb.CORRUPT) and name in _REFUSED_WHEN_CORRUPT:
             raise errors.CORRUPT.fresh()
@@ -257,12 +274,15 @@ class StateMachine:
         return self.lessor.lookup(lease_id) is not None
 
     def _over_quota(self, cost: int) -> RpcError | None:
-        """The answer to a request that adds `cost` bytes. While no alarm is up, etcd carries it out and then
-        answers that it was too much; the alarm follows."""
+        """Returns the NO_SPACE error if adding `cost` bytes reaches the storage quota, else None.
+
+        While no alarm is active, etcd applies such a request and then responds with the error; the alarm
+        follows.
+        """
         return errors.NO_SPACE if cost and self.backend.file_size() + cost >= self._quota else None
 
     def _follow(self, changes: list[Change]) -> Steps[None]:
-        """Lets leases and watchers follow a revision."""
+        """Updates lease attachments and notifies watchers for the changes of one revision, in steps."""
         for number, (key, lease_id, _, _) in enumerate(changes, 1):
             self._follow_lease(key, lease_id)
             if number % APPLIED_AT_ONCE == 0:
@@ -309,7 +329,7 @@ class StateMachine:
         return Applied(response, full)
 
     def _short_txn(self, request: Txn, now: float) -> Applied:
-        """The same in one go."""
+        """Applies a transaction at once, without yielding between steps as `_txn` does."""
         full = self._over_quota(request.cost)
         response, changes = finished(txn.write(self.store, request, self._lease_exists))
         for key, lease_id, _, _ in changes:
@@ -390,7 +410,7 @@ class StateMachine:
 
 
 def store_storage_version(backend: buckets.Backend, cluster: Cluster) -> None:
-    """Lets the storage version follow the cluster's version."""
+    """Stores the cluster's major.minor version as the storage version, or removes that key before 3.6."""
     if cluster.version is not None and cluster.at_least(STORAGE_VERSIONS):
         minor = cluster.version.rpartition(".")[0]
         backend.put(buckets.META, buckets.STORAGE_VERSION, f"{minor}.0".encode())
@@ -399,7 +419,7 @@ def store_storage_version(backend: buckets.Backend, cluster: Cluster) -> None:
 
 
 def encode_conf_state(conf_state: ConfState) -> bytes:
-    """etcd's JSON, which leaves empty lists out."""
+    """Returns Raft's configuration in etcd's JSON encoding, which omits empty lists."""
     lists = {
         "voters": conf_state.voters,
         "learners": conf_state.learners,

@@ -1,14 +1,14 @@
-"""What authentication adds to applying an entry: the auth requests, and the permissions of all others.
+"""Applies the auth requests of the log, and checks the permissions of all other requests.
 
-Rules (etcd 3.7, etcdserver/apply/auth.go): an entry names the user who proposed it and the auth revision
-the user's credentials were good for. While authentication is on, permissions are judged when the entry is
-applied, by what the log has said up to there; so the verdict is the same on every member.
-
-- A txn needs everything it might do: each compare, and each operation of both branches, nested ones too.
+Rules (etcd 3.7, etcdserver/apply/auth.go): an entry names the user who proposed it and the auth revision for
+which the user's credentials were valid. While authentication is on, permissions are checked when the entry is
+applied, against the state at that point of the log, so the result is the same on every member.
+- A txn needs permission for everything it might do: each compare, and each operation of both branches, nested
+  ones too.
 - Asking for previous pairs needs the permission to read them.
-- A lease may be revoked, and a key put under it, only by who may write every key attached to it. A lease may
-  have a million: of a user who was asked about before, only what was attached since is looked at.
-- Users may look at themselves and at their own roles; everything else about users and roles is root's.
+- Only a user who may write every key attached to a lease may revoke it or put a key with it. A lease may have
+  a million keys, so for a user who was checked before, only the keys attached since then are checked.
+- Users may read their own record and their own roles; all other requests about users and roles need root.
 """
 
 from __future__ import annotations
@@ -46,8 +46,10 @@ _FOR_ROOT = frozenset(
 
 
 class Permissions:
-    """Judges requests against the store. A check raises the error that refuses the request; while
-    authentication is off there is none."""
+    """Checks whether a caller may make a request, according to the auth store.
+
+    Each check raises the RpcError that rejects the request. While authentication is off, none raises.
+    """
 
     def __init__(self, store: AuthStore, lessor: Lessor) -> None:
         self._store = store
@@ -64,7 +66,7 @@ class Permissions:
         }
 
     def check(self, name: str, caller: AuthInfo, request: Any) -> None:
-        """Whether the request in the field `name` of an entry may be applied."""
+        """Raises RpcError unless the caller may make the request. `name` is its field in the log entry."""
         check = self._checks.get(name)
         if check is not None:
             check(caller, request)
@@ -91,7 +93,9 @@ class Permissions:
                 self.check(_OPERATIONS[type(operation)], caller, operation)
 
     def check_lease_writes(self, caller: AuthInfo, lease_id: int) -> None:
-        """Whether the caller may write every key of the lease; an unknown lease has none."""
+        """Raises RpcError unless the caller may write every key of the lease. An unknown lease has no
+        keys.
+        """
         self._check_lease_keys(caller, lease_id, self._store.check_write, write=True)
 
     def check_lease_reads(self, caller: AuthInfo, lease_id: int) -> None:
@@ -130,8 +134,10 @@ class Permissions:
 
 
 def auth_requests(store: AuthStore) -> dict[str, Callable[[Any], Any]]:
-    """What applies the requests about users and roles, by their fields in an entry. It gives the response, or
-    None where that is nothing but a header."""
+    """Returns the handlers that apply auth requests, keyed by the request's field name in a log entry.
+
+    A handler returns the response, or None if the response is only a header.
+    """
 
     def user(request: pb.AuthUserGetRequest) -> pb.AuthUserGetResponse:
         found = store.user(request.name)

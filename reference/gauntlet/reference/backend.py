@@ -1,14 +1,13 @@
-"""The store below everything a member keeps: named buckets of ordered byte keys and byte values, in memory.
+"""A member's in-memory storage backend: named buckets of ordered byte keys and byte values.
 
-Bucket names and their contents are etcd's. A database file follows behind (server/database.py): it is given
-what has changed since the last time.
+Bucket names and their contents are etcd's. The changes are written to a database file later, in batches
+(server/database.py).
 
 Rules:
-
 - A bucket is ordered by key, bytewise. Ranges are [start, end); an empty end means no upper bound.
-- `commit` stands between entries of the log: what is kept for a restart is always the state at one of them,
-  and says at which.
-- `take_changes` gives what has changed since it was last called. To be asked right after a commit.
+- `commit` is called between log entries, so the state persisted for a restart is always the state at one
+  entry, and records that entry's index.
+- `take_changes` returns what has changed since it was last called. Call it right after a commit.
 """
 
 from __future__ import annotations
@@ -48,24 +47,26 @@ Changes = dict[str, dict[bytes, bytes | None]]
 
 
 class Sizes(NamedTuple):
-    """Of a database file, in bytes: as long as it is, and without its free pages."""
+    """The sizes of a database file in bytes: in total, and without its free pages."""
 
     file: int
     in_use: int
 
 
 class Backend(Protocol):
-    """What the state machines ask of their store, and what its driver does. One writer; calls never block on
-    other threads."""
+    """The interface of the bucketed key-value storage that the state machines and their driver use.
+
+    There is one writer, and calls never block on other threads.
+    """
 
     changed: int
     """How many writes there were since changes were last taken."""
 
     def take_changes(self) -> Changes:
-        """What has changed since they were last taken."""
+        """Returns the writes and deletes since the previous call, by bucket and key."""
 
     def follow(self, sizes: Sizes) -> None:
-        """The database has what was taken, and is so large now."""
+        """Records the database file's sizes after the last result of `take_changes` was written to it."""
 
     def put(self, bucket: str, key: bytes, value: bytes) -> None: ...
 
@@ -81,23 +82,23 @@ class Backend(Protocol):
         """The number of keys in a bucket."""
 
     def sizes(self) -> Sizes:
-        """Of the database that keeps this, with what it has not got yet."""
+        """Returns the sizes of the database file, counting changes that are not written to it yet."""
 
     def file_size(self) -> int:
-        """`sizes().file`, which every write asks for."""
+        """Returns `sizes().file`, the database's total size in bytes. Every write needs this number."""
 
     def commit(self, index: int, term: int) -> None:
-        """Everything up to the entry (index, term) of the log is here, and nothing of the next."""
+        """Records that the backend holds exactly the effects of the log up to the entry (index, term)."""
 
     def position(self) -> tuple[int, int]:
-        """(index, term) of the last commit."""
+        """Returns the Raft (index, term) that the last `commit` recorded."""
 
     def view(self) -> dict[str, Bucket]:
-        """Everything, as it is now; later writes do not show in it."""
+        """Returns a point-in-time copy of all buckets, by name. Later writes do not show in it."""
 
 
 class MemoryBackend:
-    """Implements Backend."""
+    """The implementation of `Backend` that holds all buckets in memory."""
 
     def __init__(self, contents: Mapping[str, Bucket] | None = None) -> None:
         contents = contents or {}
@@ -160,12 +161,12 @@ class MemoryBackend:
         return {name: bucket.copy() for name, bucket in self._buckets.items()}
 
     def pairs(self) -> dict[str, Iterable[Pair]]:
-        """Those of each bucket in key order, to fill a database with."""
+        """Returns each bucket's key-value pairs in key order, for filling a database file."""
         return {name: bucket.pairs() for name, bucket in self._buckets.items()}
 
 
 def load(reader: Reader) -> MemoryBackend:
-    """A backend that holds what is in a database file. CorruptFileError."""
+    """Returns a backend with the contents of a database file. Raises CorruptFileError."""
     contents = {name: Bucket(reader.pairs(name)) for name in BUCKETS if name in reader.buckets}
     reader.check()
     return MemoryBackend(contents)

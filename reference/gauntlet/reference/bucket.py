@@ -1,11 +1,10 @@
-"""A bucket in memory: byte keys and values in the order of the keys.
+"""An in-memory bucket of the backend: byte keys and values, sorted by key.
 
 Rules:
-
-- The pairs lie in chunks of a few hundred. A write touches one, so nothing takes long however many there
-  are: a dictionary of a million stops everything for a tenth of a second whenever it grows.
-- A copy shares the chunks. Whoever writes into one first makes it its own, so a copy costs a pointer a chunk.
-- Chunks that nobody writes are tuples, which Python's garbage collector does not go through.
+- The pairs are stored in chunks of a few hundred. A write touches one chunk, so it is fast at any size. A
+  dictionary of a million keys would block everything for a tenth of a second whenever it grows.
+- A copy shares the chunks (copy on write), so it costs one pointer per chunk.
+- Chunks that are not being written are tuples, which Python's garbage collector does not traverse.
 """
 
 from __future__ import annotations
@@ -20,12 +19,14 @@ CHUNK = 256  # pairs; a chunk of twice as many is split
 
 
 class Bucket(Mapping[bytes, bytes]):
-    """Iterate over a copy where writes may come between."""
+    """A sorted map of bytes to bytes with cheap copies. Iterate over a copy if writes may happen
+    meanwhile.
+    """
 
     __slots__ = ("_count", "_keys", "_open", "_starts", "_values")
 
     def __init__(self, pairs: Iterable[Pair] = ()) -> None:
-        """`pairs` in the order of their keys."""
+        """Fills the bucket with `pairs`, which must be sorted by key."""
         self._starts = [b""]  # a chunk has the keys from its start to that of the next
         self._keys: list[Sequence[bytes]] = [()]
         self._values: list[Sequence[bytes]] = [()]
@@ -53,7 +54,7 @@ class Bucket(Mapping[bytes, bytes]):
         return self._values[chunk][at]
 
     def pairs(self) -> Iterator[Pair]:
-        """`items`, without a search for each."""
+        """Iterates over the key-value pairs in key order; faster than `items`, which looks up each key."""
         return zip(self, chain.from_iterable(self._values), strict=True)
 
     def range(self, start: bytes, end: bytes, limit: int) -> list[Pair]:
@@ -71,8 +72,10 @@ class Bucket(Mapping[bytes, bytes]):
         return found
 
     def put(self, key: bytes, value: bytes) -> int:
-        """Returns by how many bytes a database grows; so does `delete`, with a number that is not
-        positive."""
+        """Sets a key, and returns by how many bytes that grows a database file.
+
+        `delete` returns the same measure, which is then zero or negative.
+        """
         chunk, keys, values = self._open
         if keys is self._keys[-1] and keys and key > keys[-1]:  # as every new revision is
             keys.append(key)
@@ -115,7 +118,7 @@ class Bucket(Mapping[bytes, bytes]):
         return other
 
     def _open_at(self, key: bytes) -> tuple[int, list[bytes], list[bytes]]:
-        """The chunk where the key belongs, to be written: its number, keys and values."""
+        """Makes the chunk where `key` belongs writable, and returns its index, keys and values."""
         chunk = bisect_right(self._starts, key) - 1
         if chunk != self._open[0]:
             self._close()

@@ -1,15 +1,15 @@
-"""Who belongs to the cluster. Source: etcd 3.7, etcdserver/api/membership.
+"""The cluster's membership, as one member knows it. Source: etcd 3.7, etcdserver/api/membership.
 
-1. Members change by configuration changes in the log. A change is checked once more when it is applied,
-   against what the log has said so far, and refused the same way on every member.
-2. An id that was removed is never used again.
+1. Membership changes through configuration changes in the log. A change is validated again when it is
+   applied, against the log so far, so every member rejects it in the same way.
+2. The id of a removed member is never used again.
 3. A learner does not vote. There are at most `max_learners`.
-4. Name and client URLs are the member's own to announce, by an ordinary log entry. A member without a name
-   has not started yet.
-5. What a member was told by its configuration or by its peers (`seed`) serves until the log says it; checks
-   go by the log alone.
+4. Each member publishes its own name and client URLs in an ordinary log entry. A member without a name has
+   not started yet.
+5. Members known from the configuration or from peers (`seed`) are used until the log adds them; validation
+   uses only the log.
 
-Kept in the buckets `members` and `members_removed` (key: id in hex) and `cluster`, as etcd keeps them.
+Stored as in etcd, in the buckets `members` and `members_removed` (key: id in hex) and `cluster`.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Cluster:
         self.recover(backend)
 
     def recover(self, backend: Backend) -> None:
-        """Reads everything again from `backend`; what was seeded is forgotten."""
+        """Reloads the membership from `backend`, discarding members that only `seed` added."""
         self._backend = backend
         self._members = {}
         for key, value in backend.range(buckets.MEMBERS, b"", b""):
@@ -69,7 +69,7 @@ class Cluster:
         self.downgrade = Downgrade(bool(fields.get("enabled")), str(fields.get("target-version", "")))
 
     def seed(self, members: Iterable[Member]) -> None:
-        """Members known before the log says so."""
+        """Adds members known from the configuration or from peers, until log entries add them."""
         for member in members:
             if member.id not in self._logged and member.id not in self._removed:
                 self._members[member.id] = replace(member)
@@ -98,28 +98,34 @@ class Cluster:
     # ---- may it be proposed (--strict-reconfig-check)
 
     def may_add_voter(self) -> bool:
-        """Whether, with one more voter that has not started, enough have. One to two is always allowed."""
+        """Returns whether the started voters would still be a quorum after adding an unstarted voter.
+
+        Growing from one voter to two is always allowed.
+        """
         voters = self.voters()
         started = sum(member.started for member in voters)
         size = len(voters) + 1
         return (started == 1 and size == 2) or started >= size // 2 + 1
 
     def may_remove(self, member_id: int) -> bool:
-        """Whether enough of the voters that stay have started. A learner may always go."""
+        """Returns whether a quorum of the remaining voters has started. A learner may always be removed."""
         if self.is_learner(member_id):
             return True
         staying = [member for member in self.voters() if member.id != member_id]
         return sum(member.started for member in staying) >= len(staying) // 2 + 1
 
     def may_promote(self) -> bool:
-        """Whether enough have started, the promoted learner included."""
+        """Returns whether a quorum of voters would have started after a learner is promoted, counting it."""
         voters = self.voters()
         return sum(member.started for member in voters) + 1 >= (len(voters) + 1) // 2 + 1
 
     # ---- applied from the log
 
     def validate(self, change: ConfChange) -> None:
-        """Errors: MEMBER_NOT_FOUND, MEMBER_EXIST, PEER_URL_EXIST, MEMBER_NOT_LEARNER, TOO_MANY_LEARNERS."""
+        """Checks that a membership change is valid against the changes applied so far.
+
+        Raises MEMBER_NOT_FOUND, MEMBER_EXIST, PEER_URL_EXIST, MEMBER_NOT_LEARNER or TOO_MANY_LEARNERS.
+        """
         number = change.node_id
         if number in self._removed or number == NONE:
             raise errors.MEMBER_NOT_FOUND.fresh()
@@ -152,7 +158,7 @@ class Cluster:
                 raise errors.PEER_URL_EXIST.fresh()
 
     def apply(self, change: ConfChange) -> None:
-        """Validates, then changes who is a member. Nothing is changed when `validate` raises."""
+        """Validates and applies a membership change. Nothing changes if `validate` raises."""
         self.validate(change)
         number = change.node_id
         if change.type is ConfChangeType.REMOVE_NODE:
@@ -176,7 +182,7 @@ class Cluster:
         self._store(member)
 
     def apply_all(self, changes: Sequence[ConfChange]) -> None:
-        """As `apply`, one after the other; when one is refused, none has happened."""
+        """Applies membership changes in order. If one is rejected, rolls all back and raises its error."""
         members = {number: replace(member) for number, member in self._members.items()}
         logged, removed = set(self._logged), set(self._removed)
         try:
@@ -189,7 +195,7 @@ class Cluster:
             raise
 
     def _restore(self, number: int) -> None:
-        """Makes the store say of one member what the memory says."""
+        """Rewrites the backend's records of the member with id `number` to match memory, for a rollback."""
         if number in self._logged:
             self._store(self._members[number])
         else:
@@ -198,8 +204,7 @@ class Cluster:
             self._backend.delete(buckets.MEMBERS_REMOVED, _key(number))
 
     def set_attributes(self, member_id: int, name: str, client_urls: Iterable[str]) -> None:
-        """What a member announces about itself; nothing for one that was removed meanwhile, or never
-        added."""
+        """Stores the name and client URLs that a member publishes. Ignores a removed or unknown member."""
         if member_id in self._logged:
             member = self._members[member_id]
             member.name = name
@@ -207,18 +212,18 @@ class Cluster:
             self._store(member)
 
     def set_version(self, version: str) -> None:
-        """The version all members share, such as `3.7.0`; nothing changes for what is none."""
+        """Stores the cluster version, such as `3.7.0`. Ignores a string that is not a valid version."""
         if not _VERSION.fullmatch(version):
             return
         self.version = version
         self._backend.put(buckets.CLUSTER, _VERSION_KEY, version.encode())
 
     def at_least(self, version: tuple[int, int]) -> bool:
-        """Whether all members share this version or a later one."""
+        """Returns whether the cluster version is known and is at least this (major, minor) version."""
         return self.version is not None and tuple(map(int, self.version.split(".")[:2])) >= version
 
     def set_downgrade(self, downgrade: Downgrade) -> None:
-        """Nothing changes where the target is no version."""
+        """Stores the downgrade state. Ignores an enabled downgrade whose target is not a valid version."""
         if downgrade.enabled and not _VERSION.fullmatch(downgrade.target_version):
             return
         self.downgrade = downgrade
@@ -226,8 +231,10 @@ class Cluster:
         self._backend.put(buckets.CLUSTER, _DOWNGRADE_KEY, go_json(fields))
 
     def in_v2_form(self) -> bytes:
-        """Members and version as a tree of etcd's store of version 2: what its `.snap` files carry, and what
-        3.6 and older read from a snapshot."""
+        """Returns the members and the cluster version as the JSON tree of etcd's v2 store.
+
+        etcd's `.snap` files carry this tree, and 3.6 and older read it from a snapshot.
+        """
         members = {}
         for number in sorted(self._logged):
             member, path = self._members[number], f"/0/members/{number:x}"
@@ -255,7 +262,7 @@ class Cluster:
 
 
 def _v2_node(path: str, value: str = "", children: dict[str, Any] | None = None) -> dict[str, Any]:
-    """A directory if there are `children`, else a file."""
+    """Returns a node of etcd's v2 store as a JSON object: a directory if `children` is given, else a file."""
     return {
         "Path": path,
         "CreatedIndex": 0,

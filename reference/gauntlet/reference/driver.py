@@ -1,17 +1,16 @@
-"""A member's cycle: what the node wants done is done in its order, over a disk, a network and timers.
+"""Runs a member's Raft ready loop: performs the node's disk writes, sends and timers in the right order.
 
 Rules:
-
 - Every input wakes the driver once; it then runs the node's cycle until there is nothing more to do or a
-  write is under way. So the requests of one turn of the loop share one proposal, one disk write and one
+  write is in progress. So the requests of one event loop iteration share one proposal, one disk write and one
   message to each peer.
-- Messages that may go before the write go first, then the write begins, and while it lasts what is committed
-  is applied. Messages that promise something go when the write is durable.
-- What has changed is committed to the database in batches: after `commit_interval`, or as soon as there are
-  `commit_limit` writes, and one batch at a time. Nobody waits for that: the log has it all.
-- A cycle applies for LONGEST_CYCLE seconds at most, or one step of a long entry. What is left is for the next
-  turn of the loop: peers, clients and the clock are heard first.
-- After any exception the member ends: half of a change may have happened.
+- Messages that may precede the write are sent first. Then the write begins, and committed entries are applied
+  while it lasts. Messages that depend on the write are sent when it is durable.
+- Changes are committed to the database in batches: after `commit_interval`, or as soon as there are
+  `commit_limit` writes, and one batch at a time. No request waits for that, because the log has everything.
+- A cycle applies entries for at most LONGEST_CYCLE seconds, or one step of a long entry. The rest is left for
+  the next event loop iteration, so that peers, clients and timers are served first.
+- After any exception the member stops, because a change may be half applied.
 """
 
 from __future__ import annotations
@@ -32,8 +31,11 @@ LONGEST_CYCLE = 0.02
 
 
 class Driver:
-    """Also takes what the network reports (peers.transport.RaftHandler). `node` and `network` are given
-    before anything happens."""
+    """Runs a node's Raft ready loop against a disk, a network and timers.
+
+    It also receives the network's events (peers.transport.RaftHandler). Set `node` and `network` before any
+    other use.
+    """
 
     node: Node
     network: Network
@@ -49,9 +51,12 @@ class Driver:
         on_tick: Callable[[], None],
         on_end: Callable[[Exception | None], None],
     ) -> None:
-        """`compaction_pause` lies between two batches of a compaction, in seconds. `on_tick` is called every
-        heartbeat interval, `on_end` once, when the member ends by itself: with the defect, or None if it was
-        removed."""
+        """Creates a driver that is not running yet; `tick` starts its clock.
+
+        `compaction_pause` is the time between two batches of a compaction, in seconds. `on_tick` is called
+        every heartbeat interval. `on_end` is called once if the member stops by itself: with the exception,
+        or with None if it was removed from the cluster.
+        """
         self.ended = False
         self.broken = False
         """Whether a defect ended it: half of a change may have happened, and the state must not be kept."""
@@ -70,7 +75,7 @@ class Driver:
         self._committing = False
 
     def wake(self) -> None:
-        """Something happened: run the cycle in this turn of the loop, after the other inputs."""
+        """Schedules one run of the ready loop, after the other inputs of this event loop iteration."""
         if not self._scheduled:
             self._scheduled = True
             self._timers.call_soon(self.turn)
@@ -80,7 +85,10 @@ class Driver:
         self._guard(self._cycle)
 
     def tick(self) -> None:
-        """Starts the clock; from then on it is called every heartbeat interval."""
+        """Ticks the node's Raft clock and schedules the next tick, one heartbeat interval later.
+
+        The first call starts the clock.
+        """
         if not self.ended:
             self._tick_timer = self._timers.call_later(self.node.config.tick_seconds, self.tick)
             self._guard(self.node.tick)
@@ -88,7 +96,7 @@ class Driver:
             self.wake()
 
     def stop(self) -> None:
-        """Nothing happens any more, and everybody who waits is answered."""
+        """Stops the driver and its node: cancels the timers and answers all pending requests."""
         self.ended = True
         for timer in (self._tick_timer, self._compaction_timer, self._commit_timer):
             if timer is not None:
@@ -96,20 +104,23 @@ class Driver:
         self.node.stop()
 
     def leave(self) -> None:
-        """This member has been removed from the cluster: its log says so, or another member does already."""
+        """Schedules the shutdown of this member, which has been removed from the cluster.
+
+        The member learns of its removal from its own log or, earlier, from a peer.
+        """
         if not self._leaving:
             self._leaving = True
             self._timers.call_later(REMOVED_LINGER, partial(self.end, None))
 
     def end(self, error: Exception | None) -> None:
-        """Stops because of a defect, or because the member was removed."""
+        """Stops the member and calls `on_end`. `error` is the fatal exception, or None if it was removed."""
         if not self.ended:
             self.broken = error is not None
             self.stop()
             self._on_end(error)
 
     def _guard(self, work: Callable[[], None]) -> None:
-        """Fail-stop: a member whose state may be half changed must not go on, whatever the defect was."""
+        """Calls `work`, and stops the member on any exception, because its state may be half changed."""
         try:
             work()
         except Exception as error:  # nothing narrower would keep the promise above
@@ -123,7 +134,7 @@ class Driver:
             self.wake()
 
     def begin_snapshot(self, message: Message, snapshot: Snapshot) -> SnapshotSink:
-        """The leader sends `snapshot`. Raft hears of it when all of it is here."""
+        """Returns a sink for a snapshot arriving from the leader. Raft gets `message` once it is complete."""
 
         def received(store: Store) -> None:
             message.snapshot = replace(snapshot, data=store)

@@ -1,16 +1,17 @@
-"""The node with failpoints: named places at which it ends or waits when it is told to.
+"""Runs the node with failpoints: named places in its code at which it can be made to crash or sleep.
 
     GOFAIL_HTTP=127.0.0.1:1234 python -m gauntlet.reference.failpoints FLAGS...
 
-It is to `gauntlet-etcd` what a build with gofail is to etcd. The places have the names of etcd's, and
+It is to `gauntlet-etcd` what a build with gofail is to etcd. The failpoints have the names of etcd's, and
 they are armed in the same way, by GOFAIL_FAILPOINTS (`NAME=TERMS;NAME=TERMS`) or by HTTP:
 
     GET /               a line `NAME=TERMS` for each      PUT /NAME           arms it with the body
     GET /NAME           its terms                         PUT /failpoints     arms several
     GET /NAME/count     how often it has acted            DELETE /NAME        disarms it
 
-Terms are tried in order, and the first that is due acts: `3*off->50.0%sleep(20)->panic` lets three pass; then
-it waits 20 ms or, with the same chance, ends. Nothing in the node imports this module.
+Terms are tried in order, and the first whose conditions hold acts: `3*off->50.0%sleep(20)->panic` does
+nothing three times; then it sleeps 20 ms or, with the same chance, crashes. Nothing in the node imports this
+module.
 """
 
 from __future__ import annotations
@@ -119,7 +120,7 @@ class Armed:
 
 @dataclass(slots=True)
 class Failpoints:
-    """Of this process. Any thread may pass one."""
+    """The failpoints of this process, and the terms of the armed ones. Any thread may reach a failpoint."""
 
     names: list[str] = field(default_factory=list)
     armed: dict[str, Armed] = field(default_factory=dict)
@@ -127,7 +128,9 @@ class Failpoints:
     """Held while a request is answered, too: who arms a panic is told so before it happens."""
 
     def arm(self, wanted: Mapping[str, str]) -> None:
-        """All or, with a ValueError, none."""
+        """Arms each named failpoint with its gofail terms. Raises ValueError, and arms none, if any is
+        invalid.
+        """
         if unknown := wanted.keys() - set(self.names):
             raise ValueError(f"there is no failpoint {min(unknown)}")
         self.armed |= {
@@ -162,7 +165,9 @@ class Failpoints:
         time.sleep(term.seconds)  # the point of `sleep`: whoever passes here is held up
 
     def answer(self, method: str, name: str, body: str) -> tuple[HTTPStatus, str]:
-        """To a request for `/name`."""
+        """Handles a request for `/name` in gofail's HTTP API, and returns the status and the response
+        body.
+        """
         if method == "PUT":
             try:
                 self.arm(several(body) if name == "failpoints" else {name: body})
@@ -185,12 +190,14 @@ class Failpoints:
 
 
 def several(written: str) -> dict[str, str]:
-    """`NAME=TERMS;NAME=TERMS`"""
+    """Parses `NAME=TERMS;NAME=TERMS` into a mapping from failpoint name to terms."""
     return {name: terms for name, _, terms in (each.partition("=") for each in written.split(";") if each)}
 
 
 def serve(points: Failpoints, address: str) -> None:
-    """In threads of its own, so that it answers while the member waits at a point."""
+    """Serves gofail's HTTP API in background threads, so it responds while the member sleeps at a
+    failpoint.
+    """
 
     class Handler(BaseHTTPRequestHandler):
         def answer(self) -> None:
@@ -205,11 +212,11 @@ def serve(points: Failpoints, address: str) -> None:
         do_GET = do_PUT = do_DELETE = answer
 
         def log_message(self, format: str, *args: Any) -> None:
-            """The member's log is not the place."""
+            """Discards the HTTP access log, which does not belong in the member's log."""
 
     class Server(ThreadingHTTPServer):
         def handle_error(self, request: Any, client_address: Any) -> None:
-            """A client that has gone is no defect of the member."""
+            """Ignores errors in handling a request: a client that disconnected is not a bug of the member."""
 
     host, _, port = address.rpartition(":")
     threading.Thread(target=Server((host, int(port)), Handler).serve_forever, daemon=True).start()

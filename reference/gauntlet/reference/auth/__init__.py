@@ -1,1 +1,1 @@
-"""Who may do what: users, roles, permissions and tokens. PURE."""
+"""Authentication and authorization in the node: users, roles, permissions and tokens. PURE."""

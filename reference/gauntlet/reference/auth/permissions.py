@@ -61,7 +61,7 @@ class Ranges:
 
 
 class UserRanges:
-    """What one user may read and write through all roles."""
+    """The key ranges that one user may read and write, merged from all of the user's roles."""
 
     __slots__ = ("read", "write")
 

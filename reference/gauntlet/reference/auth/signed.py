@@ -1,8 +1,8 @@
-"""JSON Web Tokens: credentials that any member can check without having seen them made.
+"""JSON Web Tokens: auth tokens that any member can verify, whichever member issued them.
 
-Rules (etcd 3.7): the token carries the user, the revision of the auth store it was made at, and when it
-ends. Only the configured signing method is accepted. Nothing can be called back before it ends, except by
-raising the auth revision. With a public key alone a member checks tokens but makes none.
+Rules (etcd 3.7): a token carries the user, the auth revision at which it was issued, and its expiry time.
+Only the configured signing method is accepted. A token cannot be revoked before it expires, except by raising
+the auth revision. With only a public key, a member verifies tokens but issues none.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ _OPTIONS: Any = {f"verify_{claim}": False for claim in ("exp", "nbf", "iat", "au
 
 
 class SignedTokens:
-    """`wall` gives seconds since 1970. `signing_key` None: check only."""
+    """The token provider that issues and verifies JSON Web Tokens.
+
+    `wall` returns seconds since 1970. If `signing_key` is None, tokens are only verified.
+    """
 
     prefixed = False
 
@@ -97,5 +100,7 @@ def _key_for(method: str, key: Any) -> Any:
 
 
 def _number(value: object) -> TypeGuard[int | float]:
-    """JSON's numbers. Python reads NaN and the infinities, too."""
+    """Returns whether `value` is a valid JSON number: not a bool, nor NaN or an infinity, which Python
+    parses.
+    """
     return isinstance(value, int | float) and not isinstance(value, bool) and value - value == 0

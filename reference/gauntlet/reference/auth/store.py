@@ -1,20 +1,19 @@
-"""Users, roles and whether authentication is on. Source: etcd 3.7, package auth.
+"""The auth store: users, roles and whether authentication is on. Source: etcd 3.7, package auth.
 
 Rules:
-
-1. Everything here changes by log entries, in the same way on every member. Every change but switching on
-   raises the auth revision. A request made with an older one is refused: what the caller was allowed to do
-   may have changed meanwhile.
-2. Authentication can be switched on only while a user `root` with the role `root` exists. While it is on,
-   neither can be deleted, nor the one taken off the other.
+1. Only log entries change this state, in the same way on every member. Every change except enabling
+   authentication raises the auth revision. A request made with an older revision is rejected, because the
+   caller's permissions may have changed meanwhile.
+2. Authentication can be enabled only while a user `root` with the role `root` exists. While it is on, neither
+   can be deleted, and the role cannot be revoked from that user.
 3. The role `root` may do everything. It may be granted without having been created.
-4. A user has the union of the permissions of all roles. It is computed when it is first asked for after a
-   change, and kept until the next one.
-5. Passwords arrive hashed (bcrypt, base64); who asked has hashed them before the entry was written. A user
-   without a password cannot authenticate by one.
+4. A user has the union of the permissions of all roles. It is computed on first use after a change, and
+   cached until the next change.
+5. Passwords arrive hashed (bcrypt, base64); the proposer hashes them before it writes the entry. A user
+   without a password cannot authenticate by password.
 
-Kept as etcd keeps it: bucket `auth` (authEnabled one byte, authRevision eight bytes big-endian), `authUsers`
-and `authRoles` (name -> message).
+Stored as in etcd: bucket `auth` (authEnabled one byte, authRevision eight bytes big-endian), `authUsers` and
+`authRoles` (name -> message).
 """
 
 from __future__ import annotations
@@ -44,7 +43,10 @@ NO_PASSWORD_USER = RpcError(
 
 
 class AuthStore:
-    """`enabled` is the one attribute a request looks at while authentication is off."""
+    """A member's users, roles and permissions, stored in its backend.
+
+    While authentication is off, requests read only the attribute `enabled`.
+    """
 
     __slots__ = ("_backend", "_rights", "enabled", "revision", "tokens")
 
@@ -57,9 +59,10 @@ class AuthStore:
         self.recover(backend)
 
     def recover(self, backend: Backend) -> None:
-        """Reads everything again from `backend`.
+        """Reloads all auth state from `backend`.
 
-        Unlike etcd, it ends the tokens of users who are gone from a snapshot, or have another password there.
+        Unlike etcd, it invalidates the tokens of users who are missing from a snapshot, or have another
+        password there.
         """
         earlier = self._all_users()
         self._backend = backend
@@ -78,7 +81,7 @@ class AuthStore:
     # ---- switched on and off
 
     def enable(self) -> None:
-        """Errors: ROOT_USER_NOT_EXIST, ROOT_ROLE_NOT_EXIST."""
+        """Turns authentication on. Raises ROOT_USER_NOT_EXIST or ROOT_ROLE_NOT_EXIST."""
         if self.enabled:
             return
         user = self.user(ROOT)
@@ -99,7 +102,10 @@ class AuthStore:
         self.tokens.disable()
 
     def authenticate(self, username: str, prefix: str, index: int, now: float) -> str:
-        """A token for a user whose password has been checked. Errors: AUTH_NOT_ENABLED, AUTH_FAILED."""
+        """Returns a new token for a user whose password has been checked.
+
+        Raises AUTH_NOT_ENABLED or AUTH_FAILED.
+        """
         if not self.enabled:
             raise errors.AUTH_NOT_ENABLED.fresh()
         user = self.user(username)
@@ -108,7 +114,9 @@ class AuthStore:
         return self.tokens.assign(username, self.revision, prefix, index, now)
 
     def password_hash(self, username: str) -> bytes:
-        """What a password is to be compared with. Errors as `authenticate`, and NO_PASSWORD_USER."""
+        """Returns the user's stored password hash. Raises AUTH_NOT_ENABLED, AUTH_FAILED or
+        NO_PASSWORD_USER.
+        """
         if not self.enabled:
             raise errors.AUTH_NOT_ENABLED.fresh()
         user = self.user(username)
@@ -128,7 +136,7 @@ class AuthStore:
         return [key.decode() for key, _ in self._backend.range(buckets.AUTH_USERS, b"", b"")]
 
     def add_user(self, request: pb.AuthUserAddRequest) -> None:
-        """Errors: USER_EMPTY, USER_ALREADY_EXIST."""
+        """Creates a user. Raises USER_EMPTY or USER_ALREADY_EXIST."""
         if not request.name:
             raise errors.USER_EMPTY.fresh()
         if self.user(request.name) is not None:
@@ -140,7 +148,7 @@ class AuthStore:
         self._changed()
 
     def delete_user(self, name: str) -> None:
-        """Errors: INVALID_AUTH_MGMT, USER_NOT_FOUND."""
+        """Deletes a user and invalidates the user's tokens. Raises INVALID_AUTH_MGMT or USER_NOT_FOUND."""
         if self.enabled and name == ROOT:
             raise errors.INVALID_AUTH_MGMT.fresh()
         self._existing_user(name)
@@ -149,7 +157,7 @@ class AuthStore:
         self.tokens.invalidate_user(name)
 
     def change_password(self, request: pb.AuthUserChangePasswordRequest) -> None:
-        """Error: USER_NOT_FOUND."""
+        """Sets a user's password and invalidates the user's tokens. Raises USER_NOT_FOUND."""
         user = self._existing_user(request.name)
         user.password = b"" if user.options.no_password else _hash(request.hashedPassword)
         self._put_user(user)
@@ -157,7 +165,9 @@ class AuthStore:
         self.tokens.invalidate_user(request.name)
 
     def grant_role(self, name: str, role: str) -> None:
-        """Errors: USER_NOT_FOUND, ROLE_NOT_FOUND. Nothing changes where the user has it already."""
+        """Grants `role` to the user `name`, unless already granted. Raises USER_NOT_FOUND or
+        ROLE_NOT_FOUND.
+        """
         user = self._existing_user(name)
         if role != ROOT and self.role(role) is None:
             raise errors.ROLE_NOT_FOUND.fresh()
@@ -170,7 +180,9 @@ class AuthStore:
         self._changed()
 
     def revoke_role(self, name: str, role: str) -> None:
-        """Errors: INVALID_AUTH_MGMT, USER_NOT_FOUND, ROLE_NOT_GRANTED."""
+        """Revokes `role` from the user `name`. Raises INVALID_AUTH_MGMT, USER_NOT_FOUND or
+        ROLE_NOT_GRANTED.
+        """
         if self.enabled and name == ROOT and role == ROOT:
             raise errors.INVALID_AUTH_MGMT.fresh()
         user = self._existing_user(name)
@@ -189,14 +201,14 @@ class AuthStore:
         return [key.decode() for key, _ in self._backend.range(buckets.AUTH_ROLES, b"", b"")]
 
     def permissions(self, name: str) -> Iterable[authpb.Permission]:
-        """What a role may do. Error: ROLE_NOT_FOUND."""
+        """Returns the key permissions of the role `name`. Raises ROLE_NOT_FOUND."""
         role = self._existing_role(name)
         if name == ROOT:
             return [authpb.Permission(permType=authpb.Permission.READWRITE, range_end=b"\x00")]
         return role.keyPermission
 
     def add_role(self, name: str) -> None:
-        """Errors: ROLE_EMPTY, ROLE_ALREADY_EXIST."""
+        """Creates a role without permissions. Raises ROLE_EMPTY or ROLE_ALREADY_EXIST."""
         if not name:
             raise errors.ROLE_EMPTY.fresh()
         if self.role(name) is not None:
@@ -205,7 +217,7 @@ class AuthStore:
         self._commit()
 
     def delete_role(self, name: str) -> None:
-        """Also takes it off every user. Errors: INVALID_AUTH_MGMT, ROLE_NOT_FOUND."""
+        """Deletes a role and revokes it from every user. Raises INVALID_AUTH_MGMT or ROLE_NOT_FOUND."""
         if self.enabled and name == ROOT:
             raise errors.INVALID_AUTH_MGMT.fresh()
         self._existing_role(name)
@@ -216,7 +228,10 @@ class AuthStore:
         self._changed()
 
     def grant_permission(self, request: pb.AuthRoleGrantPermissionRequest) -> None:
-        """Errors: PERMISSION_NOT_GIVEN, INVALID_AUTH_MGMT, ROLE_NOT_FOUND."""
+        """Grants a role a permission on a key range, replacing any that it has on the same range.
+
+        Raises PERMISSION_NOT_GIVEN, INVALID_AUTH_MGMT or ROLE_NOT_FOUND.
+        """
         if not request.HasField("perm"):
             raise errors.PERMISSION_NOT_GIVEN.fresh()
         given = request.perm
@@ -237,7 +252,7 @@ class AuthStore:
         self._changed()
 
     def revoke_permission(self, request: pb.AuthRoleRevokePermissionRequest) -> None:
-        """Errors: ROLE_NOT_FOUND, PERMISSION_NOT_GRANTED."""
+        """Removes a role's permission on a key range. Raises ROLE_NOT_FOUND or PERMISSION_NOT_GRANTED."""
         role = self._existing_role(request.role)
         kept = [p for p in role.keyPermission if not _same_range(p, request.key, request.range_end)]
         if len(kept) == len(role.keyPermission):
@@ -248,15 +263,18 @@ class AuthStore:
     # ---- may a caller do it; while authentication is off, everybody may do everything
 
     def check_read(self, caller: AuthInfo, key: bytes, range_end: bytes = b"") -> None:
-        """Errors: USER_EMPTY, AUTH_OLD_REVISION, PERMISSION_DENIED."""
+        """Raises USER_EMPTY, AUTH_OLD_REVISION or PERMISSION_DENIED unless the caller may read the range."""
         self._check_range(caller, key, range_end, write=False)
 
     def check_write(self, caller: AuthInfo, key: bytes, range_end: bytes = b"") -> None:
-        """Errors as for `check_read`."""
+        """Raises USER_EMPTY, AUTH_OLD_REVISION or PERMISSION_DENIED unless the caller may write the range."""
         self._check_range(caller, key, range_end, write=True)
 
     def check_admin(self, caller: AuthInfo | None) -> None:
-        """Errors: USER_EMPTY, USER_NOT_FOUND, PERMISSION_DENIED."""
+        """Checks that the caller has the role `root`, if authentication is on.
+
+        Raises USER_EMPTY, USER_NOT_FOUND or PERMISSION_DENIED.
+        """
         if not self.enabled:
             return
         if caller is None or not caller.username:

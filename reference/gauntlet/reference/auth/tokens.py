@@ -1,14 +1,15 @@
-"""Tokens: what a client shows after it has proven who it is.
+"""Auth tokens, which a client sends with its requests after it has authenticated.
 
 Simple tokens, rules (etcd 3.7):
-
-- A token is a random prefix, a dot, and the index of the entry before the one that made it. It is made when
-  that is applied, so every member knows it; a member that has not come that far waits before it judges.
-  (Upstream waits for the entry before only, and may refuse a token that is about to be made.)
-- It lives for a time after its last use on this member (`--auth-token-ttl`); the clocks of the members are
-  not compared.
-- Deleting a user or changing the password ends the user's tokens; switching authentication off ends all.
-- Tokens are not stored: a member that restarts knows none of those made before.
+- A token is a random prefix, a dot, and the index of the log entry before the Authenticate entry. It is
+  created when the Authenticate entry is applied, so every member knows it; a member that has not applied that
+  far waits before it validates the token. (Upstream waits only for the entry before, and may reject a token
+  that is about to be created.)
+- A token expires some time after its last use on this member (`--auth-token-ttl`); the clocks of the members
+  are not compared.
+- Deleting a user or changing the password invalidates the user's tokens; disabling authentication invalidates
+  all tokens.
+- Tokens are not stored: a member that restarts knows none of the earlier ones.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ NOBODY = AuthInfo("", 0)
 
 
 class TokenProvider(Protocol):
-    """Makes tokens and recognises them. `now` is the member's monotonic clock in seconds."""
+    """Issues and validates auth tokens. `now` is the member's monotonic clock in seconds."""
 
     prefixed: bool  # whether `assign` wants a random prefix of PREFIX_LENGTH letters
 
@@ -45,19 +46,25 @@ class TokenProvider(Protocol):
     def disable(self) -> None: ...
 
     def assign(self, username: str, revision: int, prefix: str, index: int, now: float) -> str:
-        """A new token. RpcError when this member cannot make one."""
+        """Returns a new token for the user. Raises RpcError if this member cannot issue tokens."""
 
     def needs_index(self, token: str) -> int | None:
-        """The applied index from which the token can be judged; None for what cannot be a token."""
+        """Returns the log index that must be applied before the token can be validated; None if malformed."""
 
     def info(self, token: str, revision: int, now: float) -> AuthInfo | None:
-        """Who shows this token; `revision` is the auth store's present one. None for a token not valid."""
+        """Returns the user that the token identifies, or None if the token is not valid.
+
+        `revision` is the current revision of the auth store.
+        """
 
     def invalidate_user(self, username: str) -> None: ...
 
 
 class SimpleTokens:
-    """Times are kept in a dictionary ordered by last use, the oldest first: all live equally long."""
+    """The provider of etcd's simple tokens, which are held in memory and expire `ttl` seconds after last use.
+
+    Tokens are kept in order of last use, oldest first. All have the same TTL, so this is their expiry order.
+    """
 
     prefixed = True
 
@@ -110,7 +117,7 @@ class SimpleTokens:
 
 
 class NoTokens(SimpleTokens):
-    """For an empty --auth-token: nobody can log in with a password."""
+    """The token provider for an empty --auth-token. It issues no tokens, so every password login fails."""
 
     def assign(self, username: str, revision: int, prefix: str, index: int, now: float) -> str:
         raise errors.AUTH_FAILED.fresh()

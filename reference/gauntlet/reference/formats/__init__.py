@@ -1,1 +1,1 @@
-"""Bytes only: what etcd writes to disk and sends to its peers, encoded and decoded without any I/O."""
+"""Encoders and decoders for the formats that etcd writes to disk and sends to its peers. They do no I/O."""

@@ -55,7 +55,7 @@ def decode_entry(buf: bytes) -> Entry:
 
 
 def _entry(buf: bytes) -> Entry:
-    """IndexError when the type is unknown or the bytes end too early."""
+    """Decodes a raftpb.Entry. Raises IndexError if its type is unknown or the bytes end too early."""
     end = len(buf)
     if end > 3 and buf[0] == 0x10 and buf[1] < 0x80 and buf[2] == 0x18:
         # What nearly every entry looks like: no type, a small term, then index and data.
@@ -131,7 +131,7 @@ def _conf_state(read: pb.ConfState) -> ConfState:
 
 
 def encode_snapshot_metadata(snapshot: Snapshot) -> bytes:
-    """The field behind the data in an encoded snapshot."""
+    """Returns the encoded metadata field of a raftpb.Snapshot, which follows the data field."""
     meta = b"".join(
         (
             field_bytes(b"\x0a", encode_conf_state(snapshot.conf_state)),
@@ -147,7 +147,7 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
 
 
 def decode_snapshot(buf: bytes) -> Snapshot:
-    """The data may be any size: the generated classes read no message of 2 GiB."""
+    """Decodes a raftpb.Snapshot of any size. The generated classes cannot read a message of 2 GiB."""
     data, metadata = b"", pb.SnapshotMetadata()
     pos = 0
     try:
@@ -174,7 +174,7 @@ def _snapshot(metadata: pb.SnapshotMetadata, data: bytes) -> Snapshot:
 
 @lru_cache(maxsize=256)
 def _message_head(kind: int, to: int, sender: int, term: int) -> bytes:
-    """The first four fields, which repeat for as long as a term lasts."""
+    """Encodes the first four fields of a Raft message. Cached, because they repeat throughout a term."""
     members = field_uint(b"\x10", to) + field_uint(b"\x18", sender)
     return b"\x08" + encode(kind) + members + field_uint(b"\x20", term)
 

@@ -16,7 +16,7 @@ SUFFIX = ".snap"
 
 
 class BrokenSnapshotError(Exception):
-    """The file is empty, cut short, or not what its checksum says."""
+    """Raised when a .snap file is empty, truncated, or does not match its checksum."""
 
 
 def snapshot_name(term: int, index: int) -> str:
@@ -24,7 +24,7 @@ def snapshot_name(term: int, index: int) -> str:
 
 
 def parse_snapshot_name(name: str) -> tuple[int, int] | None:
-    """(term, index), or None when `name` is no snapshot's."""
+    """Returns the (term, index) in a .snap file's name, or None if `name` is not such a name."""
     if not name.endswith(SUFFIX):
         return None
     term, dash, index = name[: -len(SUFFIX)].partition("-")

@@ -26,7 +26,10 @@ Contents = dict[str, dict[bytes, bytes]]
 
 
 def decode(data: bytes) -> Contents:
-    """The buckets of the dump in `data`, which may be a whole file. CorruptFileError for any damage."""
+    """Returns the buckets of the format 1 dump in `data`, which may be a whole file.
+
+    Raises CorruptFileError for any damage.
+    """
     contents, damage = recover(data)
     if damage:
         raise CorruptFileError(f"damaged store of format 1: {'; '.join(damage)}")
@@ -34,7 +37,7 @@ def decode(data: bytes) -> Contents:
 
 
 def recover(data: bytes) -> tuple[Contents, list[str]]:
-    """The pairs of all intact frames, and a line for each damaged place."""
+    """Returns the buckets' pairs from all intact frames of a dump, and a message for each damaged place."""
     contents: Contents = {}
     damage: list[str] = []
     name, offset = "", data.index(MAGIC) + len(MAGIC)
@@ -60,7 +63,7 @@ def recover(data: bytes) -> tuple[Contents, list[str]]:
 
 
 def _payload(data: bytes, offset: int) -> bytes:
-    """Of the frame at `offset`; empty unless it is intact."""
+    """Returns the payload of the frame at `offset`, or empty bytes if the frame is damaged."""
     start = offset + _HEADER.size
     if start > len(data):
         return b""
@@ -70,7 +73,11 @@ def _payload(data: bytes, offset: int) -> bytes:
 
 
 def _after_damage(data: bytes, offset: int) -> int:
-    """The next frame whose bucket is known: the one after a frame of pairs, or else the next bucket's."""
+    """Returns the offset at which to resume reading after the damaged frame at `offset`.
+
+    That is the next frame whose bucket is known: the one after a frame of pairs, or else the start of the
+    next bucket.
+    """
     start = offset + _HEADER.size
     following = start + int.from_bytes(data[offset : offset + 4])
     if data.startswith(b"E", start) and _payload(data, following):

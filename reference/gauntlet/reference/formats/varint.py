@@ -17,7 +17,10 @@ _LOW, _CONTINUED = bytes(range(0x80)), bytes(range(0x80, 0x100))
 
 
 def _two_bytes(second: bytes) -> tuple[bytes, ...]:
-    """Every continued first byte before each of the second ones; made as one string: that is fast."""
+    """Returns a lookup table of all byte pairs made of a varint continuation byte and a byte of `second`.
+
+    The table is built as one string and then split, for speed.
+    """
     pairs = bytearray(2 * len(_CONTINUED) * len(second))
     pairs[::2] = _CONTINUED * len(second)
     pairs[1::2] = b"".join(bytes((byte,)) * len(_CONTINUED) for byte in second)
@@ -29,7 +32,7 @@ _SHORT = tuple(bytes((byte,)) for byte in _LOW) + _two_bytes(_LOW)[len(_LOW) :]
 
 
 class DecodeError(ValueError):
-    """The bytes are not the message they should be."""
+    """Raised when bytes are not a valid encoding of the expected protobuf message."""
 
 
 def encode(n: int) -> bytes:
@@ -47,7 +50,10 @@ _encode_high: Callable[[int], bytes] = lru_cache(maxsize=256)(encode)
 
 
 def decode(buf: bytes, pos: int) -> tuple[int, int]:
-    """(value, position after it), the value cut to 64 bits. IndexError at the end of `buf`."""
+    """Reads the varint at `pos`, and returns (its value cut to 64 bits, the position after it).
+
+    Raises IndexError at the end of `buf`.
+    """
     byte = buf[pos]
     pos += 1
     if byte < 0x80:
@@ -71,12 +77,12 @@ def decode(buf: bytes, pos: int) -> tuple[int, int]:
 
 
 def field_uint(tag: bytes, n: int) -> bytes:
-    """A varint field, or nothing for zero."""
+    """Returns an encoded varint field, or empty bytes if `n` is zero."""
     return tag + encode(n) if n else b""
 
 
 def field_bytes(tag: bytes, data: bytes) -> bytes:
-    """A length-delimited field, or nothing for empty data."""
+    """Returns an encoded length-delimited field, or empty bytes if `data` is empty."""
     return tag + encode(len(data)) + data if data else b""
 
 
@@ -102,7 +108,7 @@ def skip(buf: bytes, pos: int, tag: int) -> int:
 
 
 def take(buf: bytes, pos: int) -> tuple[bytes, int]:
-    """(the bytes of a length-delimited value, position after them)."""
+    """Reads the length-delimited value at `pos`, and returns (its bytes, the position after them)."""
     size, pos = decode(buf, pos)
     end = pos + size
     if end > len(buf):

@@ -1,1 +1,1 @@
-"""bbolt's file format: pages, reading, copy-on-write commits, and what can be saved of a damaged file."""
+"""bbolt's file format: pages, reading, copy-on-write commits, and recovering data from a damaged file."""

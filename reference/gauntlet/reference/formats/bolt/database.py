@@ -1,25 +1,24 @@
-"""Writes a bbolt file: each commit puts what changed into new pages and then says, in one page, that they
-count.
+"""Builds copy-on-write commits for a bbolt file: changes go into new pages, which a meta page then activates.
 
 Rules:
+1. Pages reachable from the newest state are never overwritten. A commit writes its pages, syncs, writes the
+   older of the two meta pages, and syncs again. So a crash at any moment leaves the state before or after the
+   commit.
+2. Pages that transaction T frees are reused from T + 2 on. bbolt reuses them from T + 1, which makes the
+   older meta page useless when the newest is damaged.
+3. Pages that no tree reaches are free. As in etcd, the file holds no freelist: the free pages are found by a
+   scan when it is opened.
+4. A branch page has at least two children. bbolt crashes if it has to merge an only child.
+5. A page is filled before the next is begun, because etcd writes in key order. After deletions, a nearly
+   empty page is merged with its neighbour. Many large pairs share leaves of several pages, because a single
+   pair of 2 KB would leave half of a page empty.
+6. A pinned state stays readable: its pages are not overwritten until it is released.
 
-1. Pages that the newest state reaches are never written over. A commit writes its pages, syncs, writes the
-   meta page whose turn it is, and syncs again. So a crash at any moment leaves the state before or the one
-   after.
-2. What transaction T gives up is written over from T + 2 on. bbolt does so from T + 1; then the older meta
-   page is of no use when the newest is damaged.
-3. Pages that no tree reaches are free. No list of them is kept in the file, as etcd keeps none: whoever opens
-   it looks.
-4. A branch page has two children at least. bbolt ends the process where it has to merge the only one.
-5. A page is filled before the next is begun: etcd writes in key order. After deletions, a page that is nearly
-   empty is packed together with its neighbour. Many large pairs share leaves of several pages: one of 2 KB
-   would leave half of a page empty.
-6. A pinned state stays readable: its pages are not written over before it is let go.
+Two transaction ids give a page's lifetime: when it was written and when it was freed. Pages written before
+the first pin count as old.
 
-Two numbers order pages in time: when one was written and when it was given up. Pages written before the first
-pin count as old.
-
-Nothing is written here. Whoever commits does what comes back, in that order, or never uses the object again.
+This module does not write to the file. The caller must perform the writes that `commit` returns, in order, or
+never use the object again.
 """
 
 from __future__ import annotations
@@ -69,14 +68,17 @@ class Write(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """`pages` are to be synced before `meta` is written, and that before anybody relies on it."""
+    """The file writes that make up one bbolt commit.
+
+    Write and sync `pages` first, then `meta`. The commit is durable only when `meta` is synced.
+    """
 
     pages: list[Write]
     meta: Write
 
 
 class _Edit(NamedTuple):
-    """`nodes` take the place of the pages [low, high) of a level."""
+    """A change to one level of a B+tree: `nodes` replace the level's pages [low, high)."""
 
     low: int
     high: int
@@ -91,10 +93,13 @@ class _GivenUp(NamedTuple):
 
 
 class Database:
-    """An open file. Not thread safe."""
+    """An open bbolt file, for which `commit` computes the writes of each transaction. Not thread safe."""
 
     def __init__(self, read: Read, *, whole: Reader | None = None) -> None:
-        """CorruptFileError where something is wrong with the file. `whole` is what has read it already."""
+        """Opens the file through `read`. Raises CorruptFileError if it is damaged.
+
+        `whole` is a Reader that has already read the file, to avoid reading it again.
+        """
         reader = whole or Reader(read)
         reader.check()
         self._read = read
@@ -114,7 +119,7 @@ class Database:
 
     @property
     def size(self) -> int:
-        """Of the file, in bytes."""
+        """The size of the file, in bytes."""
         return self._meta.end * self._meta.page_bytes
 
     @property
@@ -123,13 +128,18 @@ class Database:
         return self.size - free * self._meta.page_bytes
 
     def pin(self) -> Pin:
-        """The present state, to be read while commits go on. `Pin.release` lets it go."""
+        """Returns a view of the current state that stays readable during later commits, until
+        `Pin.release`.
+        """
         pin = Pin(self._read, self._meta, self._pins)
         self._pins.append(pin)
         return pin
 
     def commit(self, batch: Mapping[str, Changes]) -> Commit:
-        """Makes the next state: the buckets named are there afterwards, with these changes."""
+        """Applies the changes of each bucket as one transaction, and returns the file writes to perform.
+
+        Buckets named in `batch` are created if they are missing.
+        """
         self._meta = replace(self._meta, txid=self._meta.txid + 1)
         self._reuse()
         for name, changes in batch.items():
@@ -150,7 +160,7 @@ class Database:
     # Pages.
 
     def _reuse(self) -> None:
-        """Frees what was given up long enough ago, unless a pinned state has it."""
+        """Makes pages freed at least two transactions ago reusable, unless a pinned state still uses them."""
         txid, pins = self._meta.txid, [pin.txid for pin in self._pins]
         if not pins:
             self._written.clear()
@@ -209,8 +219,10 @@ class Database:
     # Trees.
 
     def _write_root(self) -> None:
-        """The tree of buckets is one leaf, written anew each time: it is small, and any bucket may have
-        moved."""
+        """Rewrites the root tree, which lists the buckets, as a single leaf.
+
+        Every commit does so, because the tree is small and any bucket may have moved.
+        """
         if self._root.levels:
             leaves = self._root.levels[0].pages
             for page in leaves:
@@ -255,8 +267,9 @@ class Database:
         self._raise(tree)
 
     def _grow(self, tree: Tree, pairs: list[Pair]) -> None:
-        """Gives a tree without pages its pairs. Few ones lie inside the bucket's value, as long as bbolt
-        would have them there."""
+        """Stores `pairs` in a tree that has no pages: inline if bbolt would inline them, else in new
+        pages.
+        """
         if leaf_bytes(pairs) <= self._meta.page_bytes // 4:
             tree.inline = pairs
             return
@@ -265,7 +278,7 @@ class Database:
         self._raise(tree)
 
     def _raise(self, tree: Tree) -> None:
-        """Adds levels until there is one root."""
+        """Adds branch levels on top of the tree until it has a single root page."""
         while len(tree.levels[-1].pages) > 1:
             top = tree.levels[-1]
             tree.levels.append(_level(self._pack_branches(list(zip(top.keys, top.pages, strict=True)))))
@@ -273,7 +286,10 @@ class Database:
     def _change_leaves(
         self, leaves: Level, keys: list[bytes], changes: Changes
     ) -> tuple[list[_Edit], list[Pair] | None]:
-        """What becomes of the leaves; or, where so few pairs are left that they need none, these."""
+        """Applies `changes` to the leaf pages, and returns (the edits to the leaf level, None).
+
+        If the remaining pairs are few enough to be stored inline, returns ([], those pairs).
+        """
         starts, pages = leaves.keys, leaves.pages
         touched: list[tuple[int, int]] = []
         at = 0
@@ -319,7 +335,9 @@ class Database:
         return decode_leaf(data)[0]
 
     def _change_branches(self, level: Level, below: Level, edits: list[_Edit]) -> list[_Edit]:
-        """What becomes of the pages above those that `edits` replace."""
+        """Rewrites the branch pages of `level` whose children `edits` replace; returns the edits to
+        `level`.
+        """
         touched = [
             (_place(level.keys, below.keys[low]), _place(level.keys, below.keys[high - 1]) + 1)
             for low, high, _ in edits
@@ -348,7 +366,10 @@ class Database:
 
 
 class Pin:
-    """One state of a database as the bytes of a file of its own: both meta pages say it."""
+    """A frozen state of a database, readable as the bytes of a standalone bbolt file.
+
+    Both meta pages of that file point to this state.
+    """
 
     def __init__(self, read: Read, meta: Meta, pins: list[Pin]) -> None:
         self.txid = meta.txid
@@ -360,27 +381,26 @@ class Pin:
         self._pins = pins
 
     def read(self, offset: int, length: int) -> bytes:
-        """The bytes from an offset on: `length`, or fewer at the boundary behind the meta pages and at the
-        end."""
+        """Returns `length` bytes from `offset`, or fewer at the end of the meta pages or of the file."""
         if offset < len(self._head):
             return self._head[offset : offset + length]
         return self._read(offset, min(length, self.size - offset))
 
     def release(self) -> None:
-        """It is not read any more."""
+        """Unpins this state, so that later commits may reuse its pages. It must not be read afterwards."""
         if self in self._pins:
             self._pins.remove(self)
 
 
 def empty_file(page_bytes: int = PAGE_BYTES) -> bytes:
-    """A database without buckets."""
+    """Returns the bytes of a bbolt file without buckets."""
     root = encode_leaf([], number=2).ljust(page_bytes, b"\0")
     metas = (encode_meta(Meta(page_bytes, 2, NO_FREELIST, 3, txid), txid) for txid in (0, 1))
     return b"".join((*metas, root))
 
 
 def _unused(used: bytearray) -> Iterator[tuple[int, int]]:
-    """The runs of pages that nobody reaches: the first, and how many."""
+    """Yields (first page, page count) for each range of consecutive pages that `used` marks with 0."""
     start = used.find(0)
     while start >= 0:
         end = used.find(1, start)
@@ -390,7 +410,7 @@ def _unused(used: bytearray) -> Iterator[tuple[int, int]]:
 
 
 def _joined(pages: dict[int, bytes], page_bytes: int) -> Iterator[Write]:
-    """The pages in the order of the file; neighbours are one write."""
+    """Yields the writes for `pages` in file order, merging adjacent pages into one write."""
     parts: list[bytes] = []
     start = size = 0
     for page in sorted(pages):
@@ -406,8 +426,10 @@ def _joined(pages: dict[int, bytes], page_bytes: int) -> Iterator[Write]:
 
 
 def _filled(sizes: Sequence[int], page_bytes: int, fewest: int) -> Iterator[tuple[int, int, int]]:
-    """Cuts elements into pages that are as full as can be, with `fewest` elements each at least: where each
-    begins and ends, and its bytes."""
+    """Splits elements of the given sizes into pages that are as full as possible.
+
+    Each page gets at least `fewest` elements. Yields (start index, end index, size in bytes) for each page.
+    """
     begin, size = 0, HEADER.size
     cuts: list[tuple[int, int, int]] = []
     for place, more in enumerate(sizes):
@@ -433,7 +455,7 @@ def _level(nodes: Iterable[Node]) -> Level:
 
 
 def _place(starts: Sequence[bytes], key: bytes) -> int:
-    """Which of the pages that begin at these keys has the key, or would have it."""
+    """Returns the index of the page where `key` belongs, given each page's first key in `starts`."""
     return max(bisect_right(starts, key) - 1, 0)
 
 
@@ -444,7 +466,7 @@ def _replace(level: Level, edits: list[_Edit]) -> None:
 
 
 def _merged(pairs: list[Pair], keys: list[bytes], changes: Changes) -> list[Pair]:
-    """The pairs after the changes of these keys, in order."""
+    """Returns `pairs`, sorted, with the `changes` of `keys` applied. A change to None deletes the key."""
     if not keys:
         return pairs
     if not pairs or keys[0] > pairs[-1][0]:
@@ -465,8 +487,11 @@ def _spans(
     content: Callable[[int, int], list[T]],
     few: Callable[[list[T]], bool],
 ) -> list[tuple[int, int, list[T]]]:
-    """Which of a level's `count` pages are to be packed anew, and what they then hold: the touched ones,
-    joined where they lie side by side, and a neighbour where what is left is too little for a page."""
+    """Returns the ranges of a tree level's `count` pages that must be repacked, as (low, high, items).
+
+    These are the `touched` ranges, merged where adjacent, and extended to a neighbouring page while `few`
+    says that the items are too few for a page.
+    """
     joined: list[tuple[int, int]] = []
     for low, high in touched:
         if joined and low <= joined[-1][1]:

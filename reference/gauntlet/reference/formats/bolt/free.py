@@ -1,10 +1,10 @@
-"""Free pages, as runs of neighbours."""
+"""Tracks the free pages of a bbolt file as ranges of consecutive pages."""
 
 from __future__ import annotations
 
 
 class FreePages:
-    """Finds a run by where it begins, where it ends and how long it is, so that nothing is searched."""
+    """A set of free page ranges, indexed by start, end and length so that no operation scans them all."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -13,7 +13,7 @@ class FreePages:
         self._of_length: dict[int, dict[int, None]] = {}
 
     def add(self, page: int, count: int) -> None:
-        """Joins the run with its neighbours."""
+        """Marks `count` pages starting at `page` as free, merging them with adjacent free ranges."""
         self.count += count
         before = self._first.get(page)
         if before is not None:
@@ -26,7 +26,10 @@ class FreePages:
         self._insert(page, count)
 
     def take(self, count: int) -> int:
-        """The first of so many neighbours, from the shortest run that has them; 0 if none has."""
+        """Allocates `count` consecutive pages from the shortest free range that fits.
+
+        Returns the number of the first page, or 0 if no range is long enough.
+        """
         if count > self.count:
             return 0
         fitting = self._of_length.get(count)

@@ -1,19 +1,19 @@
-"""The pages of a bbolt file as bytes. Source: go.etcd.io/bbolt v1.5.0, internal/common.
+"""Encodes and decodes the pages of a bbolt file. Source: go.etcd.io/bbolt v1.5.0, internal/common.
 
-A file is a row of pages of one size, numbered from 0. The size is that of a memory page where the file was
-made: 4 KiB on most machines, up to 64 KiB on others.
+A file is a sequence of pages of one size, numbered from 0. The size is that of a memory page where the file
+was made: 4 KiB on most machines, up to 64 KiB on others.
 
-1. A page begins with its number, its kind, the number of its elements and how many pages behind it belong to
-   it: one long key or value makes a page as long as it needs.
-2. Pages 0 and 1 say, each with a checksum, where the tree begins. The valid one with the higher transaction
-   number counts; a transaction writes the one whose turn it is (its number modulo 2).
-3. Branch and leaf pages have 16 bytes for each element, then keys and values. An element says how far from
-   its own first byte its key is.
-4. Values of the first tree are buckets, and each has a tree of its own. A small one lies inside the value, as
-   a leaf page without number or padding.
-5. Pages that no tree reaches are free. The file may hold a list of them, which may also be found by looking.
-6. Our addition: a branch or leaf page ends with a mark and its CRC-32. bbolt never reads behind the last
-   value, and leaves zeros there in the pages that it writes, which are taken unchecked.
+1. A page begins with its number, its kind, the number of its elements and the number of its overflow pages: a
+   long key or value makes a page as long as it needs.
+2. Pages 0 and 1 are meta pages, each with a checksum, that point to the root tree. The valid one with the
+   higher transaction id counts; a transaction writes the one numbered its id modulo 2.
+3. Branch and leaf pages have 16 bytes for each element, then keys and values. An element holds the offset of
+   its key, relative to the element's own first byte.
+4. The values of the root tree are buckets, each with a tree of its own. A small bucket is stored inline in
+   the value, as a leaf page without number or padding.
+5. Pages that no tree reaches are free. The file may hold a freelist; a scan also finds them.
+6. Our addition: a branch or leaf page ends with a marker and its CRC-32. bbolt never reads past the last
+   value, and leaves zeros there in the pages that it writes, which are accepted unchecked.
 """
 
 from __future__ import annotations
@@ -50,13 +50,15 @@ _branch_elements = Struct("<IIQ").iter_unpack  # where the key is, its length, t
 
 
 class CorruptFileError(ValueError):
-    """The bytes are no bbolt file, or no longer what was written."""
+    """Raised when the bytes are not a bbolt file, or have been damaged since they were written."""
 
 
 @dataclass(frozen=True, slots=True)
 class Meta:
-    """What a transaction left: `root` is the page of the first tree, `end` the number behind the last
-    page."""
+    """The contents of a bbolt meta page, which describes the file after one transaction.
+
+    `root` is the root page of the tree of buckets, and `end` the number after the last page.
+    """
 
     page_bytes: int
     root: int
@@ -66,7 +68,7 @@ class Meta:
 
 
 def encode_meta(meta: Meta, slot: int) -> bytes:
-    """Page 0 or 1."""
+    """Returns the bytes of the meta page for `slot`, which is page 0 or 1 of the file."""
     body = _META.pack(
         *(_MAGIC, _VERSION, meta.page_bytes, 0),
         *(meta.root, 0, meta.freelist, meta.end, meta.txid),
@@ -76,7 +78,7 @@ def encode_meta(meta: Meta, slot: int) -> bytes:
 
 
 def decode_meta(data: bytes) -> Meta | None:
-    """None unless it begins with a meta page whose checksum is right."""
+    """Parses the meta page at the start of `data`. Returns None if it is invalid or its checksum is wrong."""
     body = data[HEADER.size : HEADER.size + _META.size]
     if len(data) < META_BYTES or _CHECKSUM.unpack_from(data, HEADER.size + _META.size) != (_fnv(body),):
         return None
@@ -87,7 +89,7 @@ def decode_meta(data: bytes) -> Meta | None:
 
 
 def _fnv(data: bytes) -> int:
-    """FNV-1a of 64 bits."""
+    """Returns the 64-bit FNV-1a hash of `data`."""
     total = 0xCBF29CE484222325
     for byte in data:
         total = (total ^ byte) * 0x100000001B3 & 0xFFFFFFFFFFFFFFFF
@@ -95,13 +97,16 @@ def _fnv(data: bytes) -> int:
 
 
 def sealed(content: bytes, length: int) -> bytes:
-    """A branch or leaf page of `length` bytes: rule 6."""
+    """Pads a branch or leaf page to `length` bytes, ending in our marker and the page's CRC-32."""
     body = content.ljust(length - SEAL_BYTES, b"\0")
     return body + _MARK + crc32(body).to_bytes(4, "little")
 
 
 def is_altered(page: bytes) -> bool:
-    """Whether a whole branch or leaf page is not as we wrote it. CorruptFileError if it cannot be read."""
+    """Returns whether a whole branch or leaf page fails the checksum that `sealed` added.
+
+    Pages that bbolt wrote have no checksum and pass. Raises CorruptFileError if the page cannot be parsed.
+    """
     body = len(page) - SEAL_BYTES
     if not page.startswith(_MARK, body) or crc32(page[:body]) == int.from_bytes(page[-4:], "little"):
         return False
@@ -121,7 +126,7 @@ def leaf_bytes(pairs: Sequence[Pair]) -> int:
 
 
 def encode_leaf(pairs: Sequence[Pair], number: int = 0, more: int = 0, flags: int = 0) -> bytes:
-    """Without its padding."""
+    """Returns the bytes of a leaf page with `pairs`, unpadded. `more` is its number of overflow pages."""
     numbers: list[int] = []
     parts = [b"", b""]
     place = ELEMENT_BYTES * len(pairs)
@@ -136,7 +141,9 @@ def encode_leaf(pairs: Sequence[Pair], number: int = 0, more: int = 0, flags: in
 
 
 def encode_branch(children: Sequence[tuple[bytes, int]], number: int, more: int) -> bytes:
-    """`children`: the first key and the page of each. Without its padding."""
+    """Returns the bytes of a branch page, unpadded. `children` holds each child's first key and page
+    number.
+    """
     place = ELEMENT_BYTES * len(children)
     parts = [HEADER.pack(number, BRANCH, len(children), more)]
     for key, page in children:
@@ -147,7 +154,7 @@ def encode_branch(children: Sequence[tuple[bytes, int]], number: int, more: int)
 
 
 def decode_leaf(data: bytes) -> tuple[list[Pair], int]:
-    """The pairs of a leaf page, and the flags of all of them together. CorruptFileError."""
+    """Returns the pairs of a leaf page, and the bitwise OR of their flags. Raises CorruptFileError."""
     at, end = _elements(data)
     pairs: list[Pair] = []
     found = 0
@@ -163,7 +170,7 @@ def decode_leaf(data: bytes) -> tuple[list[Pair], int]:
 
 
 def decode_branch(data: bytes) -> tuple[list[bytes], list[int]]:
-    """The first keys and the pages of its children. CorruptFileError."""
+    """Returns the first keys and the page numbers of a branch page's children. Raises CorruptFileError."""
     at, end = _elements(data)
     keys, pages = [], []
     for place, key_bytes, page in _branch_elements(data[at:end]):
@@ -177,7 +184,7 @@ def decode_branch(data: bytes) -> tuple[list[bytes], list[int]]:
 
 
 def _elements(data: bytes) -> tuple[int, int]:
-    """Where a page's elements begin and end."""
+    """Returns the start and end offsets of a page's array of element headers."""
     if len(data) < HEADER.size:
         raise CorruptFileError("no page")
     end = HEADER.size + ELEMENT_BYTES * HEADER.unpack_from(data)[2]

@@ -1,7 +1,8 @@
-"""Reads a bbolt file: which buckets there are, which pages each has, and what is wrong with them.
+"""Reads a bbolt file: its buckets, the pages of each, and any damage to them.
 
-A tree is read level by level, from its root to its leaves. What is damaged is noted, with the keys that were
-behind it, and reading goes on with the rest. What is wrong inside a value shows only in pages that we wrote.
+A tree is read level by level, from its root to its leaves. A damaged page is recorded, with the key range
+that it covered, and reading continues with the rest. Damage inside a value is detected only in pages that we
+wrote, which have a checksum.
 """
 
 from __future__ import annotations
@@ -44,8 +45,10 @@ class Level:
 
 @dataclass(slots=True)
 class Tree:
-    """A bucket. `levels` begin with the leaves and end with the root alone; one that lies inside its value
-    has none, and its pairs are `inline`."""
+    """The B+tree of one bucket. `levels` run from the leaves up to the root.
+
+    An inline bucket has no levels, and its pairs are in `inline`.
+    """
 
     levels: list[Level] = field(default_factory=list)
     inline: list[Pair] = field(default_factory=list)
@@ -57,8 +60,10 @@ class Tree:
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """`bucket` is empty for the tree of buckets. The keys from `start` on, up to `end` (empty: no bound), are
-    lost with the page."""
+    """A damaged page of a bbolt file, and the key range [start, end) that is lost with it.
+
+    An empty `end` means no upper bound. `bucket` is empty for the root tree, which lists the buckets.
+    """
 
     page: int
     reason: str
@@ -71,7 +76,7 @@ class Damage:
 
 
 def read_metas(read: Read) -> list[Meta]:
-    """The valid ones of the two, the newest first."""
+    """Returns those of the file's two meta pages that are valid, the newest first."""
     first = decode_meta(read(0, META_BYTES))
     sizes = PAGE_SIZES if first is None else (first.page_bytes,)
     for size in sizes:
@@ -82,15 +87,18 @@ def read_metas(read: Read) -> list[Meta]:
 
 
 class Reader:
-    """A file as the transaction of `meta` left it, the newest one by default.
+    """Reads a bbolt file as of the transaction of `meta`, by default the newest.
 
-    `buckets` by name, `damage` as far as it shows without reading the leaves, `used` with a 1 for each page
-    that is reached, `wide` with the length of the branch pages that are longer than one.
+    `buckets` holds the trees by name. `damage` lists the damage found, at first without reading the leaves.
+    `used` has a 1 for each reachable page. `wide` holds the length of each branch page that spans several
+    pages.
     """
 
     def __init__(self, read: Read, meta: Meta | None = None, *, lenient: bool = False) -> None:
-        """CorruptFileError where neither meta page is valid. `lenient`: a page with a wrong checksum is read
-        all the same, and noted in `altered`."""
+        """Reads the file's tree structure. Raises CorruptFileError if neither meta page is valid.
+
+        With `lenient`, a page with a wrong checksum is read anyway, and recorded in `altered`.
+        """
         if meta is None:
             metas = read_metas(read)
             if not metas:
@@ -121,19 +129,19 @@ class Reader:
                 self.freelist = meta.freelist, claimed[1]
 
     def check(self) -> None:
-        """CorruptFileError that names everything found so far."""
+        """Raises a CorruptFileError that lists all damage found so far, if there is any."""
         if self.damage:
             raise CorruptFileError("; ".join(map(str, self.damage)))
 
     def leaves(self, name: str) -> Iterator[list[Pair]]:
-        """The pairs of a bucket in key order, those of each leaf together; damage is noted on the way."""
+        """Yields a bucket's pairs in key order, one list per leaf. Damaged leaves are added to `damage`."""
         return self._leaves(name, self.buckets[name], 0)
 
     def pairs(self, name: str) -> Iterator[Pair]:
         return chain.from_iterable(self.leaves(name))
 
     def page(self, number: int) -> bytes:
-        """A page with all that belongs to it. CorruptFileError where the file has none of that number."""
+        """Returns a page with its overflow pages. Raises CorruptFileError if it is missing or damaged."""
         data = self._read(number * self._size, self._size)
         if len(data) < self._size:
             raise CorruptFileError("the file ends before it")
@@ -165,7 +173,7 @@ class Reader:
             self.damage.append(Damage(self.root.root, f"bucket {name}: {error}", name, b"", b""))
 
     def _claim(self, page: int, *kinds: int) -> tuple[int, int] | str:
-        """Marks a page as used: its kind and how many pages it takes, or what is wrong with it."""
+        """Marks a page as used and returns (kind, length in pages), or a message saying why it is invalid."""
         header = self._read(page * self._size, HEADER.size)
         if not 2 <= page < self.meta.end:
             return "it lies outside of the file's pages"
