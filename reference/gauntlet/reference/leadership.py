@@ -1,7 +1,7 @@
-"""Who leads, as a member sees it: changes, transfers asked for, and those to be told when nobody leads.
+"""Tracks the leader as one member sees it: leader changes, pending transfers, and loss of the leader.
 
-Rules (etcd 3.7): a transfer is done when the member that was asked leads, and has failed after the request
-time-out. Streams that want a leader end once there has been none for three election time-outs.
+Rules (etcd 3.7): a transfer succeeds when the requested member becomes leader, and fails after the request
+timeout. Streams that require a leader end once there has been none for three election timeouts.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ LEADERLESS_ELECTION_TIMEOUTS = 3
 
 
 class Leadership:
-    """Times are seconds on the caller's clock."""
+    """One member's view of the current leader, with its pending leadership transfers.
+
+    Times are seconds on the caller's clock.
+    """
 
     def __init__(self, now: float) -> None:
         self.leader = 0
@@ -32,7 +35,7 @@ class Leadership:
         self._transfers: list[tuple[int, float, Done]] = []
 
     def follow(self, leader: int, now: float) -> bool:
-        """Raft says who leads, 0 for nobody. True when it is somebody new."""
+        """Records the leader that Raft reports (0 for none), and returns whether it is a new leader."""
         changed = leader not in (0, self.leader)
         if self.leader and not leader:
             self._leaderless_since = now
@@ -44,7 +47,9 @@ class Leadership:
         return changed
 
     def transfer(self, to: int, now: float, timeout: float, done: Done) -> None:
-        """`done` hears None once `to` leads, or that it took too long."""
+        """Waits for a leadership transfer: calls `done` with None once `to` leads, or with a timeout
+        error.
+        """
         self._transfers.append((to, now + timeout, done))
         self._settle(now)
 

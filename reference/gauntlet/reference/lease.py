@@ -1,20 +1,20 @@
-"""The lessor: which leases exist, which keys are attached to them, and when they run out.
+"""The lessor: which leases exist, which keys are attached to them, and when they expire.
 
 Rules (source: etcd 3.7, package lease):
 
 1. Every member knows every lease and its keys: grant, revoke, attach, detach and checkpoint happen when an
    entry is applied, so they are the same everywhere and depend on no clock.
-2. Only the primary (the raft leader, once it has applied an entry of its own term) counts time. Everywhere
-   else a lease never runs out. Renewing is the primary's own affair and never enters the log.
-3. Whoever becomes primary gives every lease its whole TTL again (or the remainder of its last checkpoint)
-   plus an extension, because it cannot know what its predecessor promised. Where too many would then run
-   out within the same second they are spread, so that revoking keeps up.
-4. A lease that has run out still exists until its revocation is applied. Meanwhile it can neither be
-   renewed nor called gone: the leader may change first, and then it lives on.
-5. A TTL shorter than the minimum is raised to it: a leader election must not cost anybody a lease.
+2. Only the primary (the raft leader, once it has applied an entry of its own term) tracks expiry. On other
+   members a lease never expires. Renewals are local to the primary and never enter the log.
+3. A new primary gives every lease its whole TTL again (or the remainder of its last checkpoint) plus an
+   extension, because it cannot know which renewals its predecessor acknowledged. If too many leases would
+   then expire within the same second, they are spread out, so that revocation keeps up.
+4. An expired lease still exists until its revocation is applied. Meanwhile it can be neither renewed nor
+   reported as gone: if the leader changes first, the lease survives.
+5. A TTL shorter than the minimum is raised to it, so that a leader election does not expire a lease.
 
-Time is a parameter: seconds on a monotonic clock. Expiries wait in a heap that holds one place per lease;
-renewing only moves the lease's own expiry, and the heap finds out when the old place comes up. So a
+Time is a parameter: seconds on a monotonic clock. Expiry times are kept in a heap with one entry per lease. A
+renewal changes only the lease's own expiry, and the heap is corrected when the old entry comes due. So a
 keep-alive costs the same with 100,000 leases as with one.
 """
 
@@ -45,15 +45,18 @@ _MASK64 = (1 << 64) - 1
 
 
 class RevokePendingError(RpcError):
-    """The lease has run out, but its revocation is not applied yet. See `Lessor.when_revoked`."""
+    """Raised when a lease has expired but its revocation is not applied yet. See `Lessor.when_revoked`."""
 
     def __init__(self) -> None:
         super().__init__(errors.TIMEOUT.code, errors.TIMEOUT.message, definite=True)
 
 
 class Judged(NamedTuple):
-    """At an auth revision a user was allowed to use the keys that had been attached by then; or all but one,
-    which has come first."""
+    """The cached result of checking one user's permissions on the keys of a lease.
+
+    At the auth revision `revision`, the user was permitted the first `attached` keys ever attached to the
+    lease. If the check failed, `refused` is the first key found to be forbidden.
+    """
 
     revision: int
     attached: int
@@ -62,7 +65,10 @@ class Judged(NamedTuple):
 
 @dataclass(slots=True)
 class Lease:
-    """`ttl` as granted, in seconds; `remaining_ttl` what was left at the last checkpoint, 0 for none."""
+    """A lease with its expiry time and its attached keys.
+
+    `ttl` is as granted, in seconds. `remaining_ttl` is what was left at the last checkpoint, 0 for none.
+    """
 
     id: int
     ttl: int
@@ -77,12 +83,14 @@ class Lease:
 
     @property
     def renewed_ttl(self) -> int:
-        """Seconds it gets when its clock is started anew."""
+        """The seconds that the lease gets when its timer restarts: the checkpointed remainder, or its TTL."""
         return self.remaining_ttl if self.remaining_ttl > 0 else self.ttl
 
     @property
     def demoted(self) -> bool:
-        """Whether nobody here counts its time."""
+        """Whether the lease has no expiry time here, because this member is not the primary lessor
+        (leader).
+        """
         return self.expiry == FOREVER
 
 
@@ -95,7 +103,9 @@ def min_ttl(election_ticks: int, heartbeat: float) -> int:
 
 
 def choose_id(next_id: Callable[[], int]) -> int:
-    """An id for a lease whose client gave none: positive, 63 bits. Chosen before the request is proposed."""
+    """Returns a positive 63-bit id for a lease whose client gave none. Called before the grant is
+    proposed.
+    """
     while True:
         lease_id = next_id() & (1 << 63) - 1
         if lease_id:
@@ -112,7 +122,10 @@ class Lessor:
         checkpoint_interval: float = CHECKPOINT_INTERVAL,
         revoke_rate: int = REVOKE_RATE,
     ) -> None:
-        """`checkpoints` turns on LeaseCheckpoint: the primary then asks for remaining TTLs to be logged."""
+        """Loads the leases from `backend`.
+
+        `checkpoints` turns on the feature LeaseCheckpoint, with which the primary has remaining TTLs logged.
+        """
         self._backend = backend
         self._min_ttl = min_ttl
         self._checkpoints = checkpoints
@@ -137,7 +150,9 @@ class Lessor:
     # ---- applied from the log
 
     def grant(self, lease_id: int, ttl: int, now: float) -> Lease:
-        """Errors: LEASE_NOT_FOUND for id 0, LEASE_TTL_TOO_LARGE, LEASE_EXIST."""
+        """Creates a lease and returns it. Raises LEASE_NOT_FOUND for id 0, LEASE_TTL_TOO_LARGE or
+        LEASE_EXIST.
+        """
         if lease_id == 0:
             raise errors.LEASE_NOT_FOUND.fresh()
         if ttl > MAX_TTL:
@@ -152,7 +167,7 @@ class Lessor:
         return lease
 
     def revoke(self, lease_id: int) -> None:
-        """Forgets the lease, whose keys the same entry deletes. Error: LEASE_NOT_FOUND."""
+        """Removes the lease; the caller deletes its keys in the same log entry. Raises LEASE_NOT_FOUND."""
         for key in self._get(lease_id).keys:
             self._lease_of.pop(key, None)
         del self._leases[lease_id]
@@ -162,9 +177,10 @@ class Lessor:
             waiting(errors.LEASE_NOT_FOUND)
 
     def checkpoint(self, lease_id: int, remaining_ttl: int, now: float, *, persist: bool = True) -> None:
-        """Notes the remaining TTL for the next primary. An unknown lease is passed over.
+        """Records a lease's remaining TTL for the next primary. Ignores an unknown lease.
 
-        `persist` is whether the cluster version (3.6 and later) or the configuration has it stored.
+        `persist` also stores it in the backend, as cluster version 3.6 and later or the configuration
+        require.
         """
         lease = self._leases.get(lease_id)
         if lease is None:
@@ -184,7 +200,7 @@ class Lessor:
         self._lease_of[key] = lease_id
 
     def detach(self, lease_id: int, key: bytes) -> None:
-        """Error: LEASE_NOT_FOUND."""
+        """Detaches the key from the lease. Raises LEASE_NOT_FOUND."""
         self._get(lease_id).keys.pop(key, None)
         self._lease_of.pop(key, None)
 
@@ -201,17 +217,20 @@ class Lessor:
         return list(self._leases)
 
     def by_expiry(self) -> Steps[Iterable[Lease]]:
-        """The one that runs out first at the front."""
+        """Sorts the leases in steps, and returns them by expiry time, earliest first."""
         return in_order(self._leases.values(), _by_expiry)
 
     def remaining(self, lease_id: int, now: float) -> float:
-        """Seconds left, infinite where this member is not the primary. Error: LEASE_NOT_FOUND."""
+        """Returns the seconds until the lease expires, or infinity if this member is not the primary.
+
+        Raises LEASE_NOT_FOUND.
+        """
         return self._get(lease_id).expiry - now
 
     def time_to_live(self, lease_id: int, now: float) -> tuple[int, int]:
-        """(whole seconds left, TTL granted).
+        """Returns (whole seconds left, granted TTL) of a lease.
 
-        Errors: LEASE_NOT_FOUND; LEADER_CHANGED where this member does not count the time.
+        Raises LEASE_NOT_FOUND, or LEADER_CHANGED if this member is not the primary.
         """
         lease = self._get(lease_id)
         if lease.demoted:
@@ -221,10 +240,10 @@ class Lessor:
     # ---- the primary's own
 
     def renew(self, lease_id: int, now: float) -> int:
-        """Starts the lease's time anew and returns its TTL.
+        """Restarts the lease's timer and returns its TTL.
 
-        Errors: NOT_LEADER, LEASE_NOT_FOUND, RevokePendingError (rule 4: then wait with `when_revoked`).
-        Where `needs_clearing`, a checkpoint of 0 is to be logged first.
+        Raises NOT_LEADER, LEASE_NOT_FOUND, or RevokePendingError if the lease has expired (then wait with
+        `when_revoked`). If `needs_clearing` is true, the caller must first log a checkpoint of 0.
         """
         if not self._primary:
             raise errors.NOT_LEADER.fresh()
@@ -235,15 +254,17 @@ class Lessor:
         return lease.ttl
 
     def needs_clearing(self, lease_id: int, now: float) -> bool:
-        """Whether renewing must first clear a logged remaining TTL: that of a lease that lives."""
+        """Returns whether the lease is unexpired and has a checkpointed TTL that a renewal must clear
+        first.
+        """
         lease = self._leases.get(lease_id)
         counts = self._checkpoints and self._primary
         return counts and lease is not None and lease.remaining_ttl > 0 and lease.expiry > now
 
     def when_revoked(self, lease_id: int, then: Revoked) -> None:
-        """Calls `then` once: with LEASE_NOT_FOUND when the lease is gone, with NOT_LEADER on `demote`.
+        """Calls `then` once: with LEASE_NOT_FOUND when the lease is revoked, or with NOT_LEADER on `demote`.
 
-        At once if either is so already.
+        Calls it immediately if the lease is already gone or this member is not the primary.
         """
         if lease_id not in self._leases:
             then(errors.LEASE_NOT_FOUND)
@@ -253,9 +274,9 @@ class Lessor:
             self._waiting.setdefault(lease_id, []).append(then)
 
     def expired(self, now: float, limit: int = EXPIRED_LIMIT) -> list[int]:
-        """At most `limit` leases to revoke now, the longest overdue first.
+        """Returns the ids of at most `limit` expired leases to revoke, the longest overdue first.
 
-        One that is still there RETRY_INTERVAL later is named again.
+        A lease that still exists RETRY_INTERVAL later is returned again.
         """
         due: list[int] = []
         heap = self._heap
@@ -286,7 +307,10 @@ class Lessor:
         return due
 
     def promote(self, now: float, extend: float) -> None:
-        """Becomes primary: rule 3. `extend` is the election time-out in seconds."""
+        """Makes this lessor the primary, and restarts every lease's timer with `extend` extra seconds.
+
+        `extend` is the election timeout. See rule 3 of the module.
+        """
         self._primary = True
         for lease in self._leases.values():
             self._restart(lease, now, extend)
@@ -294,10 +318,10 @@ class Lessor:
             self._spread(now, extend)
 
     def _spread(self, now: float, extend: float) -> None:
-        """Lets at most three quarters of the revoke rate run out in any second; the rest come later.
+        """Postpones lease expiries so that at most three quarters of the revoke rate fall in any second.
 
-        Leases are taken in the order they run out, in windows of one second. A window that is full is
-        stretched, and what falls into it is put off accordingly.
+        Leases are taken in expiry order, in windows of one second. A full window is stretched, and the leases
+        in it are delayed accordingly.
         """
         leases = sorted(self._leases.values(), key=_by_expiry)
         per_second = 3 * self._revoke_rate // 4
@@ -319,7 +343,9 @@ class Lessor:
             self._restart(lease, now, delay + extend)
 
     def demote(self) -> None:
-        """Stops counting time."""
+        """Ends the role of primary: leases stop expiring here, and `when_revoked` callbacks get
+        NOT_LEADER.
+        """
         self._primary = False
         for lease in self._leases.values():
             lease.expiry = FOREVER
@@ -334,7 +360,7 @@ class Lessor:
     # ---- from the store
 
     def recover(self, backend: Backend) -> None:
-        """Reads the leases again from `backend`, as a member that counts no time.
+        """Reloads the leases from `backend`, and leaves this lessor demoted (not the primary).
 
         The keys come back through `attach` when the store is read.
         """

@@ -1,14 +1,14 @@
-"""What a leader owes the leases: those that ran out are revoked, remaining times are logged now and then.
+"""The leader's lease upkeep: revokes expired leases, and periodically checkpoints remaining TTLs.
 
 Rules (etcd's lessor loop, 3.7):
-
-- Revoking is a proposal like any other, at most MAX_PENDING_REVOKES of them at a time, one after the other,
-  and REVOKE_RATE a second. A leader that has stalled revokes nothing: somebody else may lead by now.
-- Ours: a lease is left to a revocation that is in the log already; another could end the next lease with that
-  id. Only one counts whose caller has the right, or anybody could keep a lease alive.
-- With the feature gate LeaseCheckpoint the remaining time of leases longer than the checkpoint interval is
-  logged every interval, so that the next leader goes on from there instead of giving the whole TTL again.
-- With it, renewing a lease that has a logged remainder logs first that there is none any more.
+- A revocation is an ordinary proposal. They are proposed in order, with at most MAX_PENDING_REVOKES pending,
+  and REVOKE_RATE a second. A leader that has stalled revokes nothing, because another member may lead by now.
+- Our addition: no revocation is proposed for a lease that already has one in the log, because the second
+  could revoke a later lease with the same id. Only a revocation whose caller has permission counts, or
+  anybody could keep a lease alive.
+- With the feature gate LeaseCheckpoint, the remaining time of leases longer than the checkpoint interval is
+  logged every interval, so that the next leader continues from there instead of giving the whole TTL again.
+- With that gate, renewing a lease that has a logged remainder first logs that the remainder is cleared.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ class Propose(Protocol):
 
 
 class LeaseExpirer:
-    """`expired` counts the leases that were revoked because their time had run out."""
+    """Proposes, on the leader, the revocation of expired leases and checkpoints of remaining TTLs.
+
+    `expired` counts the leases that were revoked because they had expired.
+    """
 
     def __init__(self, machine: StateMachine, raft: Raft, propose: Propose, wake: Callable[[], None]) -> None:
         self.expired = 0
@@ -53,7 +56,10 @@ class LeaseExpirer:
         self._revoking: set[int] = set()
 
     def tick(self, now: float) -> None:
-        """To be called on the leader, every heartbeat interval in which it has not stalled."""
+        """Queues expired leases for revocation, and proposes the lease checkpoints that are due.
+
+        Call it on the leader, in every heartbeat interval in which it has not stalled.
+        """
         self._due_at = now
         room = REVOKED_A_TICK - len(self._due)
         self._due.extend(self._machine.lessor.expired(now, room) if room > 0 else ())
@@ -62,7 +68,7 @@ class LeaseExpirer:
             self._log(due, lambda _: None)
 
     def clear(self, lease_id: int, then: OnApplied) -> None:
-        """Logs that nothing of a lease's TTL has been used up; `then` hears when that is applied."""
+        """Proposes a checkpoint that resets a lease to its full TTL, and calls `then` when it is applied."""
         self._log([(lease_id, 0)], then)
 
     def step_down(self) -> None:
@@ -75,7 +81,10 @@ class LeaseExpirer:
         self._propose("lease_checkpoint", pb.LeaseCheckpointRequest(checkpoints=checkpoints), then)
 
     def revoke_due(self) -> None:
-        """To be called right before proposals go to raft, so that nothing comes between."""
+        """Proposes revocations for the queued expired leases, up to MAX_PENDING_REVOKES at a time.
+
+        Call it right before proposals go to Raft, so that nothing comes between.
+        """
         if not self._due or len(self._revoking) >= MAX_PENDING_REVOKES:
             return
         if self._raft.role is not Role.LEADER or self._raft.leading.transferee:  # raft would take none now
@@ -95,7 +104,7 @@ class LeaseExpirer:
             self._propose("lease_revoke", request, partial(self._revoked, lease_id), caller)
 
     def _revoked_in_the_log(self) -> Iterator[int]:
-        """The leases that entries will end which are not applied yet, going by the present rights."""
+        """Yields the ids of leases that unapplied log entries will revoke, given the current permissions."""
         log, machine = self._raft.log, self._machine
         for entry in log.entries(machine.applied_index + 1, log.last_index + 1):
             if entry.type is EntryType.NORMAL and (request := decode_if("lease_revoke", entry.data)):

@@ -1,8 +1,8 @@
-"""A member as etcd describes it: its id, its URLs, its JSON, and the changes of the cluster that carry it.
+"""etcd's description of a member: its id, URLs and JSON, and the Raft configuration changes that carry it.
 
 A member's id is made from its peer URLs, the cluster token and, when it is added at run time, the time
-(seconds); the cluster's id from the ids of its first members. The context of a change is the member as it is
-to be, and whether a learner is being promoted; cluster.py applies it.
+(seconds); the cluster's id from the ids of its first members. The context of a change holds the member's new
+state, and whether a learner is being promoted; cluster.py applies it.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from gauntlet.reference.raft.types import ConfChange, ConfChangeType
 
 
 class ClusterConfigError(ValueError):
-    """A cluster description that makes no cluster. The message is one clear line."""
+    """Raised when a cluster's configuration, such as a peer URL, is invalid. The message is one line."""
 
 
 class MembershipError(Exception):
-    """What should describe a member, or a change of one, does not."""
+    """Raised when the encoding of a member, or of a membership change, is malformed."""
 
 
 @dataclass(slots=True)
@@ -46,7 +46,10 @@ class Member:
 
 
 def member_id(peer_urls: Iterable[str], token: str, added_at: int | None = None) -> int:
-    """`added_at`: unix seconds for a member added at run time, None for one of the first."""
+    """Returns a member's id, hashed as in etcd from its peer URLs and the cluster token.
+
+    `added_at` is the Unix time in seconds for a member added at run time, and None for an initial member.
+    """
     text = "".join(sorted(peer_urls)) + token + ("" if added_at is None else str(added_at))
     return _first_eight(text.encode())
 
@@ -60,7 +63,9 @@ def _first_eight(data: bytes) -> int:
 
 
 def check_urls(urls: Sequence[str]) -> list[str]:
-    """The URLs trimmed and sorted. ClusterConfigError with etcd's words when one cannot be listened on."""
+    """Returns the URLs trimmed and sorted. Raises ClusterConfigError, with etcd's message, for an invalid
+    one.
+    """
     if not urls:
         raise ClusterConfigError("no valid URLs given")
     return sorted(_check_url(url.strip(string.whitespace)) for url in urls)
@@ -86,8 +91,10 @@ def _check_url(url: str) -> str:
 
 
 def _unreadable(url: str, parts: SplitResult) -> str | None:
-    """Why Go's URL parser, which is stricter than Python's, would refuse it. A member of etcd ends when it
-    finds such a URL in the log."""
+    """Returns why Go's URL parser, which is stricter than Python's, would reject the URL, or None.
+
+    An etcd member crashes when it finds such a URL in the log.
+    """
     if re.search(r"[\x00-\x1f\x7f]", url):
         return "invalid control character in URL"
     if re.search("%(?![0-9A-Fa-f]{2})", f"{parts.netloc}{parts.path}#{parts.fragment}"):
@@ -109,7 +116,10 @@ def _unreadable(url: str, parts: SplitResult) -> str | None:
 
 
 def encode_member(member: Member, is_promote: bool | None = None) -> bytes:
-    """Fields in etcd's order, empty ones left out. `is_promote` None: the member alone."""
+    """Returns a member as etcd's JSON, with the fields in etcd's order and empty ones omitted.
+
+    The field `isPromote` is added unless `is_promote` is None.
+    """
     fields: dict[str, Any] = {"id": member.id, "peerURLs": member.peer_urls or None}
     if member.is_learner:
         fields["isLearner"] = True
@@ -123,7 +133,7 @@ def encode_member(member: Member, is_promote: bool | None = None) -> bytes:
 
 
 def decode_member(data: bytes) -> tuple[Member, bool]:
-    """(member, whether it is being promoted). MembershipError when it is no member."""
+    """Parses a member's JSON into (member, whether it is being promoted). Raises MembershipError."""
     try:
         fields = json.loads(data)
         member = Member(
@@ -139,22 +149,25 @@ def decode_member(data: bytes) -> tuple[Member, bool]:
 
 
 def encode_members(members: Iterable[Member]) -> bytes:
-    """A list of members, as one tells another over HTTP."""
+    """Returns the members as the JSON list that peers exchange over HTTP."""
     return b"[" + b",".join(map(encode_member, members)) + b"]\n"
 
 
 def decode_members(data: bytes) -> list[Member]:
-    """MembershipError."""
+    """Parses a JSON list of members. Raises MembershipError if it is malformed."""
     return [decode_member(each)[0] for each in split_members(data)]
 
 
 def _text(value: object) -> str:
-    """JSON can hold halves of characters, which nothing else can."""
+    """Returns `value` as a string that UTF-8 can encode, replacing the lone surrogates that JSON allows."""
     return str(value).encode(errors="replace").decode()
 
 
 def split_members(data: bytes) -> list[bytes]:
-    """The members of a JSON list, each as `decode_member` takes it; none of no bytes. MembershipError."""
+    """Splits a JSON list into the JSON of each member, for `decode_member`.
+
+    Empty `data` gives an empty list. Raises MembershipError if `data` is not a JSON list.
+    """
     try:
         listed = json.loads(data) if data else []
     except (ValueError, RecursionError) as error:
@@ -185,7 +198,7 @@ def promote_change(member_id: int) -> ConfChange:
 
 
 def check_context(change: ConfChange) -> None:
-    """Whether a change carries the member it is about. MembershipError."""
+    """Raises MembershipError unless the change's context holds the member that its node id names."""
     member_id = change.node_id
     if change.type is not ConfChangeType.REMOVE_NODE:
         member_id = decode_member(change.context)[0].id

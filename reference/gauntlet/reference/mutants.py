@@ -1,4 +1,4 @@
-"""The node with one safeguard removed: bugs to learn Gauntlet with, and the proof that a run can fail.
+"""Mutants of the node, each with one deliberate bug: for learning Gauntlet, and to prove that a run can fail.
 
     python -m gauntlet.reference.mutants NAME FLAGS...     one such member, with etcd's flags
     with mutated(NAME): ...                                every member in this process, until the block ends
@@ -47,7 +47,10 @@ def mutant(patches: Callable[[], Patches]) -> Callable[[], Patches]:
 
 @contextmanager
 def mutated(name: str) -> Iterator[None]:
-    """Every member in this process has the bug until the block ends. KeyError for an unknown name."""
+    """Gives every member in this process the bug of the mutant `name` until the block ends.
+
+    Raises KeyError for an unknown name.
+    """
     with ExitStack() as undo:
         for owner, method, replacement in MUTANTS[name]():
             undo.callback(setattr, owner, method, vars(owner)[method])
@@ -216,7 +219,7 @@ def unsynced_directory() -> Patches:
 
 
 class _UnsyncedDirectories:
-    """Files whose directories are never synced."""
+    """A wrapper of the file system interface `Files` that skips every fsync of a directory."""
 
     def __init__(self, files: Files) -> None:
         self._files = files
@@ -251,7 +254,7 @@ def rename_before_sync() -> Patches:
 
 
 class _UnsyncedNewFiles:
-    """Files that are not synced between their creation and the next rename."""
+    """A wrapper of `Files` that skips the fsync of a file between its creation and the next rename."""
 
     def __init__(self, files: Files) -> None:
         self._files = files

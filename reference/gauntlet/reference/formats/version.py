@@ -1,4 +1,4 @@
-"""Tells the format of a stored state by its content.
+"""Detects the format of a member's database or snapshot file from its content.
 
     1    begins with `gauntlet-store-1` (store_dump.py)
     2    etcd's own files. They have no mark of ours; the database holds etcd's storage version.
@@ -18,7 +18,7 @@ HEAD_BYTES = 64
 
 
 class NewerFormatError(Exception):
-    """A later release wrote the file."""
+    """Raised when a file is in a newer format than this release of Gauntlet can read."""
 
     def __init__(self, path: object, found: str, newest: object) -> None:
         super().__init__(
@@ -27,7 +27,10 @@ class NewerFormatError(Exception):
 
 
 def format_of(path: object, data: bytes) -> int:
-    """Of the database, saved snapshot or `.snap` file that begins with `data`. NewerFormatError."""
+    """Returns the format number of the database, saved snapshot or `.snap` file that begins with `data`.
+
+    Raises NewerFormatError if the format is too new for this release.
+    """
     mark = re.search(rb"gauntlet-store-([1-9]\d*)", data[:HEAD_BYTES])
     found = int(mark[1]) if mark else FORMAT
     if found > FORMAT:
@@ -36,7 +39,7 @@ def format_of(path: object, data: bytes) -> int:
 
 
 def check_storage_version(path: object, stored: bytes | None) -> None:
-    """NewerFormatError if a database's `storageVersion` is that of a later etcd."""
+    """Raises NewerFormatError if a database's `storageVersion` is that of a newer etcd than is supported."""
     found = re.match(rb"(\d{1,9})\.(\d{1,9})", stored or b"")
     if found and (int(found[1]), int(found[2])) > NEWEST_STORAGE:
         newest = ".".join(map(str, NEWEST_STORAGE))

@@ -63,15 +63,15 @@ class RecordType(IntEnum):
 
 
 class WalError(Exception):
-    """The log cannot be used as it is. The message says what is wrong; the caller knows which file."""
+    """Raised when the write-ahead log is unusable. The message says why, but does not name the file."""
 
 
 class CorruptWalError(WalError):
-    """Bytes that were once on the disk are no longer what they were."""
+    """Raised when data that was already durable in the write-ahead log is damaged or missing."""
 
 
 class TornWalError(WalError):
-    """The last write never reached the disk as a whole. `offset` is where the whole records end."""
+    """Raised when the log's last write reached the disk only in part. The intact records end at `offset`."""
 
     def __init__(self, message: str, offset: int) -> None:
         super().__init__(message)
@@ -80,7 +80,7 @@ class TornWalError(WalError):
 
 @dataclass(slots=True, frozen=True)
 class Metadata:
-    """Whose log this is."""
+    """The WAL's metadata record: the ids of the member and the cluster that the log belongs to."""
 
     node_id: int = 0
     cluster_id: int = 0
@@ -98,7 +98,7 @@ def segment_name(sequence: int, index: int) -> str:
 
 
 def parse_segment_name(name: str) -> tuple[int, int] | None:
-    """(sequence, index), or None when `name` is no segment's."""
+    """Returns the (sequence, index) in a WAL segment's file name, or None if `name` is not such a name."""
     stem, dot, suffix = name.partition(".")
     sequence, dash, index = stem.partition("-")
     if not dot or suffix != "wal" or not dash or len(sequence) != 16 or len(index) != 16:
@@ -122,7 +122,7 @@ def decode_metadata(data: bytes) -> Metadata:
 
 
 def encode_snapshot_mark(index: int, term: int, conf_state: ConfState | None) -> bytes:
-    """What a snapshot record carries. The configuration is required for every index but 0."""
+    """Returns the data of a WAL snapshot record. `conf_state` is required for every index but 0."""
     mark = b"\x08" + encode(index) + b"\x10" + encode(term)
     if conf_state is not None:
         mark += field_bytes(b"\x1a", raftpb.encode_conf_state(conf_state))
@@ -130,7 +130,10 @@ def encode_snapshot_mark(index: int, term: int, conf_state: ConfState | None) ->
 
 
 def decode_snapshot_mark(data: bytes, *, old_too: bool = False) -> tuple[int, int]:
-    """(index, term). With `old_too` the configuration may be missing, as it was before etcd 3.5."""
+    """Returns the (index, term) of a WAL snapshot record.
+
+    With `old_too`, the record may lack its Raft configuration, as it did before etcd 3.5.
+    """
     numbers = _numbers(data)
     index, term = numbers.get(1, 0), numbers.get(2, 0)
     if not data or (index and not numbers.get(3) and not old_too):
@@ -139,7 +142,7 @@ def decode_snapshot_mark(data: bytes, *, old_too: bool = False) -> tuple[int, in
 
 
 def _numbers(data: bytes) -> dict[int, int]:
-    """The fields of a small message by number: varints, and of others how many bytes they take."""
+    """Parses a small protobuf message into {field number: value}; non-varint fields give their byte size."""
     numbers: dict[int, int] = {}
     pos = 0
     try:
@@ -159,7 +162,7 @@ def _numbers(data: bytes) -> dict[int, int]:
 
 
 class Encoder:
-    """Turns records into frames and keeps the running checksum. Collect with `take`."""
+    """Encodes WAL records into frames and keeps the running checksum. `take` returns the encoded bytes."""
 
     __slots__ = ("_frames", "_taken", "crc")
 
@@ -169,8 +172,10 @@ class Encoder:
         self._frames: list[bytes] = []
 
     def take(self, *, marked: bool = False) -> bytes:
-        """The bytes encoded since the last `take`. `marked` puts the CRC record before them which says that
-        everything earlier is durable."""
+        """Returns the bytes encoded since the last call.
+
+        With `marked`, they are preceded by a CRC record, which signals that everything earlier is durable.
+        """
         frames, self._frames = self._frames, []
         if marked and frames:
             self._frame(b"\x08\x04\x10" + encode(self._taken))
@@ -183,7 +188,7 @@ class Encoder:
             self._add(b"\x08\x02\x10", raftpb.encode_entry(entry))
 
     def hard_state(self, state: HardState) -> None:
-        """The empty state is not written: it says nothing."""
+        """Encodes a record for Raft's hard state, unless the state is empty."""
         if state.term or state.vote or state.commit:
             self._add(b"\x08\x03\x10", raftpb.encode_hard_state(state))
 
@@ -194,7 +199,7 @@ class Encoder:
         self._add(b"\x08\x01\x10", encode_metadata(metadata))
 
     def carry_crc(self) -> None:
-        """Opens a segment: the checksum so far."""
+        """Encodes the CRC record that starts a segment, which carries over the running checksum."""
         self._frame(b"\x08\x04\x10" + encode(self.crc))
 
     def _add(self, head: bytes, data: bytes) -> None:
@@ -208,14 +213,14 @@ class Encoder:
 
 
 def first_segment(encoder: Encoder, metadata: Metadata) -> None:
-    """The records a new log begins with."""
+    """Encodes the records that a new WAL begins with: CRC, metadata and an empty snapshot."""
     encoder.carry_crc()
     encoder.metadata(metadata)
     encoder.snapshot(0, 0, None)
 
 
 def next_segment(encoder: Encoder, metadata: Metadata, state: HardState) -> None:
-    """The records every later segment begins with."""
+    """Encodes the records that each WAL segment after the first begins with: CRC, metadata, hard state."""
     encoder.carry_crc()
     encoder.metadata(metadata)
     encoder.hard_state(state)
@@ -225,15 +230,18 @@ def next_segment(encoder: Encoder, metadata: Metadata, state: HardState) -> None
 
 
 class TrimmedWalError(CorruptWalError):
-    """The last segment ends right after a record. A member of format 1 trimmed it so at each start, for a
-    moment."""
+    """Raised when the last WAL segment ends right after a record, without its preallocated zeros.
+
+    A member that used storage format 1 briefly truncated the segment like this at each start.
+    """
 
 
 class SegmentReader:
-    """Iterates over the records of one segment.
+    """Iterates over the records of one WAL segment.
 
-    `crc` and `offset` stand after the last good record. `last` says whether this is the log's last segment,
-    the only one that may be torn; `full` is the size in bytes at which such a segment is followed by another.
+    `crc` and `offset` are the running checksum and the position after the last good record. `last` says
+    whether this is the log's last segment, the only one that may be torn. `full` is the size in bytes at
+    which the writer starts a new segment.
     """
 
     __slots__ = ("_data", "_full", "_last", "crc", "offset")
@@ -285,7 +293,9 @@ class SegmentReader:
         return not is_zero(self._data, self.offset, len(self._data))
 
     def _check_end(self) -> None:
-        """CorruptWalError unless the log can have ended here: by a length of zero."""
+        """Raises CorruptWalError unless the zero frame length at `offset` can be the real end of the
+        segment.
+        """
         data, offset = self._data, self.offset
         stop = min(len(data), offset - offset % SECTOR_BYTES + SECTOR_BYTES)
         if not is_zero(data, offset, stop):
@@ -296,7 +306,11 @@ class SegmentReader:
             raise CorruptWalError(f"records are missing at offset {offset}")
 
     def _bad(self, what: str, start: int, size: int, end: int) -> WalError:
-        """The error for a record that cannot be read: `size` bytes from `start`, in a frame up to `end`."""
+        """Returns the error for an unreadable record: TornWalError for a torn last write, else
+        CorruptWalError.
+
+        The record has `size` bytes from `start`, in a frame that ends at `end`.
+        """
         data, total = self._data, len(self._data)
         # Only a write that makes a full segment longer can be torn by the end of the file.
         torn = total >= self._full if end > total else has_zero_sector(data, start, end)
@@ -307,7 +321,10 @@ class SegmentReader:
         return CorruptWalError(message)
 
     def _written_later(self) -> bool:
-        """Whether a write behind this place began when what is here was durable (rule 6)."""
+        """Returns whether a CRC record follows `offset`, which proves that the data at `offset` was durable.
+
+        See rule 6 of the module.
+        """
         data, at = self._data, self.offset
         if is_zero(data, at, len(data)):
             return False
@@ -327,7 +344,7 @@ def is_zero(data: bytes, start: int, stop: int) -> bool:
 
 
 def has_zero_sector(data: bytes, start: int, end: int) -> bool:
-    """Whether some sector's share of data[start:end] is all zeros."""
+    """Returns whether, for some 512-byte disk sector, its part of data[start:end] is all zeros."""
     while start < end:
         stop = min(end, start - start % SECTOR_BYTES + SECTOR_BYTES)
         if is_zero(data, start, stop):
@@ -337,8 +354,11 @@ def has_zero_sector(data: bytes, start: int, end: int) -> bool:
 
 
 def _own_size(data: bytes, start: int) -> int | None:
-    """How long the record at `start` says it is, as far as what says so reached the disk: the sector of the
-    frame's length did, the next one if it is not all zeros."""
+    """Returns the size of the record at `start` according to its own fields, or None if they are unreadable.
+
+    Only sectors that reached the disk are read: that of the frame's length, and the next one if it is not all
+    zeros.
+    """
     boundary = start - 8 - (start - 8) % SECTOR_BYTES + SECTOR_BYTES
     if has_zero_sector(data, boundary, min(len(data), boundary + SECTOR_BYTES)):
         data = data[:boundary]
@@ -389,9 +409,10 @@ def _any_record(body: bytes) -> Record:
 
 @dataclass(slots=True)
 class Replay:
-    """What the log says happened after the snapshot (`index`, `term`); (0, 0) is the beginning.
+    """Rebuilds the hard state and the entries after the snapshot (`index`, `term`) from WAL records.
 
-    Feed it every record from the segment on that `first_needed` names; then ask `valid`.
+    (0, 0) is the beginning of the log. Call `feed` with every record, starting at the segment that
+    `first_needed` returns; then check `valid`.
     """
 
     index: int = 0
@@ -408,11 +429,16 @@ class Replay:
 
     @property
     def valid(self) -> bool:
-        """Whether the snapshot asked for is one that the log knows, and committed."""
+        """Whether the log has a record of the starting snapshot, and the hard state has committed its
+        index.
+        """
         return self.matched and self.index <= self.hard_state.commit
 
     def feed(self, record: Record) -> None:
-        """WalError where the records contradict each other, DecodeError where one cannot be read."""
+        """Applies the next WAL record to the replayed state.
+
+        Raises WalError if it contradicts earlier records, and DecodeError if it cannot be read.
+        """
         kind = record.type
         if kind == RecordType.ENTRY:
             self._entry(raftpb.decode_entry(record.data))
@@ -437,7 +463,10 @@ class Replay:
             raise CorruptWalError(f"record of unknown type {kind}")
 
     def check(self) -> None:
-        """To be called when all has been read, and is `valid`. WalError where less is there than was."""
+        """Raises WalError if committed entries are missing, or the terms of the entries are inconsistent.
+
+        Call it after all records have been fed, and only if the replay is `valid`.
+        """
         commit, last = self.hard_state.commit, self.index + len(self.entries)
         if commit > last:
             raise CorruptWalError(f"entries up to {commit} are committed, and the log ends at {last}")
@@ -474,7 +503,10 @@ class Replay:
 
 
 def first_needed(segments: list[tuple[int, int]], index: int) -> int | None:
-    """Which of the (sequence, index) segments, in order, to start from to read all after `index`."""
+    """Returns the position in `segments` of the WAL segment at which reading after `index` must start.
+
+    `segments` holds (sequence, index) pairs in order. Returns None if all of them begin after `index`.
+    """
     for position in range(len(segments) - 1, -1, -1):
         if segments[position][1] <= index:
             return position

@@ -1,13 +1,12 @@
-"""What is wrong with a request by itself, before anybody looks at the store.
+"""Validates KV requests by themselves, without looking at the store.
 
 Rules, in etcd's order (its v3rpc key service):
-
 - A key must not be empty. Sort order and sort target must be known numbers.
-- A put that keeps the value must not bring one; a put that keeps the lease must not bring one.
-- A txn has at most `max_txn_ops` compares, successes and failures, each counted alone. A nested txn may
-  have what the largest of the three leaves over. An operation that is none is "key not found".
-- Txns are nested at most MAX_TXN_DEPTH deep, the outermost counted: protobuf could not write a deeper one's
-  answer. etcd has no such bound, and what it has committed is carried out.
+- A put with `ignore_value` must not have a value; a put with `ignore_lease` must not have a lease.
+- A txn has at most `max_txn_ops` compares, successes and failures, each counted alone. A nested txn may have
+  that limit minus the largest of the three counts. An empty operation gives "key not found".
+- Txns are nested at most MAX_TXN_DEPTH deep, the outermost counted: protobuf could not encode a deeper one's
+  response. etcd has no such bound, and a txn that it has committed is applied.
 - Only when all that holds: within one txn no key may be put twice, or both put and deleted. The two branches
   of a nested txn exclude each other, so they may put the same key, or one put and the other delete it. (etcd
   3.7.4 misses two forms, against its documentation: a delete "from this key on", whose range end is one zero
@@ -60,7 +59,10 @@ def check_txn(txn: Txn, max_txn_ops: int = DEFAULT_MAX_TXN_OPS) -> None:
 
 
 def check_txn_in_steps(txn: Txn, allowed: int, depth: int = 1) -> Steps[None]:
-    """The same: nested txns may have a hundred thousand operations."""
+    """Validates a txn like `check_txn`, but yields between steps. `allowed` is the limit on operations.
+
+    Nested txns may have a hundred thousand operations.
+    """
     most = max(len(txn.compares), len(txn.success), len(txn.failure))
     if most > allowed or depth > MAX_TXN_DEPTH:
         raise errors.TOO_MANY_OPS.fresh()
@@ -87,7 +89,7 @@ def check_txn_in_steps(txn: Txn, allowed: int, depth: int = 1) -> Steps[None]:
 
 
 class _Intervals:
-    """A union of [start, end): sorted, and no two touch; and perhaps of all keys from one on."""
+    """A set of keys, stored as sorted disjoint ranges [start, end) and at most one range without an end."""
 
     __slots__ = ("_ends", "_from", "_starts")
 
@@ -121,7 +123,10 @@ class _Intervals:
 
 
 def _check_overlaps(operations: Sequence[Operation]) -> Steps[tuple[dict[bytes, None], _Intervals]]:
-    """The keys that a branch puts and the ranges it deletes; raises DUPLICATE_KEY where they collide."""
+    """Returns the keys that a txn branch puts and the ranges that it deletes.
+
+    Raises DUPLICATE_KEY if a key is put twice, or both put and deleted.
+    """
     deleted = _Intervals()
     for op in operations:
         if isinstance(op, Delete):

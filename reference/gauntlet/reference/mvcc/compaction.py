@@ -1,17 +1,16 @@
 """Physical compaction: deletes, in small steps, what a compaction has made unreachable.
 
 Rules:
-
 - The compaction itself is immediate (`Store.compact`): from then on older revisions are refused. This job
-  only frees the space, so it can be spread over as many steps as the node likes.
-- The `key` bucket is walked in revision order up to the compaction revision. The index forgets the past of
-  each key that is met, what it no longer has is deleted, and all changes are hashed as they pass.
-- It begins when nobody reads any more who began before the compaction: they find everything they came for.
-- Jobs run in the order in which they were asked for; a step of a later one works on the earlier first.
+  only frees the space, so it can be spread over any number of steps.
+- The `key` bucket is walked in revision order up to the compaction revision. For each key found, the index
+  drops its old revisions, which are then deleted from the bucket. All changes are hashed along the way.
+- A job starts only when all reads that began before the compaction have finished, so they lose no data.
+- Jobs run in the order in which they were requested; a step of a later job works on the earlier one first.
 - `finishedCompactRev` is written when the walk is over. A member that stops before that begins the job again.
-- The hash is stored only if the compaction before this one had been finished when this one was asked for:
-  only then has it seen every change since.
-- Nor is it stored if the compaction before left keys and this one leaves none: etcd's two ways to hash that
+- The hash is stored only if the previous compaction had finished when this one was requested: only then does
+  it cover every change since.
+- Nor is it stored if the previous compaction left keys and this one leaves none: etcd's two ways to hash that
   revision disagree, so either value could raise a false alarm.
 """
 
@@ -32,7 +31,7 @@ FINISHED = b"finishedCompactRev"
 
 
 class CompactionJob:
-    """One compaction in progress. `done` once the space is free, or the store was replaced meanwhile."""
+    """A physical compaction in progress. `done` is true once the space is freed or the store is replaced."""
 
     def __init__(self, store: Store, compact_revision: int, previous: int, keep_hash: bool) -> None:
         self.revision = compact_revision

@@ -1,11 +1,11 @@
-"""Comparisons of whole ranges: however many a txn has, each key is looked at once.
+"""Evaluates a txn's compares over key ranges, reading each key only once however many compares there are.
 
-The ends of all ranges cut the keys into parts, and of a part it is enough to know the least and the greatest
-number or value that its keys have. So a comparison of a range asks a tree over the parts, and no key. What it
-is not to be equal to must be looked for: of each such value it is noted in which parts it is.
+The boundaries of all ranges split the keys into parts, and for each part it is enough to know the minimum and
+the maximum of the compared field. So a compare queries a tree over the parts, and reads no key. NOT_EQUAL
+needs more: for each value that it names, the parts that contain the value are recorded.
 
-A comparison holds for a range if it does for each of its keys. Where there are none, it sees zero; but the
-value of a key that does not exist cannot be told from an empty one on the wire, so comparing it fails.
+A compare holds for a range if it holds for each of its keys. An empty range compares as zero, except that a
+compare of the value fails: on the wire, the value of a missing key cannot be told from an empty one.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ _FIELDS: dict[int, tuple[str, int | bytes]] = {
 
 @cache
 def _columns() -> Any:
-    """KeyValue with every field repeated: it parses any number of pairs at once, one behind the other."""
+    """Returns a variant of the KeyValue message class in which every field is repeated.
+
+    It parses any number of concatenated pairs in one call.
+    """
     file = descriptor_pb2.FileDescriptorProto(name="columns.proto")
     message = file.message_type.add()
     mvccpb.KeyValue.DESCRIPTOR.CopyToProto(message)
@@ -46,7 +49,7 @@ def _columns() -> Any:
 
 
 def judge(view: long_reads.View, compares: Iterable[Compare]) -> Steps[dict[Compare, bool]]:
-    """Which of them hold."""
+    """Evaluates range compares against `view` in steps, and returns whether each holds."""
     questions = dict.fromkeys(compares, False)
     if not questions:
         return questions
@@ -64,7 +67,9 @@ def judge(view: long_reads.View, compares: Iterable[Compare]) -> Steps[dict[Comp
 
 
 def _cut(questions: Iterable[Compare]) -> Iterable[tuple[bytes, bytes]]:
-    """The ranges of all questions, cut at all their ends; in order."""
+    """Yields, in order, the disjoint ranges that result from splitting the compares' ranges at every
+    boundary.
+    """
     begin: dict[bytes, int] = {}  # how many more ranges there are from here on
     for key, end, *_ in questions:
         if end == _TO_THE_END or key < end:
@@ -79,7 +84,10 @@ def _cut(questions: Iterable[Compare]) -> Iterable[tuple[bytes, bytes]]:
 
 
 class _Parts:
-    """What the keys of each part have, by the targets that are asked for."""
+    """Summaries of consecutive key ranges (parts), from which a txn's range compares are evaluated.
+
+    Only the fields that the compares target are summarized.
+    """
 
     def __init__(self, questions: Iterable[Compare]) -> None:
         self._starts: list[bytes] = []
@@ -91,7 +99,7 @@ class _Parts:
                     spans.where.setdefault(question.wanted, [])
 
     def add(self, start: bytes, pairs: list[bytes]) -> None:
-        """The next part in order; it has keys."""
+        """Summarizes the next key range, which begins at `start`. Its encoded `pairs` must not be empty."""
         columns = _columns().FromString(b"".join(pairs))
         for target, spans in self._spans.items():
             name, absent = _FIELDS[target]
@@ -115,8 +123,10 @@ class _Parts:
 
 
 class _Spans:
-    """The least and the greatest of each part, and of any parts that follow one another. `where` says of some
-    values in which parts they are."""
+    """A segment tree with the minimum and maximum of one field, for any run of consecutive key ranges.
+
+    `where` maps each value that a NOT_EQUAL compare names to the indices of the ranges that contain it.
+    """
 
     def __init__(self) -> None:
         self.where: dict[Any, list[int]] = {}

@@ -1,8 +1,8 @@
-"""A txn as plain objects, which validation, permissions, the quota, execution and metrics share.
+"""Decodes a txn into plain objects, which validation, permissions, the quota, execution and metrics share.
 
-Python's protobuf makes a new object at every look at a field, so a message is walked once. Nothing is refused
-here: what a log has committed is carried out. A range stays the message that it is, and fields keep their
-names, so a check of a put or a delete serves its message too.
+Python's protobuf creates a new object on every field access, so a message is walked only once. Nothing is
+rejected here, because a committed entry must be applied. A range request stays a protobuf message. Fields
+keep their names, so the checks of a put or a delete also work on the protobuf message.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ _WANTED = {
 
 
 class Compare(NamedTuple):
-    """`wanted`: bytes for a value, a number for anything else. Equal ones are one."""
+    """One decoded compare of a txn. It is hashable, so equal compares are evaluated only once.
+
+    `wanted` is the operand: bytes for the target VALUE, a number for any other.
+    """
 
     key: bytes
     range_end: bytes
@@ -38,7 +41,9 @@ class Compare(NamedTuple):
 
     @classmethod
     def of(cls, compare: pb.Compare) -> Compare:
-        """Only the field that was sent is set; that of another target leaves `wanted` at zero, as in etcd."""
+        """Converts a protobuf compare. As in etcd, `wanted` is zero if the operand sent is for another
+        target.
+        """
         field = _WANTED.get(target := compare.target)
         wanted = 0 if field is None else getattr(compare, field)
         return tuple.__new__(cls, (compare.key, compare.range_end, target, compare.result, wanted))
@@ -62,11 +67,11 @@ class Delete:
 
 
 class Txn:
-    """Made by `decode`. The sums include nested txns.
+    """A TxnRequest that `decode` has turned into plain objects. Its totals include nested txns.
 
-    cost: bytes for the quota, of the larger branch; 0 when neither puts, so that deleting is always possible.
-    read_only: one with nested txns does not count as such, whatever they do.
-    short: it cannot be long, whatever the store holds.
+    cost: the bytes that the larger branch adds, for the quota; 0 if neither puts, so deleting always works.
+    read_only: whether it only reads; false if it has nested txns, whatever they do.
+    short: whether `is_long` is certain to be false, whatever the store holds.
     """
 
     __slots__ = (
@@ -78,7 +83,10 @@ class Txn:
         self.message = message
 
     def _decode_level(self) -> list[Txn]:
-        """Gives the nested ones, which are not decoded yet. Slices are faster to walk than the fields."""
+        """Decodes this txn's own compares and operations, and returns its nested txns, still undecoded.
+
+        Repeated fields are sliced first, because a slice is faster to iterate.
+        """
         message = self.message
         self.compares: list[Compare] = []
         self.range_compares: list[Compare] = []
@@ -135,7 +143,9 @@ class Txn:
         )
 
     def is_long(self, index: KeyIndex, most: int) -> bool:
-        """Whether it has more than `most` keys to look at; one that is in several ranges counts as often."""
+        """Returns whether the txn must visit more than `most` keys. A key counts once per range that has
+        it.
+        """
         left = most - self._keys
         for key, end, existing in self._ranges:
             if left < 0:
@@ -145,8 +155,10 @@ class Txn:
 
     @property
     def serializable(self) -> bool:
-        """Whether all its operations are reads that any member may answer from its own state. One that has
-        none asks for the newest state all the same (etcd 3.7.4 answers it from a member's own)."""
+        """Whether all of the txn's operations are serializable reads, which a member may serve locally.
+
+        False for a txn without operations, which is linearizable (etcd 3.7.4 serves it from local state).
+        """
         operations = self.success + self.failure
         return bool(operations) and all(
             isinstance(op, pb.RangeRequest) and op.serializable for op in operations
@@ -165,7 +177,7 @@ def decode(message: pb.TxnRequest) -> Txn:
 
 
 def decode_in_steps(message: pb.TxnRequest) -> Steps[Txn]:
-    """The same: nested txns may have a hundred thousand operations."""
+    """Decodes a txn like `decode`, but yields between steps: nested txns may have 100,000 operations."""
     txn = Txn(message)
     txn._decode_level()
     yield from _decode_nested(txn)

@@ -1,4 +1,4 @@
-"""Changes as watchers see them, joined from the pairs as they are stored."""
+"""Builds encoded watch events directly from the stored bytes of key-value pairs."""
 
 from __future__ import annotations
 
@@ -19,8 +19,10 @@ _MOD_REVISION = b"\x18"
 
 
 class Events(Sequence[mvccpb.Event]):
-    """What some watchers are given at once. `encoded`: as the last field of a WatchResponse. `texts`: the
-    same in other forms. They are decoded only for who looks at them."""
+    """A batch of watch events that several watchers can share, decoded only on access.
+
+    `encoded` holds them as the last field of a WatchResponse. `texts` caches them in other encodings.
+    """
 
     _decoded: list[mvccpb.Event] | None = None
 
@@ -50,7 +52,10 @@ class Events(Sequence[mvccpb.Event]):
 
 
 def event_of(change: Change, past: Store | None = None) -> bytes:
-    """As a field of a WatchResponse; with the previous pair, if `past` still has one."""
+    """Returns a change as an encoded event field of a WatchResponse.
+
+    The event includes the key's previous pair if the store `past` is given and still has that pair.
+    """
     key, _, rev, pair = change
     kind = previous = before = b""
     if is_tombstone(rev):

@@ -1,15 +1,14 @@
-"""Hashes of the store that members compare, equal to etcd's for an equal history.
+"""Computes the hashes of the store that members compare. They equal etcd's for the same changes.
 
 Rules:
-
 - CRC32C over the bucket name `key`, then key and value of every change up to the hashed revision, in order.
-- A change at or before the compaction revision counts only if the compaction keeps it, whether or not it
-  has been deleted already. If no key exists at the hashed revision, those of the compaction revision count.
-  That is etcd's hash once its compaction has finished; until then etcd's keeps changing.
+- A change at or before the compaction revision counts only if the compaction keeps it, whether or not it has
+  been deleted already. If no key exists at the hashed revision, those of the compaction revision count. That
+  is etcd's hash once its compaction has finished; until then etcd's keeps changing.
 - A tombstone exactly at the compaction revision never counts: older releases delete it, newer ones keep it.
-- A finished compaction leaves the hash of everything it read, hashed with the compaction revision before it.
-  That is the answer to a later question for its revision, so that a member that has compacted can still be
-  compared with one that has not. The newest ten are kept, in memory only.
+- A finished compaction stores the hash of everything it read, computed with the previous compaction revision.
+  A later request for its revision gets that hash, so that a member that has compacted can still be compared
+  with one that has not. The newest ten are kept, in memory only.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ class KeyValueHash(NamedTuple):
 
 
 class Hasher:
-    """Hashes the changes that count, given in revision order."""
+    """Computes etcd's HashKV checksum incrementally, from changes given in revision order."""
 
     __slots__ = ("_compacted", "_hash", "_tombstone", "compact_revision", "revision")
 
@@ -53,7 +52,10 @@ class Hasher:
         self._hash = _SEED
 
     def add(self, pairs: Iterable[Pair], kept: Callable[[bytes, bytes], bool]) -> None:
-        """Counts changes; compacted ones if they are `kept(revision key, pair)`."""
+        """Adds (revision key, pair) changes to the hash.
+
+        A change at or before the compaction revision is included only if `kept(revision key, pair)` is true.
+        """
         parts: list[bytes] = []
         compacted = self._compacted
         for rev, pair in pairs:
@@ -68,7 +70,7 @@ class Hasher:
 
 
 class HashCache:
-    """The hashes that finished compactions left."""
+    """The key-value hashes that the most recent finished compactions computed."""
 
     def __init__(self) -> None:
         self._stored: list[KeyValueHash] = []
@@ -82,7 +84,7 @@ class HashCache:
         return next((stored for stored in self._stored if stored.revision == hashed_revision), None)
 
     def all(self) -> list[KeyValueHash]:
-        """Oldest first."""
+        """Returns the stored hashes, the oldest revision first."""
         return list(self._stored)
 
 

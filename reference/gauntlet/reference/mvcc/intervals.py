@@ -1,11 +1,11 @@
-"""Which of many key ranges contain a key.
+"""An interval map that finds which of many key ranges contain a key.
 
-Ranges are kept sorted by their start in an array that is read as a balanced binary tree, each node
-knowing the largest end below it; a lookup visits only nodes whose subtree can reach the key. The array is
-rebuilt only now and then: new ranges wait in a short list that every lookup scans, and ranges that nobody
-uses any more stay until the next rebuild. Their number before a rebuild grows with the square root of the
-array, so adding costs little however many ranges there are. Where there are few, their ends cut the keys
-into segments, and what was found for a segment is remembered until a range is added.
+Ranges are kept sorted by their start in an array that is read as a balanced binary tree, where each node
+stores the largest end below it; a lookup visits only nodes whose subtree can reach the key. The array is
+rebuilt only occasionally: new ranges wait in a short list that every lookup scans, and unused ranges stay
+until the next rebuild. Their number before a rebuild grows with the square root of the array, so adding is
+cheap however many ranges there are. If there are few ranges, their ends split the keys into segments, and the
+result for each segment is cached until a range is added.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ class _Range(Generic[T]):
 
 
 class IntervalMap(Generic[T]):
-    """Members by range [start, end); an end of None means no upper bound. A member may be in many ranges."""
+    """A map from key ranges [start, end) to sets of items, searchable by key.
+
+    An end of None means no upper bound. An item (`member`) may be in many ranges.
+    """
 
     def __init__(self) -> None:
         self._ranges: dict[Bounds, _Range[T]] = {}
@@ -63,8 +66,10 @@ class IntervalMap(Generic[T]):
                 self._rebuild()
 
     def containing(self, key: bytes) -> Iterable[dict[T, None]]:
-        """The members of every range that contains the key; the dictionaries are the map's own, and may be
-        empty."""
+        """Returns the set of items of each range that contains `key`.
+
+        The sets are the map's own dictionaries, not copies, and may be empty.
+        """
         if self._cuts is None:
             if len(self._ranges) > _FEW:
                 return self._search(key)
@@ -108,7 +113,10 @@ class IntervalMap(Generic[T]):
         self._cuts = None
 
     def _set_reach(self, low: int, high: int) -> bytes | None:
-        """Fills in the subtree of [low, high); returns its largest end, b"" if it is empty."""
+        """Records the largest range end under each node of the subtree [low, high), and returns the root's.
+
+        Returns b"" for an empty subtree, and None if a range has no upper bound.
+        """
         if low >= high:
             return b""
         middle = (low + high) // 2

@@ -1,25 +1,24 @@
-"""The index: for every key, its changes; in memory, rebuilt from the `key` bucket at start.
+"""The in-memory MVCC index, which lists the changes of every key. Rebuilt from the `key` bucket at start.
 
 Rules (etcd's key index):
-
 - A key's life runs from the put that creates it to the tombstone that ends it: a generation. A key put again
   after that begins a new generation with version 1 and a new create revision.
-- A key exists at revision R if its newest generation that began at or before R has no tombstone at or
-  before R.
-- Compacting at R keeps, of every key, the newest change at or before R in the generation that lives at R
-  or ended at R exactly, and everything after R. All else goes. A tombstone exactly at R stays, so that a
-  watch from R still sees the delete.
-- A hash leaves that tombstone out: releases that removed it must come to the same hash (`kept_for_hash`).
+- A key exists at revision R if its newest generation that began at or before R has no tombstone at or before
+  R.
+- Compacting at R keeps, of every key, the newest change at or before R in the generation that lives at R or
+  ended at R exactly, and everything after R. All else goes. A tombstone exactly at R stays, so that a watch
+  from R still sees the delete.
+- A hash leaves that tombstone out: releases that removed it must compute the same hash (`kept_for_hash`).
 - A key whose generations are all gone leaves the index.
 
-Every page of a list has the count of its whole range. At a past revision that is the present count, less the
-keys created since, plus those deleted since (`keylog`).
+Every page of a paginated read has the count of its whole range. At a past revision that is the present count,
+less the keys created since, plus those deleted since (`keylog`).
 
 A revision is kept as its backend key (see `revision`), a pair as it is stored: both are the bucket's own
-objects. What reads the past takes such a key as `bound`: it sees what was there before it.
+objects. A read at a past revision takes such a key as `bound`, and sees the changes before it.
 
-Entries and short histories are plain tuples. Python's garbage collector forgets those at its first look,
-while it would go through a million objects of a class again and again, for a second each time.
+Entries and short histories are plain tuples. Python's garbage collector stops tracking those after its first
+pass, while it would traverse a million objects of a class again and again, for a second each time.
 """
 
 from __future__ import annotations
@@ -50,22 +49,28 @@ _TABLES = 251  # a prime, since a dictionary goes by the low bits of the same ha
 
 
 class _Table(dict[bytes, Any]):
-    """The histories of some keys. One dictionary of all would stop everything whenever it grows, for a fifth
-    of a second at a million keys. A class of its own, since the garbage collector forgets a plain dictionary
-    of tuples, and goes through all of it as through a new one after the next write.
+    """One shard of the key index: a dictionary from keys to their histories of changes.
+
+    A single dictionary of all keys would block everything whenever it grows, for a fifth of a second at a
+    million keys. This is a subclass because the garbage collector untracks a plain dictionary of tuples, and
+    after the next write traverses all of it as if it were new.
 
     Most keys have a single change. The table then holds that Entry in place of a History, which saves an
-    object for each key. An Entry is recognized by its last element, which is bytes."""
+    object for each key. An Entry is recognized by its last element, which is bytes.
+    """
 
     __slots__ = ()
 
 
 class KeyIndex:
-    """Histories by key, and the keys in order: those that exist now apart from those that only have a past,
-    so that counting and reading the present costs nothing for deleted keys."""
+    """The MVCC index: the history of changes of each key, and the keys in sorted order.
+
+    Live and deleted keys are sorted separately, so deleted keys do not slow down counts and reads at the
+    current revision.
+    """
 
     def __init__(self, changes: Iterable[tuple[bytes, Entry]] = ()) -> None:
-        """`changes`: each with its key, in revision order."""
+        """Builds the index from `changes`, which are (key, entry) pairs in revision order."""
         tables = self._tables = [_Table() for _ in range(_TABLES)]
         self._creations, self._deletions = KeyLog(), KeyLog()
         is_deleted: dict[bytes, bool] = {}  # for each key that has a tombstone
@@ -109,12 +114,12 @@ class KeyIndex:
             self._creations.append(key, entry[REVISION])
 
     def history(self, key: bytes) -> Sequence[Entry]:
-        """Empty for a key that the index does not have."""
+        """Returns the changes of a key, oldest first; empty if the index does not have the key."""
         stored: Any = self._tables[hash(key) % _TABLES].get(key, ())
         return (stored,) if stored and type(stored[-1]) is bytes else stored
 
     def current(self, key: bytes) -> Entry | None:
-        """The last put of a key that exists."""
+        """Returns the latest put of a key, or None if the key does not exist now."""
         stored = self._tables[hash(key) % _TABLES].get(key)
         if stored is None:
             return None
@@ -122,7 +127,11 @@ class KeyIndex:
         return entry if entry[VERSION] else None
 
     def previous(self, key: bytes, rev: bytes, main: int) -> bytes:
-        """The pair one revision before the change `rev` of `main`; empty if that revision created it."""
+        """Returns the key's serialized pair as it was just before revision `main`, for an event's prev_kv.
+
+        `rev` is the revision key of the key's change in `main`. The result is empty if that revision created
+        the key.
+        """
         history = self.history(key)
         at = len(history) - 1 if history and history[-1][REVISION] is rev else bisect_left(history, (rev,))
         if at == len(history) or history[at][CREATED] == main:
@@ -139,8 +148,11 @@ class KeyIndex:
         return list(islice(keys, limit) if 0 < limit < len(self._live) else keys)
 
     def read(self, key: bytes, end: bytes, bound: bytes, limit: int) -> tuple[list[Entry], int]:
-        """A range in key order, now (no bound) or as of a past revision: at most `limit` entries when that is
-        positive, and how many there are."""
+        """Returns a range's entries in key order (at most `limit`, if positive), and its total number of
+        keys.
+
+        Reads the current state if `bound` is empty, else the state before that revision key.
+        """
         if bound:
             found = self.first(key, end, bound, 0)
             return found[:limit] if limit > 0 else found, len(found)
@@ -151,9 +163,10 @@ class KeyIndex:
         return found, self.count(key, end) if 0 < limit == len(found) else len(found)
 
     def first(self, key: bytes, end: bytes, bound: bytes, limit: int) -> list[Entry]:
-        """Returns the entries that `read` returns, without the count.
+        """Returns a range's entries in key order (at most `limit`, if positive), like `read` without the
+        count.
 
-        A read of the past takes time for the whole `extent` of its range.
+        A read at a past revision (`bound`) takes time for the whole `extent` of its range.
         """
         if not bound:
             return self._newest(self.live_keys(key, end, limit))
@@ -184,14 +197,14 @@ class KeyIndex:
         return count
 
     def extent(self, key: bytes, end: bytes) -> int:
-        """How many keys of a range a read of the past has to look at: those that are deleted, too."""
+        """Returns how many keys, live or deleted, a read of this range at a past revision must visit."""
         if not end:
             return 1
         bounds = (_bounds(keys, key, end) for keys in (self._live, self._dead))
         return sum(max(0, high - low) for low, high in bounds)
 
     def parts(self, key: bytes, end: bytes, size: int) -> list[tuple[bytes, bytes]]:
-        """The range in parts, each with at most `size` keys that exist now and `size` that are deleted."""
+        """Splits a key range into subranges, each with at most `size` live keys and `size` deleted keys."""
         if not end:
             return [(key, end)]
         starts: list[bytes] = []
@@ -202,7 +215,7 @@ class KeyIndex:
         return list(zip([key, *starts], [*starts, end], strict=True))
 
     def first_part_end(self, key: bytes, end: bytes, size: int) -> bytes:
-        """Returns where the first of the `parts` ends, without finding the others."""
+        """Returns the end of the first subrange that `parts` would return, without computing the others."""
         if end:
             for keys in (self._live, self._dead):
                 low, high = _bounds(keys, key, end)
@@ -211,13 +224,15 @@ class KeyIndex:
         return end
 
     def trim_logs(self, bound: bytes) -> None:
-        """Frees what only a count at an earlier bound would need."""
+        """Drops the records of key creations and deletions that only counts before `bound` would need."""
         self._creations.trim(bound)
         self._deletions.trim(bound)
 
     def compact(self, key: bytes, main: int) -> bytes | None:
-        """Forgets of one key what a compaction at `main` removes. Returns the oldest revision that is left,
-        None if there is none."""
+        """Removes the changes of one key that a compaction at revision `main` discards.
+
+        Returns the revision key of its oldest remaining change, or None if none remains.
+        """
         table = self._tables[hash(key) % _TABLES]
         stored = table.get(key)
         if stored is None:
@@ -238,7 +253,10 @@ class KeyIndex:
         return history[place][REVISION]
 
     def kept_for_hash(self, key: bytes, main: int) -> bytes | None:
-        """The revision at or before `main` that a hash at `main` counts for this key."""
+        """Returns the revision key of the key's put that a compaction at `main` keeps, for hashing.
+
+        Returns None if the oldest change kept is a tombstone or is later than `main`, or if none is kept.
+        """
         history = self.history(key)
         place = _oldest_kept(history, main)
         if place == len(history):
@@ -260,7 +278,7 @@ class KeyIndex:
 
 
 def _with(stored: Any, entry: Entry) -> History:
-    """Returns the history that consists of a value of a `_Table` and a new entry."""
+    """Returns a key's history with `entry` appended. `stored` is the old history, or its single entry."""
     if isinstance(stored, list):
         stored.append(entry)
         return stored
@@ -270,7 +288,7 @@ def _with(stored: Any, entry: Entry) -> History:
 
 
 def _oldest_kept(history: History, main: int) -> int:
-    """The place of the first entry that a compaction at `main` keeps; the length if it keeps none."""
+    """Returns the index of the first entry that a compaction at `main` keeps, or `len(history)` if none."""
     if len(history) == 1 and history[0][VERSION]:  # most keys, at most compactions
         return 0
     after = bisect_left(history, (revision.bound_after(main),))
@@ -287,7 +305,7 @@ def _within(keys: SortedList, key: bytes, end: bytes) -> Iterator[bytes]:
 
 
 def _bounds(keys: SortedList, key: bytes, end: bytes) -> tuple[int, int]:
-    """Where the range lies among the keys."""
+    """Returns the start and end positions of the range [key, end) in the sorted list `keys`."""
     return keys.bisect_left(key), len(keys) if end == b"\x00" else keys.bisect_left(end)
 
 

@@ -26,7 +26,10 @@ class _Chunk(NamedTuple):
 
 
 class KeyLog:
-    """A key may be recorded many times, and each record counts."""
+    """A log of (key, revision) records that quickly counts those in a key range since a revision.
+
+    A key may be recorded many times, and each record counts.
+    """
 
     def __init__(self) -> None:
         self._chunks: list[_Chunk] = []

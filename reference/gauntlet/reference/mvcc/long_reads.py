@@ -1,12 +1,11 @@
-"""Reads of many keys, a few at a time: others come between, and the answer is the same.
+"""Serves large range reads in small steps, so that other requests can run in between.
 
 Rules:
-
-- All of an answer is of one revision, that of the beginning, whatever is written or compacted meanwhile: it
-  is read from a `Past`.
+- The whole response is from the revision at which the read began, whatever is written or compacted meanwhile:
+  it is read from a `Past`.
 - A page in key order visits no keys beyond the part in which it ends. The index counts the rest.
 
-A long read is a generator that yields between its steps and returns what `operations` would have.
+A long read is a generator that yields between its steps and returns the same result as `operations` would.
 """
 
 from __future__ import annotations
@@ -29,8 +28,10 @@ View = Past | WriteTxn
 
 
 def is_long(store: Store, request: pb.RangeRequest, view: View | None = None) -> bool:
-    """Whether a range has more keys to look at than others should wait for; in the store as it is, or as a
-    view shows it. COMPACTED, FUTURE_REV."""
+    """Returns whether a range request must visit so many keys that it should be read in steps.
+
+    Uses `view` if given, else the current store. Raises COMPACTED or FUTURE_REV.
+    """
     key, end = request.key, request.range_end
     if not end:
         return False
@@ -45,13 +46,13 @@ def is_long(store: Store, request: pb.RangeRequest, view: View | None = None) ->
 
 
 def range_body(store: Store, request: pb.RangeRequest) -> Steps[tuple[bytes, int]]:
-    """`operations.range_body`."""
+    """Reads a range in steps, and returns the serialized RangeResponse without header, and its revision."""
     now = Past(store)
     return (yield from _range(now, request)), now.current_revision
 
 
 def range_in(view: View, request: pb.RangeRequest) -> Steps[bytes]:
-    """The same for a view."""
+    """Reads a range from `view`, in steps if it is long. Returns the serialized response without header."""
     if is_long(view.store, request, view):
         return (yield from _range(view, request))
     if request.range_end:
@@ -60,13 +61,15 @@ def range_in(view: View, request: pb.RangeRequest) -> Steps[bytes]:
 
 
 def count_keys(view: View | Store, request: pb.RangeRequest) -> int:
-    """How many keys a range has. Raises COMPACTED or FUTURE_REV."""
+    """Returns the number of keys in the request's range. Raises COMPACTED or FUTURE_REV."""
     return view.range(request.key, request.range_end, request.revision, count_only=True).count
 
 
 class Page(NamedTuple):
-    """The first pairs of a range, in a response that has nothing else. `size`: its bytes with a header.
-    `total`: the number of keys in the whole range."""
+    """One page of a range read. `response` holds only the range's first pairs.
+
+    `size` is the response's size in bytes with a header. `total` is the number of keys in the whole range.
+    """
 
     response: pb.RangeResponse
     more: bool
@@ -75,8 +78,10 @@ class Page(NamedTuple):
 
 
 def read_page(store: Store, request: pb.RangeRequest, limit: int) -> Steps[Page]:
-    """At most `limit` pairs (all if it is not positive) of a request with a revision and without filters and
-    sort order, at no cost for those behind them. Raises COMPACTED or FUTURE_REV."""
+    """Reads the first `limit` pairs of a range (all, if not positive) in steps, without visiting the rest.
+
+    The request must have a revision, and no filters or sort order. Raises COMPACTED or FUTURE_REV.
+    """
     now = Past(store)
     count = count_keys(now, request)
     more = 0 < limit < count
@@ -91,7 +96,7 @@ def read_page(store: Store, request: pb.RangeRequest, limit: int) -> Steps[Page]
 
 
 def _range(view: View, request: pb.RangeRequest) -> Steps[bytes]:
-    """The body of an answer."""
+    """Reads a range in steps, and returns the serialized RangeResponse without header."""
     count = count_keys(view, request)
     if request.count_only:
         return operations.last_fields(False, count)

@@ -1,17 +1,16 @@
-"""Requests carried out on the store, and the responses etcd gives to them.
+"""Executes range, put and compaction requests on the store, and builds the responses that etcd would give.
 
 Rules (etcd's txn package):
-
-- Range. The limit applies after filters and sorting; `count` is the number of keys in the range whatever
-  limit and filters say; `more` says that the limit cut something off. A sort target without an order sorts
+- Range. The limit applies after filters and sorting; `count` is the number of keys in the range regardless of
+  limit and filters; `more` says that the limit cut something off. A sort target without an order sorts
   ascending. Without filter and sorting only limit + 1 pairs are read. (etcd 3.7.4 also reads no more for a
-  target without an order, and so sorts the wrong ones, issue 22612; and its keys-only answers say lease 0,
+  target without an order, and so sorts the wrong ones, issue 22612; and its keys-only responses have lease 0,
   issue 22209.)
-- Equal elements stay in key order. (Upstream's sort is not stable above twelve elements, so clients
-  cannot count on any order there.)
+- Equal elements stay in key order. (Upstream's sort is not stable above twelve elements, so clients cannot
+  count on any order there.)
 - Put. First the lease must exist, then the key if its value or lease is to be kept.
 
-Who writes gets the changes beside the response, for the watches and the leases. Txns are in `txn`.
+A write returns its changes along with the response, for the watches and the leases. Txns are in `txn`.
 """
 
 from __future__ import annotations
@@ -38,7 +37,7 @@ _MAX_INT64 = (1 << 63) - 1
 
 
 class View(Protocol):
-    """What reads need: the store, or an open txn with its own writes."""
+    """The interface that reads use: either the store, or an open txn that sees its own writes."""
 
     @property
     def current_revision(self) -> int: ...
@@ -65,7 +64,7 @@ def range_keys(view: View, request: pb.RangeRequest) -> pb.RangeResponse:
 
 
 def range_body(view: View, request: pb.RangeRequest) -> tuple[bytes, int]:
-    """The same as bytes, and the revision for its header.
+    """Executes a range request, and returns the response as bytes and the revision for its header.
 
     The bytes are a serialized RangeResponse without header. A serialized response that has nothing but the
     header, put before or after them, completes it: fields of a message may come in any order.
@@ -95,12 +94,12 @@ def range_body(view: View, request: pb.RangeRequest) -> tuple[bytes, int]:
 
 
 def is_plain(request: pb.RangeRequest) -> bool:
-    """Whether the answer is the first pairs of the range in key order."""
+    """Returns whether a range request has no filters and wants its pairs in ascending key order."""
     return in_key_order(request) and not has_filters(request)
 
 
 def most_read(request: pb.RangeRequest) -> int:
-    """How many pairs have to be read to know the first ones, and whether there are more; 0 for all."""
+    """Returns how many pairs a range request must read: its limit plus one (to set `more`), or 0 for all."""
     limit = request.limit
     return limit + 1 if 0 < limit < _MAX_INT64 and is_plain(request) else 0
 
@@ -108,7 +107,7 @@ def most_read(request: pb.RangeRequest) -> int:
 def read_pairs(
     view: View, request: pb.RangeRequest, key: bytes, end: bytes
 ) -> tuple[list[mvccpb.KeyValue], int]:
-    """The pairs of [key, end) as far as they pass the filters, and how many there are in all."""
+    """Returns the pairs of [key, end) that pass the request's filters, and the count before filtering."""
     result = view.range(key, end, request.revision)
     return (_filter(result.kvs, request) if has_filters(request) else result.kvs), result.count
 
@@ -121,7 +120,7 @@ def encoded(kvs: list[mvccpb.KeyValue], keys_only: bool) -> list[bytes]:
 
 
 def in_key_order(request: pb.RangeRequest) -> bool:
-    """Whether pairs are wanted in the order they are read in."""
+    """Returns whether a range request wants ascending key order, so that no sorting is needed."""
     return request.sort_target == pb.RangeRequest.KEY and request.sort_order != pb.RangeRequest.DESCEND
 
 
@@ -166,7 +165,7 @@ _PREFIXES = [_KVS + encode(length) for length in range(2048)]
 
 
 def pair_fields(stored: list[bytes], keys_only: bool = False) -> bytes:
-    """Pairs as the field `kvs` of a response."""
+    """Encodes serialized key-value pairs as the repeated field `kvs` of a RangeResponse."""
     parts = stored * 2
     lengths = list(map(len, stored))  # A pass of its own lets the processor overlap its cache misses.
     parts[::2] = [_PREFIXES[length] if length < 2048 else _KVS + encode(length) for length in lengths]
@@ -195,7 +194,7 @@ def _response_without_values() -> Any:
 
 
 def last_fields(more: bool, count: int) -> bytes:
-    """The fields `more` and `count` of a response."""
+    """Encodes the fields `more` and `count` of a RangeResponse."""
     return (_MORE if more else b"") + field_uint(_COUNT, count)
 
 
@@ -205,7 +204,10 @@ def last_fields(more: bool, count: int) -> bytes:
 def put(
     store: Store, request: pb.PutRequest, lease_exists: LeaseExists
 ) -> tuple[pb.PutResponse, list[Change]]:
-    """Carries out a put. Raises LEASE_NOT_FOUND or KEY_NOT_FOUND, having changed nothing."""
+    """Executes a put, and returns its response and its changes.
+
+    Raises LEASE_NOT_FOUND or KEY_NOT_FOUND without changing anything.
+    """
     check_put_in(store, request, lease_exists)
     change = store.write()
     response = pb.PutResponse()
@@ -223,7 +225,7 @@ def check_put_in(view: View, request: Put | pb.PutRequest, lease_exists: LeaseEx
 
 
 def put_in(change: WriteTxn, request: Put | pb.PutRequest) -> tuple[int, bytes]:
-    """Writes a put that has been checked. Gives its revision, and the previous pair if that is asked for."""
+    """Writes a validated put in `change`. Returns its revision, and the previous pair if requested."""
     key, value, lease, previous = request.key, request.value, request.lease, b""
     if request.prev_kv and (entry := change.entry(key)):
         previous = entry[PAIR]
@@ -243,7 +245,9 @@ _VALUE, _LEASE, _EQUAL = pb.Compare.VALUE, pb.Compare.LEASE, pb.Compare.EQUAL
 
 
 def holds(view: View, compare: Compare) -> bool:
-    """Whether a comparison of one key holds; `compares` judges those of ranges."""
+    """Returns whether a txn's compare on a single key holds. The module `compares` evaluates those on
+    ranges.
+    """
     key, _, target, result, wanted = compare
     if (entry := view.entry(key)) is None:
         # An absent value cannot be told from an empty one on the wire, so comparing it always fails.
@@ -277,7 +281,10 @@ def relation(result: int, left: Any, right: Any) -> bool:
 
 
 def compact(store: Store, request: pb.CompactionRequest) -> tuple[pb.CompactionResponse, CompactionJob]:
-    """Compacts. Raises COMPACTED or FUTURE_REV. A physical request is answered once the job is done."""
+    """Compacts the store, and returns the response and the job that frees the space.
+
+    A physical request is answered once the job is done. Raises COMPACTED or FUTURE_REV.
+    """
     job = store.compact(request.revision)
     response = pb.CompactionResponse()
     response.header.revision = store.current_revision

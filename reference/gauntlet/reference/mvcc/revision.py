@@ -1,9 +1,9 @@
-"""Revision keys: where a change lies in the `key` bucket.
+"""Encodes revisions as the keys under which changes are stored in the `key` bucket.
 
-A revision is (main, sub): main counts transactions that changed something, sub the changes within one.
-Its key is main in eight big-endian bytes, `_`, sub in eight big-endian bytes, and a `t` after that for a
-tombstone. Bytewise order of the keys is the order of the revisions, so the index keeps the keys
-themselves and never decodes them to compare.
+A revision is (main, sub): main counts transactions that changed something, sub the changes within one. Its
+key is main in eight big-endian bytes, `_`, sub in eight big-endian bytes, and a `t` after that for a
+tombstone. Bytewise order of the keys is the order of the revisions, so the index keeps the keys themselves
+and never decodes them to compare.
 """
 
 from __future__ import annotations
@@ -38,10 +38,15 @@ def is_tombstone(key: bytes) -> bool:
 
 
 def bound_after(main: int) -> bytes:
-    """Sorts after every key of `main` and before every key of `main + 1`; a negative main sorts first."""
+    """Returns bytes that sort after every revision key of `main` and before every one of `main + 1`.
+
+    For a negative `main`, the result sorts before all keys.
+    """
     return _MAIN.pack(main + 1) if main >= 0 else b""
 
 
 def successor(key: bytes) -> bytes:
-    """The smallest key after this one, tombstone or not."""
+    """Returns the smallest byte string that sorts after this revision key, whether or not it is a
+    tombstone.
+    """
     return key + b"\x00"

@@ -1,19 +1,17 @@
 """The key-value store: every change under its revision, one writer, reads at any revision not yet compacted.
 
 Rules (etcd's mvcc store):
-
-- The revision starts at 1 and grows by one with every transaction that changed something, whatever the
-  number of changes; each change has its place within the transaction (sub).
+- The revision starts at 1 and grows by one with every transaction that changed something, whatever the number
+  of changes; each change has its place within the transaction (sub).
 - A change is stored once, under its revision key, as a serialized mvccpb.KeyValue; a delete stores a
-  tombstone that holds only the key. Nothing is ever written over.
+  tombstone that holds only the key. Nothing is ever overwritten.
 - A transaction sees its own writes. There is no rollback: callers check everything before the first write.
-- Others may read while a transaction is open, and find what there was before it.
-- Who reads for longer holds a `Past`: compactions free nothing of it meanwhile.
+- Other reads may run while a transaction is open, and see the state before it.
+- A long read holds a `Past`, which keeps compactions from freeing the data that it needs.
 - Reads name a revision; zero or less means the present. Above the present is FUTURE_REV, below the compaction
   revision COMPACTED; the compaction revision itself can be read.
 - At start the index is rebuilt from the bucket. If the newest changes were compacted away, the compaction
-  revision, finished or only scheduled, tells how far the store had come; an unfinished compaction is
-  taken up again.
+  revision, finished or only scheduled, gives the store's revision; an unfinished compaction is resumed.
 """
 
 from __future__ import annotations
@@ -44,7 +42,7 @@ _CREATED, _MODIFIED, _VERSION = b"\x10", b"\x18", b"\x20"
 
 
 class View(Protocol):
-    """One moment of the store, to be read."""
+    """A read-only view of the store at one point in time."""
 
     @property
     def current_revision(self) -> int: ...
@@ -56,9 +54,9 @@ class View(Protocol):
 
 
 class RangeResult:
-    """What a read found: at most `limit` entries of the index, and how many there are without the limit.
+    """The result of a range read: at most `limit` index entries, and the count without the limit.
 
-    `revision` is that of the store when it was read, not the one that was read.
+    `revision` is the store's revision at the time of the read, not the revision that was requested.
     """
 
     __slots__ = ("count", "entries", "revision")
@@ -89,10 +87,10 @@ class HashResult(NamedTuple):
 
 
 class Store:
-    """Committed state; an open `WriteTxn` has reads of its own."""
+    """The MVCC key-value store. Its reads see committed state; an open `WriteTxn` has reads of its own."""
 
     def __init__(self, backend: Backend) -> None:
-        """Reads what `backend` holds: with a million keys that takes seconds, and any thread may do it."""
+        """Loads the store from `backend`. With a million keys this takes seconds; any thread may do it."""
         self.backend = backend
         self.hashes = HashCache()
         self.compactions: deque[CompactionJob] = deque()
@@ -113,7 +111,7 @@ class Store:
             self.compact(scheduled)
 
     def close(self) -> None:
-        """Another store takes the place of this one: what is left to free here is nobody's affair."""
+        """Abandons this store's unfinished compactions, because another store replaces it."""
         for job in self.compactions:
             job.done = True
         self.compactions.clear()
@@ -127,23 +125,28 @@ class Store:
         return self.read(self, key, end, revision, limit, count_only)
 
     def entry(self, key: bytes) -> Entry | None:
-        """Of one key at present."""
+        """Returns the index entry of a key at the current revision, or None if the key does not exist."""
         return next(iter(self.range(key, b"").entries), None) if self.ahead else self.index.current(key)
 
     def bound(self, at: int) -> bytes:
-        """Revision `at`, zero or less for the present, as the index takes it. COMPACTED, FUTURE_REV."""
+        """Converts revision `at` (zero or less: the current one) to the `bound` that reads of the index take.
+
+        Raises COMPACTED or FUTURE_REV.
+        """
         return self.bound_for(self, at)
 
     @property
     def newest(self) -> int:
-        """The revision that the index is at."""
+        """The newest revision in the index: that of an open transaction's writes, else the current
+        revision.
+        """
         return self.ahead or self.current_revision
 
     def write(self) -> WriteTxn:
         return WriteTxn(self)
 
     def read(self, view: View, key: bytes, end: bytes, at: int, limit: int, count_only: bool) -> RangeResult:
-        """`range` for any view."""
+        """Reads a key range at revision `at` as `view` sees it. This implements `range` for every view."""
         bound, current = view.bound(at), view.current_revision
         if count_only:
             return RangeResult([], self.index.count(key, end, bound), current)
@@ -151,7 +154,10 @@ class Store:
         return RangeResult(found, count, current)
 
     def bound_for(self, view: View, at: int) -> bytes:
-        """`bound` for any view."""
+        """Converts revision `at`, as `view` sees it, to the `bound` that reads of the index take.
+
+        The bound is empty for the newest state. Raises COMPACTED or FUTURE_REV.
+        """
         current = view.current_revision
         at = at if at > 0 else current
         if at > current:
@@ -163,8 +169,10 @@ class Store:
         return revision.bound_after(at)
 
     def changes(self, first: int, limit: int) -> Steps[tuple[list[Change], int]]:
-        """The changes from revision `first` on, without their leases: at least `limit` if there are that
-        many, and always whole revisions; with the revision that reading goes on from."""
+        """Returns the changes from revision `first` on, without leases, and the revision to continue from.
+
+        Reads at least `limit` changes if there are that many, and always whole revisions.
+        """
         current = self.current_revision
         pairs = self.backend.range(KEY, revision.key_of(max(first, 0)), revision.bound_after(current), limit)
         found = [(key_in(raw), 0, rev, raw) for rev, raw in pairs]
@@ -180,14 +188,17 @@ class Store:
     # Writing.
 
     def put(self, key: bytes, value: bytes, lease: int = 0) -> Change:
-        """A put that is a revision of its own."""
+        """Writes one key in a new revision of its own, and returns the change."""
         main = self.current_revision + 1
         change = self.store_pair(main, 0, key, value, lease)
         self.current_revision = main
         return change
 
     def store_pair(self, main: int, sub: int, key: bytes, value: bytes, lease: int) -> Change:
-        """The pair as the revision (main, sub); for a `WriteTxn`, which publishes it."""
+        """Writes a key at revision (main, sub) without advancing the store's revision; returns the change.
+
+        The caller, such as a `WriteTxn`, advances the revision.
+        """
         rev = revision.key_of(main, sub)
         last = self.index.current(key)
         created, version = (main, 1) if last is None else (last[CREATED], last[VERSION] + 1)
@@ -216,7 +227,7 @@ class Store:
     # Compaction.
 
     def compact(self, at: int) -> CompactionJob:
-        """Makes everything before revision `at` unreachable. The job that comes back frees the space."""
+        """Makes revisions before `at` unreadable, and returns the job that frees their space."""
         if at <= self.compact_revision:
             raise errors.COMPACTED.fresh()
         if at > self.current_revision:
@@ -231,10 +242,11 @@ class Store:
     # Hashes.
 
     def hash_kv(self, at: int = 0) -> Steps[HashResult]:
-        """The hash of all changes up to a revision, zero for the present one. COMPACTED, FUTURE_REV.
+        """Computes HashKV in steps: the hash of all changes up to revision `at` (zero: the current one).
 
-        At the revision of a compaction it is what the compaction found before it, as long as that is
-        remembered: members that have not compacted yet say the same."""
+        For the revision of a recent compaction, returns the hash that the compaction stored, which equals
+        that of members that have not compacted yet. Raises COMPACTED or FUTURE_REV.
+        """
         if at and (stored := self.hashes.find(at)) is not None:
             return HashResult(stored.hash, self.current_revision, stored.compact_revision, at)
         now = Past(self)
@@ -274,7 +286,7 @@ class Store:
 
 
 class WriteTxn:
-    """Changes that become one revision. Exactly one may be open; `end` makes its changes the present."""
+    """A write transaction, whose changes become one revision at `end`. Only one may be open at a time."""
 
     __slots__ = ("_main", "_now", "changes", "store")
 
@@ -286,7 +298,7 @@ class WriteTxn:
 
     @property
     def current_revision(self) -> int:
-        """The present as this transaction sees it: one further once it has changed something."""
+        """The revision that this transaction sees: the store's, plus one once it has changed something."""
         return self._main if self.changes else self._main - 1
 
     @property
@@ -305,7 +317,7 @@ class WriteTxn:
         return self.store.bound_for(self, at)
 
     def now(self) -> Past:
-        """What it sees now, for later."""
+        """Returns a frozen view of what this transaction sees now, its own writes included, to read later."""
         done = len(self.changes)
         if self._now is None or self._now[0] != done:
             self._now = (done, Past(self.store, self.current_revision, revision.key_of(self._main, done)))
@@ -333,20 +345,28 @@ class WriteTxn:
         return len(keys)
 
     def end(self) -> list[Change]:
-        """Publishes the changes and returns them in order. They all have revision `current_revision`, the
-        store's from here on; without changes nothing happens."""
+        """Commits the transaction and returns its changes in order.
+
+        They all have the revision `current_revision`, which becomes the store's. Without changes, nothing
+        happens.
+        """
         if self.changes:
             self.store.current_revision, self.store.ahead = self._main, 0
         return self.changes
 
 
 class Past:
-    """The store as it was at one moment, with the past it had then, for as long as somebody holds this."""
+    """A frozen view of the store at one moment, including the older revisions that it had then.
+
+    Compactions do not free its data while a reference to it exists.
+    """
 
     __slots__ = ("__weakref__", "_bound", "compact_revision", "current_revision", "store")
 
     def __init__(self, store: Store, current: int = 0, bound: bytes = b"") -> None:
-        """As it is now, or as the open transaction sees it that gives the others."""
+        """Freezes the store's current state, or that of an open transaction that passes `current` and
+        `bound`.
+        """
         self.store = store
         self.current_revision = current or store.current_revision
         self.compact_revision = store.compact_revision

@@ -1,19 +1,18 @@
-"""Txns and deletes, a few keys at a time: others may come between the steps of one that has very many.
+"""Executes txns and range deletes in small steps, so that other requests can run during a large one.
 
 Rules (etcd's txn package):
-
 - All compares, nested ones too, look at the state before the txn and choose one path through it. Then every
-  operation on the path is checked against that same state; only then is anything written. A compare of the
-  value of a key that does not exist fails; of anything else it sees zero.
+  operation on the path is checked against that same state; only then is anything written. For a key that does
+  not exist, a compare of the value fails, and any other compare sees zero.
 - Response headers inside a txn hold the revision at that point, those of nested txns none. The service adds
   the outermost, with the revision afterwards.
-- A put of a key that the same txn has deleted is refused (`checks`). Where the log has one all the same, from
-  a member that does not, it finds an empty value and no lease to keep.
-- One that only reads does not go through the log. It is of one revision all the same.
+- A put of a key that the same txn has deleted is rejected (`checks`). If the log has such a put anyway, from
+  a member that does not reject it, the put finds an empty value and no lease to keep.
+- A read-only txn does not go through the log. It still reads a single revision.
 
-The entries behind a long txn wait until it has written. So all its ranges are compared at once (`compares`),
-and what its answer has to tell of keys is read later, by whoever needs that answer, as it was then. Responses
-are joined from the pairs as they are stored.
+Log entries after a long txn wait until it has written. So all its range compares are evaluated together
+(`compares`), and the pairs for its response are read later, from a frozen view, by the caller that needs the
+response. Responses are assembled from the stored bytes of the pairs.
 """
 
 from __future__ import annotations
@@ -51,7 +50,10 @@ _PREVIOUS_PUT, _DELETED, _PREVIOUS_DELETED = b"\x12", b"\x10", b"\x1a"
 
 @dataclass(slots=True)
 class Outcome:
-    """The branch that a txn takes, and its response. `operations`: for a nested txn, its outcome."""
+    """The result of a txn: the branch that it takes, and the fields of its response.
+
+    `operations` holds the branch's operations, with a nested txn replaced by its own Outcome.
+    """
 
     succeeded: bool
     operations: list[Any]
@@ -59,15 +61,18 @@ class Outcome:
     fields: Fields
 
     def encoded(self) -> bytes:
-        """The response without its header, once nothing is left to read for it."""
+        """Returns the serialized response without its header. All deferred reads must be complete."""
         return _encoded(self.fields)
 
 
 def write(
     store: Store, txn: Txn, lease_exists: LeaseExists, late: list[Late] | None = None
 ) -> Steps[tuple[Outcome, list[Change]]]:
-    """Carries out a txn. Raises what its path would raise first, having changed nothing. `late` gets what is
-    left to read for the answer; without it all of that is read meanwhile."""
+    """Executes a txn in steps, and returns its outcome and its changes.
+
+    Raises the first error on the chosen path, without changing anything. If `late` is given, the reads for
+    the response are deferred and appended to it; otherwise they happen right away.
+    """
     change = store.write()
     judged = (yield from compares.judge(change, txn.range_compares)) if txn.range_compares else {}
     outcome = _choose_path(change, txn, judged, lease_exists)
@@ -78,14 +83,17 @@ def write(
 def delete_range(
     store: Store, request: pb.DeleteRangeRequest, late: list[Late] | None = None
 ) -> Steps[tuple[Outcome, list[Change]]]:
-    """The same for a delete; it cannot fail."""
+    """Executes a DeleteRange request in steps, and returns its outcome and its changes. It cannot fail.
+
+    If `late` is given, reading the previous pairs is deferred and appended to it.
+    """
     change = store.write()
     fields = yield from _delete(change, request, late)
     return Outcome(True, [], True, fields), change.end()
 
 
 def read(store: Store, txn: Txn) -> Steps[tuple[Outcome, int]]:
-    """The same for a txn that writes nothing, with the revision that it is of."""
+    """Executes a read-only txn in steps, and returns its outcome and the revision that it read."""
     late: list[Late] = []
     now = Past(store)
     outcome = _choose_path(now, txn, (yield from compares.judge(now, txn.range_compares)), lambda _: False)
@@ -95,7 +103,11 @@ def read(store: Store, txn: Txn) -> Steps[tuple[Outcome, int]]:
 
 
 def complete(store: Store, outcome: Outcome, late: Iterable[Late]) -> Steps[None]:
-    """Reads what is left for an answer. TOO_LARGE: one value may be asked for a hundred thousand times."""
+    """Runs the deferred reads in `late`, which fill in the response of `outcome`.
+
+    Raises TOO_LARGE if they read far more than the store holds: a txn may request one value a hundred
+    thousand times.
+    """
     left = 2 * store.backend.sizes().in_use + _SPARE
     waiting = deque(late)
     while waiting:
@@ -112,7 +124,10 @@ def complete(store: Store, outcome: Outcome, late: Iterable[Late]) -> Steps[None
 
 
 def _choose_path(view: View, txn: Txn, judged: dict[Compare, bool], lease_exists: LeaseExists) -> Outcome:
-    """Raises what an operation on it would."""
+    """Evaluates the compares of a txn and its nested txns, and returns the chosen operations, unexecuted.
+
+    Raises the error that one of those operations would raise.
+    """
     succeeded = True
     for compare in txn.compares:
         if not (succeeded := judged[compare] if compare.range_end else operations.holds(view, compare)):
@@ -137,7 +152,10 @@ def _choose_path(view: View, txn: Txn, judged: dict[Compare, bool], lease_exists
 
 
 def _check_revision(view: View, at: int) -> None:
-    """Unlike a range of its own, one in a txn takes a negative revision for a compacted one."""
+    """Raises FUTURE_REV or COMPACTED unless a range inside a txn may read revision `at`.
+
+    Unlike a standalone range, it treats a negative revision as compacted.
+    """
     if at > view.current_revision:
         raise errors.FUTURE_REV.fresh()
     if at < view.compact_revision:
@@ -235,7 +253,7 @@ def _header(revision: int) -> bytes:
 
 
 def _response(tag: bytes, body: bytes) -> bytes:
-    """The response of one operation, as a field of the txn's."""
+    """Encodes the response of one operation as an element of the TxnResponse's `responses` field."""
     size = encode(len(body))
     return b"".join((b"\x1a", encode(1 + len(size) + len(body)), tag, size, body))
 
