@@ -6,27 +6,27 @@ something did:
     effects = node.ready()        # None: nothing to do, or a write is still under way
     send effects.messages         # may be sent before anything is written
     start effects.write
-    node.apply(until)             # what a quorum has; clients are answered
+    node.apply(until)             # committed entries; clients get their responses
     when the write is durable: node.persisted(), then send effects.messages_after_write
 
-While `node.applying`, more of what is committed waits to be applied, beside all this.
+While `node.applying` is true, more committed entries wait to be applied, independently of this cycle.
 
 Rules, and where they come from:
-
-- Everything that arrived since the last cycle becomes one raft proposal, one disk write and one message a
+- Everything that arrived since the last cycle becomes one raft proposal, one disk write and one message per
   peer: the batch is the unit of work.
-- A leader sends while its own disk still writes (raft thesis 10.2.1); everybody else promises nothing before
-  the write is durable.
-- Committed entries are applied as soon as raft hands them out: a quorum has them on disk. Answers leave then.
-- An entry about very many keys is applied in steps; raft, the wire and reads go on between them, and the
-  entries behind it wait. The state as a whole is only looked at between entries (`when_whole`).
-- Far behind its own commit index a member takes no more work.
-- The log in memory is cut every CUT_EVERY or `snapshot_count` entries; `catch_up_entries` stay for slow
-  followers. A follower behind it gets the store as it is at that moment.
-- Entries may be large. So the log is also cut when it has taken more bytes than the store and LONG_LOG, and
-  no more than that stays: what a restart reads has to go into memory.
-- What changes goes into the database every now and then (driver.py). After `snapshot_count` entries, or so
-  many bytes, the log learns that it is needed only from there on; a restart reads no more of it than that.
+- A leader sends while its own disk still writes (raft thesis 10.2.1); other members acknowledge nothing
+  before the write is durable.
+- Committed entries are applied as soon as raft hands them out: a quorum has them on disk. Responses are sent
+  then.
+- An entry that touches very many keys is applied in steps; raft, the network and reads go on between them,
+  and later entries wait. The state as a whole is only read between entries (`when_whole`).
+- A member whose applied index is far behind its commit index rejects new proposals.
+- The log in memory is truncated every CUT_EVERY or `snapshot_count` entries; `catch_up_entries` stay for slow
+  followers. A follower that is further behind gets a snapshot of the current store.
+- Entries may be large. So the log is also truncated when it has taken more bytes than the store and LONG_LOG,
+  and no more than that stays: what a restart reads has to fit in memory.
+- Changes are written to the database periodically (driver.py). After `snapshot_count` entries, or that many
+  bytes, a snapshot is recorded in the log; a restart reads the log only from there on.
 - Leases are expired by the leader alone, and only after it has applied an entry of its own term
   (lease_expirer.py).
 """
@@ -88,10 +88,10 @@ Observe = Callable[[str, Any, Applied, float], None]
 
 @dataclass(slots=True)
 class NodeConfig:
-    """What a member needs to know of itself. Times in seconds, counts in entries, sizes in bytes.
+    """A member's ids and settings. Times are in seconds, counts in entries, sizes in bytes.
 
-    The last two are feature gates: leases are revoked even while other requests are turned away, and leases
-    are renewed without waiting for what is committed to be applied.
+    The last two are feature gates. With `priority_requests`, leases are revoked even while other requests are
+    rejected. With `fast_keep_alive`, leases are renewed without waiting for committed entries to be applied.
     """
 
     member_id: int
@@ -115,8 +115,10 @@ class NodeConfig:
 
 @dataclass(slots=True)
 class Effects:
-    """What is to be done, in this order; see the cycle above. `snapshots`: each MsgSnap with the changes that
-    bring the database to its state."""
+    """The sends and the disk write that the driver must perform for one Raft Ready, in field order.
+
+    `snapshots` pairs each MsgSnap with the changes that bring the database up to the snapshot's state.
+    """
 
     messages: list[Message]
     snapshots: list[tuple[Message, Changes]]
@@ -139,8 +141,11 @@ class Node:
         next_id: Callable[[], int],
         wake: Callable[[], None],
     ) -> None:
-        """`wake` is called whenever the cycle should run; `machine` is what the database holds, `storage` the
-        log from its last snapshot on."""
+        """Creates a node from the state that was recovered from disk.
+
+        `machine` holds the database's contents, and `storage` the log from its last snapshot on. `wake` is
+        called whenever the driver should run the ready loop.
+        """
         self.config = config
         self.raft = raft
         self.machine = machine
@@ -206,7 +211,9 @@ class Node:
 
     @property
     def is_primary(self) -> bool:
-        """Leader, and has applied an entry since: what it says of leases counts."""
+        """Whether this member leads and has applied an entry of its term, so that it controls lease
+        expiry.
+        """
         return self.is_leader and self.machine.lessor.is_primary
 
     @property
@@ -225,19 +232,26 @@ class Node:
 
     @property
     def ticking(self) -> bool:
-        """False when ticks or a disk write have stood still for three ticks: such a leader may be deposed."""
+        """Whether neither the ticks nor a disk write have stalled for three tick intervals.
+
+        A leader for which this is false may have been deposed.
+        """
         now = self._clock()
         limit = 3 * self.config.tick_seconds
         return now - self._last_tick < limit and not (self._ready and now - self._ready_at >= limit)
 
     @property
     def has_not_stalled(self) -> bool:
-        """Whether it has been `ticking` for so long that, as a leader, it would have missed a lost quorum."""
+        """Whether this member has run without a stall for long enough that it would have noticed a lost
+        quorum.
+        """
         return self.ticking and self._clock() > self._in_doubt_until
 
     def storage_version(self, own: str) -> str | None:
-        """The oldest release that can start on this member's data; `own` is the one it runs. A downgrade
-        waits for this. None while the cluster has no version."""
+        """Returns the oldest etcd release that can start on this member's data; `own` is the one it runs.
+
+        A downgrade waits for this value. Returns None while the cluster has no version.
+        """
         if self.durable_snapshot < self.machine.downgraded_at:
             return own.rpartition(".")[0] + ".0"
         return self.machine.cluster.version
@@ -252,10 +266,13 @@ class Node:
         *,
         as_leader: bool = False,
     ) -> None:
-        """Takes a request through the log: `body`, which goes into the field `name` of an
-        InternalRaftRequest (a txn decoded), and is not changed any more. `on_applied` hears what applying it
-        gave, or why that is not known. It is dropped if the client's `call` has ended when it could be
-        proposed, and with `as_leader` if this member no longer leads then."""
+        """Proposes a request to the Raft log, and calls `on_applied` with its result or an error.
+
+        `body` goes into the field `name` of an InternalRaftRequest (a txn is given decoded), and must not be
+        changed afterwards. An error may mean that the outcome is unknown. The request is dropped if the
+        client's `call` has ended by the time it can be proposed, and, with `as_leader`, if this member no
+        longer leads then.
+        """
         gap = self.commit_index - self.machine.applied_index
         if self._stopped:
             on_applied(Applied(error=errors.STOPPED))
@@ -278,8 +295,11 @@ class Node:
         self.wake()
 
     def propose_conf_change(self, change: ConfChange, on_applied: OnApplied) -> Callable[[], None]:
-        """There is no time-out: the result gives up waiting, and then `on_applied` hears nothing. A change
-        that was not proposed by then never is; one that was may still be applied."""
+        """Proposes a membership change, and calls `on_applied` with the result. There is no timeout.
+
+        Returns a function that cancels the wait, after which `on_applied` is not called. A change that has
+        not reached Raft by then never does; one that has may still be applied.
+        """
         if self._stopped:
             on_applied(Applied(error=errors.STOPPED))
             return lambda: None
@@ -289,7 +309,9 @@ class Node:
         return partial(self.proposals.cancel, change.id)
 
     def raise_no_space(self, then: Callable[[], None]) -> None:
-        """Calls `then` when this member's alarm NOSPACE is up, or could not be raised."""
+        """Proposes this member's NOSPACE alarm, and calls `then` once it is active or the proposal has
+        failed.
+        """
         alarm = pb.AlarmRequest(
             action=pb.AlarmRequest.ACTIVATE, memberID=self.config.member_id, alarm=pb.NOSPACE
         )
@@ -315,7 +337,7 @@ class Node:
             self.when_index_applied(self.machine.applied_index + 1, lambda _: self.when_whole(then))
 
     def copy_database(self, then: Callable[[DatabaseCopy], None]) -> None:
-        """Gives `then` the whole state as a database file."""
+        """Calls `then` with a copy of the database file that holds the whole applied state."""
 
         def copy() -> None:
             self._disk.copy(self.machine.take_changes(), copied)
@@ -327,8 +349,10 @@ class Node:
         self.when_whole(copy)
 
     def defragment(self, then: Callable[[str | None], None]) -> None:
-        """Gives the free pages of the database back, also those that a compaction has freed just now; `then`
-        hears None, or what went wrong."""
+        """Defragments the database, also releasing the pages that a compaction has only just freed.
+
+        Calls `then` with None on success, or with an error message.
+        """
 
         def done(problem: str | None) -> None:
             self.machine.backend.follow(self._disk.sizes)
@@ -340,7 +364,7 @@ class Node:
         self.when_whole(commit)
 
     def when_index_applied(self, index: int, done: Done) -> Callable[[], None]:
-        """Calls `done` once this member has applied `index`; the result gives up waiting."""
+        """Calls `done` once this member has applied `index`. Returns a function that cancels the wait."""
         if self.machine.applied_index >= index:
             done(None)
             return lambda: None
@@ -349,16 +373,21 @@ class Node:
         return lambda: self._applied_waiters.pop(waiter, None)
 
     def when_compacted(self, job: CompactionJob, then: Callable[[], None]) -> None:
-        """Calls `then` once the job has freed what it frees: at once for a small one, which is over when it
-        is applied."""
+        """Calls `then` once the compaction job has finished freeing space.
+
+        A small compaction finishes as it is applied, so `then` is called at once.
+        """
         if job.done:
             then()
         else:
             self._compacting.append((job, then))
 
     def ensure_leadership(self, then: Callable[[bool], None]) -> None:
-        """Tells `then` whether this member may act as the leader, asking a quorum if it has stalled.
-        Raft counts ticks, not time: after a stall it takes two election time-outs more to miss its quorum."""
+        """Calls `then` with whether this member may act as the leader, asking a quorum if it has stalled.
+
+        Raft counts ticks, not time: after a stall it needs two more election timeouts to notice a lost
+        quorum.
+        """
         if not self.is_leader:
             then(False)
         elif self.has_not_stalled:
@@ -367,7 +396,9 @@ class Node:
             self.read(lambda error: then(error is None and self.is_leader))
 
     def transfer_leadership(self, to: int, done: Done) -> None:
-        """Hands leadership to a voter; `done` hears None once that member leads, or that it took too long."""
+        """Transfers leadership to the voter `to`. Calls `done` with None once it leads, or with a timeout
+        error.
+        """
         self.raft.transfer_leader(to)
         self.wake()
         self.leadership.transfer(to, self._clock(), self.config.request_timeout, done)
@@ -377,7 +408,7 @@ class Node:
         return self._clock()
 
     def stop(self) -> None:
-        """Answers everybody who still waits; nothing is accepted after."""
+        """Fails all pending proposals and reads with STOPPED, and rejects all later ones."""
         self._stopped = True
         self.proposals.fail(errors.STOPPED)
         self.reads.fail(errors.STOPPED)
@@ -385,7 +416,7 @@ class Node:
     # What happens to the member.
 
     def tick(self) -> None:
-        """One heartbeat interval has passed."""
+        """Advances Raft, request timeouts and lease expiry by one heartbeat interval."""
         now = self._clock()
         stalled = not self.ticking
         if stalled:
@@ -407,8 +438,7 @@ class Node:
         return bool(self.machine.store.compactions or self._compacting)
 
     def compact_some(self) -> None:
-        """One batch of the compaction under way. The driver calls it every now and then while
-        `compacting`."""
+        """Runs one batch of the current compaction. The driver calls it periodically while `compacting`."""
         began = self._clock()
         self.machine.compact_some()
         if self.observe_pause is not None:
@@ -420,14 +450,15 @@ class Node:
                 then()
 
     def sync_watches(self) -> None:
-        """One turn for watchers that are behind; wakes the driver again while there is more to do."""
+        """Runs one round of catch-up for slow watchers, and wakes the driver again if work remains."""
         watches = self.machine.watches
         if watches.slow and watches.sync():
             self.wake()
 
     def step(self, message: Message) -> None:
-        """A message from a peer. One that no member would send, or that raft has no use for, is dropped, as a
-        network might have done."""
+        """Passes a peer's message to Raft. Invalid or unusable messages are dropped, as a network might
+        do.
+        """
         core = self.raft.raft
         if reason := objection(message, core):
             core.logger.warning(f"{core.id:x} dropped a message from {message.sender:x}: {reason}")
@@ -478,12 +509,14 @@ class Node:
 
     @property
     def applying(self) -> bool:
-        """Whether something committed is left to apply."""
+        """Whether committed entries are waiting to be applied."""
         return bool(self._committed)
 
     def apply(self, until: float) -> None:
-        """Applies what is committed, and answers those who wait for it. What is left at `until`, on the
-        node's clock, is for another call."""
+        """Applies committed entries and responds to the requests that wait for them.
+
+        Stops at the time `until` on the node's clock, and leaves the rest for another call.
+        """
         if self._long is not None:
             # Most requests wait for its end, all else for its pieces: short ones, but most of the time.
             now = self._clock()
@@ -499,7 +532,7 @@ class Node:
         self._release_applied()
 
     def persisted(self) -> None:
-        """What was to be written is durable."""
+        """Tells the node that the write from the last `ready` is durable, and advances Raft."""
         ready, self._ready = self._ready, None
         assert ready is not None, "persisted() without effects under way"
         if ready.snapshot is not None:
@@ -515,14 +548,19 @@ class Node:
             self._cut_log()
 
     def take_changes(self) -> Changes | None:
-        """What the database has not got yet; None while there is no state as a whole."""
+        """Returns the changes not yet written to the database.
+
+        Returns None while an entry is half applied or a snapshot is being installed.
+        """
         if self._long is not None or self.installing:
             return None
         return self.machine.take_changes()
 
     def due_snapshot(self) -> tuple[Snapshot, Changes] | None:
-        """If it is time for the log to get shorter: where it may begin, and what the database lacks of
-        that."""
+        """Returns a snapshot to save and the changes that the database needs for it, or None if none is due.
+
+        Saving the snapshot lets the log on disk be shortened.
+        """
         machine = self.machine
         long = self._log_is_long(self._saved_index, self._unsaved_bytes, self.config.snapshot_count)
         if not long and self._saved_index >= machine.downgraded_at:
@@ -545,7 +583,7 @@ class Node:
             self.lease_expirer.step_down()
 
     def _apply_entries(self, until: float) -> None:
-        """Applies committed entries up to the next that takes steps."""
+        """Applies committed entries until the time `until`, or up to one that must be applied in steps."""
         machine, observe, clock = self.machine, self.observe, self._clock
         unanswered = self.proposals.unanswered
         answers: list[tuple[OnApplied, Applied]] = []
@@ -609,8 +647,7 @@ class Node:
             proposal.on_applied(result)
 
     def _over_quota(self, proposal: Proposal | None, result: Applied) -> None:
-        """An entry has taken this member's database over its quota. Its caller hears that once the alarm is
-        up."""
+        """Raises the NOSPACE alarm after an entry exceeded the quota, and then responds to its proposer."""
         self.raise_no_space(lambda: None if proposal is None else proposal.on_applied(result))
 
     def _release_applied(self) -> None:
@@ -621,8 +658,10 @@ class Node:
             waiters.popitem(0)[1](None)
 
     def _outgoing(self, messages: list[Message]) -> tuple[list[Message], list[tuple[Message, Changes]]]:
-        """What may leave: nothing to removed members, the last of several append responses, snapshots
-        aside."""
+        """Filters Raft's outgoing messages, and returns (ordinary messages, snapshots with their changes).
+
+        Drops messages to removed members, and all but the last successful append response to each peer.
+        """
         out: list[Message] = []
         snapshots: list[tuple[Message, Changes]] = []
         last_response: dict[int, int] = {}
@@ -650,7 +689,7 @@ class Node:
         return out, snapshots
 
     def _install(self, snapshot: Snapshot) -> None:
-        """The leader's state takes the place of this member's own."""
+        """Replaces this member's log and state with a snapshot from the leader."""
         self.log_growth -= self._bytes_up_to(self._storage.last_index())
         self._storage.apply_snapshot(Snapshot(snapshot.index, snapshot.term, snapshot.conf_state))
         self._committed, self._long = [], None
@@ -663,12 +702,17 @@ class Node:
         self._release_applied()
 
     def _tell_peers(self) -> None:
-        """The members of a snapshot are the peers: the entries that added them are not applied again."""
+        """Sets the network's peers to the cluster's other members.
+
+        This is needed after loading a snapshot, because the entries that added them are not applied again.
+        """
         others = (m for m in self.machine.cluster.members() if m.id != self.config.member_id)
         self.peers.replace({member.id: member.peer_urls for member in others})
 
     def _cut_log(self) -> None:
-        """Forgets entries that followers will hardly ask for. Those that do get the present state."""
+        """Drops old entries from the in-memory log. A follower that still needs them gets a snapshot
+        instead.
+        """
         index = self._log_cut_at = self.machine.applied_index
         self._storage.create_snapshot(index, self.machine.conf_state, b"")
         keep_from = self._needed_after_snapshots(index - self.config.catch_up_entries)
@@ -685,8 +729,12 @@ class Node:
         return payload_size(self._storage.entries(first, index + 1)) if first <= index else 0
 
     def _needed_after_snapshots(self, keep_from: int) -> int:
-        """`keep_from`, or an earlier entry behind which a follower goes on that was sent a snapshot. Under
-        load it would need the next one as soon as it has this, for ever."""
+        """Returns `keep_from`, lowered to keep the log entries that followers need after a snapshot sent to
+        them.
+
+        Otherwise, under load, such a follower would need a new snapshot as soon as it has installed one,
+        forever.
+        """
         progress = self.raft.raft.leading.progress if self.raft.role is Role.LEADER else {}
         self._recovering = {
             member: (index, sent)
@@ -700,7 +748,9 @@ class Node:
         return max(keep_from - most, min([keep_from, *reached]))
 
     def _kept_from(self, keep_from: int, index: int) -> int:
-        """`keep_from`, or a later entry if those from there to `index` are too large."""
+        """Returns the log index to truncate at: `keep_from`, or later if the entries up to `index` are too
+        large.
+        """
         first = max(keep_from + 1, self._storage.first_index())
         left = self._most_logged()
         for entry in reversed(self._storage.entries(first, index + 1) if first <= index else ()):
@@ -710,7 +760,9 @@ class Node:
         return keep_from
 
     def _log_is_long(self, since: int, size: int, most: int) -> bool:
-        """Whether the entries behind the index `since`, of `size` bytes, are too large or too many."""
+        """Returns whether at least `most` entries were applied after index `since`, or their `size` is too
+        large.
+        """
         applied = self.machine.applied_index - since
         return applied >= most or (applied > 0 and size > LONG_LOG and size > self._most_logged())
 

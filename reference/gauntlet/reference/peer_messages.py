@@ -1,19 +1,19 @@
-"""What a message from another member must be like before raft sees it.
+"""Validates Raft messages from other members before Raft sees them.
 
-Members trust each other: whoever can reach the peer port and knows the cluster's id can write anything into
-the log, as with etcd. But raft and the state machine stop a member that is told what cannot be, and what is
-in the log stops it again at every start. So a message that no member would send is dropped:
+Members trust each other: anyone who can reach the peer port and knows the cluster's id can write anything
+into the log, as with etcd. But raft and the state machine stop a member that receives impossible input, and a
+bad log entry stops it again at every start. So a message that no member would send is dropped:
 
-- from nobody, or from ourselves;
-- a later term than a cluster can come to: in the last one of all nobody could be elected any more;
-- an append whose entries are not the next ones, or are of terms that fall or are still to come: the log on
-  disk could not be read again;
-- an acknowledgement of what the leader itself does not have;
-- a snapshot without its state, or of a configuration that cannot be;
+- one without a sender, or from this member itself;
+- a term higher than a cluster can reach: in the highest possible term no further election could be held;
+- an append whose entries are not consecutive, or whose terms decrease or lie in the future: the log on disk
+  could not be read again;
+- an acknowledgement of entries that the leader itself does not have;
+- a snapshot without its state, or with an invalid configuration;
 - a proposal that could not be applied.
 
-A heartbeat that commits what is not here is none of them: it is how a member learns that its disk has lost
-something, and then it must stop.
+A heartbeat that commits entries this member lacks is not dropped: it is how a member learns that its disk has
+lost data, and then it must stop.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ _CHECKS: dict[str, Callable[[Any], None]] = {
 
 
 def objection(message: Message, raft: Raft) -> str:
-    """Why no member would send this to the one whose `raft` it is; empty when it may be true."""
+    """Returns why no correct peer would send `message` to this `raft` instance, or "" if it is plausible."""
     kind = message.type
     if message.sender in _NOBODY or (message.sender == raft.id and kind not in _PASSED_ON):
         return "it is from nobody"

@@ -1,5 +1,7 @@
-"""What a member's driver asks of the world: a disk, a network, timers. A shell, real or simulated, has
-them."""
+"""The interfaces that a member's driver needs from its environment: a disk, a network and timers.
+
+There are real and simulated implementations.
+"""
 
 from __future__ import annotations
 
@@ -14,10 +16,10 @@ from gauntlet.reference.raft.types import Entry, HardState, Message, Snapshot
 
 @dataclass(slots=True)
 class Write:
-    """What is to be durable as a whole: a snapshot from the leader, which replaces the log; behind it
-    entries, which take the place of those at and behind their index; and the state, which may commit them.
+    """One atomic write to the Raft log: an optional snapshot, then entries, then the hard state.
 
-    The data of the snapshot is the Store that `Disk.receive` gave.
+    A snapshot comes from the leader and replaces the log; its data is the Store that `Disk.receive` produced.
+    The entries replace those at and after their index. The hard state may commit them.
     """
 
     hard_state: HardState | None
@@ -26,68 +28,87 @@ class Write:
 
 
 class SnapshotSink(Protocol):
-    """Takes the state that belongs to a snapshot from the leader, as it arrives."""
+    """Receives the database of a snapshot from the leader, piece by piece as it arrives."""
 
     def write(self, piece: bytes, taken: Callable[[], None]) -> None:
-        """Calls `taken` when the piece needs no more room: whoever brings them waits for that."""
+        """Accepts the next piece of the snapshot, and calls `taken` once the piece is no longer buffered.
+
+        The caller waits for that before it passes another piece.
+        """
 
     def finish(self, answer: Callable[[str | None], None]) -> None:
-        """That was all of it. `answer` hears None once the member has it, or what is wrong with it."""
+        """Ends the transfer. Calls `answer` with None once the member has the snapshot, or with an error
+        message.
+        """
 
     def abort(self) -> None:
-        """The sender broke off. Nothing has happened."""
+        """Discards the partly received snapshot after the sender broke off. The member's state is
+        unchanged.
+        """
 
 
 class DatabaseCopy(Protocol):
-    """The database as it was at one moment, while others write it."""
+    """A point-in-time copy of the database file, which can be read while writes to the database continue."""
 
     size: int
     """Bytes of all pieces together."""
 
     def read(self, then: Callable[[bytes | OSError], None], /) -> None:
-        """Gives `then` the next piece of the file, an empty one at its end, or why there is none. One at a
-        time; the caller does not wait for the disk."""
+        """Calls `then` with the next piece of the file, empty bytes at its end, or an OSError.
+
+        Only one read may be pending at a time. The caller is not blocked by the disk.
+        """
 
     def release(self) -> None:
-        """It is not read any more. Whoever gets a copy calls this at last, once or more often."""
+        """Frees the copy. Its user must call this after the last read; further calls do no harm."""
 
 
 class Disk(Protocol):
-    """A log, and a database that holds the state at one of its entries.
+    """A member's stable storage: the Raft log, and a database with the state at one of the log's entries.
 
-    Does what it is asked for in that order, and calls `then` when it is on stable storage. `changes` are what
-    has changed in the state since they were last taken; the database gets them when the log before them is
-    durable, and the log doesn't wait for it.
+    Operations run in the order of the calls, and each calls `then` when it is durable. `changes` are the
+    changes to the state since they were last taken; they are written to the database once the log before them
+    is durable, and log writes do not wait for that.
 
-    When anything fails, `then` is never called, nothing more is written, and the member ends: nobody knows
-    what reached the disk, so nothing may be sent or acknowledged after.
+    When anything fails, `then` is never called, nothing more is written, and the member stops: what reached
+    the disk is unknown, so nothing may be sent or acknowledged afterwards.
     """
 
     @property
     def sizes(self) -> Sizes:
-        """Of the database, as it is now."""
+        """The current sizes of the database file: in total, and in use."""
 
     def write(self, write: Write, then: Callable[[], None]) -> None: ...
 
     def commit(self, changes: Changes, then: Callable[[], None]) -> None: ...
 
     def save_snapshot(self, snapshot: Snapshot, changes: Changes, then: Callable[[], None]) -> None:
-        """Commits, and notes in the log that it is needed only from `snapshot` on, which is the state with
-        these changes."""
+        """Commits `changes` to the database, and records `snapshot` in the log, which is then needed only
+        from there.
+
+        `snapshot` describes the state with these changes.
+        """
 
     def copy(self, changes: Changes, then: Callable[[DatabaseCopy], None]) -> None:
-        """Commits, and gives the database as it is then."""
+        """Commits `changes` to the database, and calls `then` with a copy of it at that point."""
 
     def defragment(self, then: Callable[[str | None], None]) -> None:
-        """Gives the free pages of the database back. `then` hears None, or why it stays as it is."""
+        """Shrinks the database file by its free pages. Calls `then` with None, or with why it stays
+        unchanged.
+        """
 
     def receive(self, snapshot: Snapshot, then: Callable[[Store], None]) -> SnapshotSink:
-        """Reads the state of `snapshot` while it arrives. `then` gets it if all of it is there and right;
-        nothing is kept of any other, and nothing of this one before it is written."""
+        """Returns a sink that loads the database of `snapshot` as it arrives from the leader.
+
+        Calls `then` with the store if the database is complete and valid; otherwise it is discarded. Even a
+        valid one is kept only once it has been passed to `write`.
+        """
 
 
 class Network(Protocol):
-    """The other members, by member id. Sending never blocks and may lose anything."""
+    """The transport to the other members, addressed by member id. Sending never blocks and may lose
+    messages.
+    """
 
     def send(self, messages: list[Message]) -> None: ...
 
@@ -101,10 +122,12 @@ class Network(Protocol):
     def update_peer(self, member_id: int, urls: list[str]) -> None: ...
 
     def replace(self, urls_by_id: dict[int, list[str]]) -> None:
-        """Makes these the peers, whoever they were before."""
+        """Replaces the whole set of peers with the given members and their URLs."""
 
     def connected_since(self, member_id: int) -> float:
-        """Since when (seconds, monotonic) there is a connection; infinite when there is none."""
+        """Returns the monotonic time in seconds since which the peer is connected, or infinity if it is
+        not.
+        """
 
 
 class Timer(Protocol):
@@ -112,18 +135,22 @@ class Timer(Protocol):
 
 
 class Timers(Protocol):
-    """An event loop, as far as the driver needs one. Nothing is called before these return."""
+    """The part of an event loop that the driver needs. A callback never runs before the scheduling call
+    returns.
+    """
 
     def call_soon(self, callback: Callable[[], None], /) -> object: ...
 
     def call_later(self, delay: float, callback: Callable[[], None], /) -> Timer:
-        """`delay` in seconds."""
+        """Schedules `callback` to run after `delay` seconds, and returns a timer that can be cancelled."""
 
 
 @dataclass(slots=True)
 class Recovered:
-    """What the log remembers: the newest usable snapshot, which is a place in the log, and what is behind
-    it."""
+    """The Raft state read from the log at start: ids, hard state, newest usable snapshot, and later entries.
+
+    The snapshot only marks a position in the log.
+    """
 
     node_id: int
     cluster_id: int
@@ -133,4 +160,6 @@ class Recovered:
 
 
 class DiskFailedError(Exception):
-    """The disk refused to read, write or sync. Fatal for the member, and indefinite: it may have happened."""
+    """Raised when a disk read, write or sync fails. It is fatal for the member; the write may have
+    happened.
+    """

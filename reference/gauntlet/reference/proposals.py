@@ -1,18 +1,18 @@
-"""Proposals, from the call to the answer.
+"""Tracks a member's Raft proposals from the client's request to the response.
 
 Rules (etcd 3.7.4):
-
-- A proposal waits here until there is a leader and leadership stands still; all that wait go to raft as one
-  message.
-- Ours: of those about very many keys one is in the log at a time, behind all others that wait. Whatever
-  comes after such an entry waits until it is applied, and should not wait for ten.
-- It is answered when its entry is applied. An entry is known by its bytes, which hold an id of their own.
-- After the request time-out the answer says why there is none. A proposal that has not been handed to raft
-  by then never is; one that has may still be applied, so the error is indefinite.
-- Nor is one whose call has ended by then: cancelled, past its deadline, or without a connection.
-- A configuration change has no time-out of the server's own: it waits until it is applied, or until its
-  caller gives up. Raft takes one at a time; the others it silently drops.
-- What a leader proposes for itself is dropped when it no longer leads: the next leader must not get it.
+- A proposal is queued here until there is a leader and no leadership transfer is in progress; all queued
+  proposals go to raft as one message.
+- Our addition: of the proposals that touch very many keys, only one is in the log at a time, after all other
+  queued ones. Later entries wait until such an entry is applied, and should not have to wait for ten.
+- A proposal is answered when its entry is applied. An entry is identified by its bytes, which hold a unique
+  id.
+- After the request timeout, the response is an error that gives the reason. A proposal that has not been
+  handed to raft by then never is; one that has may still be applied, so the error is indefinite.
+- Nor is a proposal handed to raft if its call has ended: cancelled, past its deadline, or disconnected.
+- A configuration change has no server-side timeout: it waits until it is applied, or until its caller gives
+  up. Raft takes one at a time, and silently drops the others.
+- A leader's own proposals are dropped when it no longer leads: the next leader must not get them.
 """
 
 from __future__ import annotations
@@ -36,8 +36,11 @@ _CHANGE = Request("", None)
 
 
 class Proposal:
-    """`request` is what the entry says, so that nobody has to parse it again. `call` is that of the
-    client who waits, if one does."""
+    """A proposed request that waits to be applied, with the callback for its result.
+
+    `request` is the entry's decoded content, kept to avoid parsing it again. `call` is the context of the
+    waiting client's call, if there is one.
+    """
 
     __slots__ = ("call", "on_applied", "request", "started")
 
@@ -51,7 +54,11 @@ class Proposal:
 
 
 class Proposals:
-    """Times are seconds on the caller's clock. Keys are the bytes of requests and the ids of changes."""
+    """A member's pending proposals: queues them, hands them to Raft in batches, and times them out.
+
+    A request is keyed by its bytes, a configuration change by its id. Times are seconds on the caller's
+    clock.
+    """
 
     def __init__(self, raft: RawNode, timeout: float) -> None:
         self.failed = 0
@@ -82,11 +89,11 @@ class Proposals:
         self._changes.append(change)
 
     def cancel(self, change_id: int) -> None:
-        """Nobody wants the answer to a configuration change any more."""
+        """Stops waiting for a configuration change; its callback will not be called."""
         self.unanswered.pop(change_id, None)
 
     def hand_over(self) -> None:
-        """Gives raft what waits, if it can take it now."""
+        """Passes the queued proposals to Raft, if it can accept them now."""
         if not (self._queue or self._long or self._as_leader or self._changes):
             return
         raft = self._raft
@@ -110,7 +117,9 @@ class Proposals:
             return
 
     def expire(self, now: float, reason: Callable[[float], RpcError]) -> None:
-        """Ends what has waited too long; `reason` says why, given when the waiting began."""
+        """Fails the proposals that have timed out. `reason` returns the error, given a proposal's start
+        time.
+        """
         self._withdraw()
         late: list[bytes] = []
         for key, proposal in self.unanswered.items():
@@ -123,7 +132,7 @@ class Proposals:
             proposal.on_applied(Applied(error=reason(proposal.started)))
 
     def fail(self, error: RpcError) -> None:
-        """Answers everybody, as a member that stops must."""
+        """Fails all pending proposals with `error`, as when the member stops."""
         unanswered, self.unanswered = self.unanswered, {}
         self._queue, self._as_leader, self._changes = [], [], []
         self._long.clear()
@@ -131,7 +140,7 @@ class Proposals:
             proposal.on_applied(Applied(error=error))
 
     def _withdraw(self) -> None:
-        """Ends what raft has not got yet, and nobody waits for any more."""
+        """Fails with CANCELED the queued proposals, not yet handed to Raft, whose client calls have ended."""
         unwanted = []
         for data in chain(self._queue, self._long):
             proposal = self.unanswered.get(data)
@@ -141,7 +150,7 @@ class Proposals:
             proposal.on_applied(Applied(error=errors.CANCELED))
 
     def _take(self, keys: list[bytes]) -> list[Proposal]:
-        """Out of everything that waits."""
+        """Removes the proposals with these keys from the pending set and all queues, and returns them."""
         taken = [self.unanswered.pop(key) for key in keys]
         if taken:
             self._queue = [data for data in self._queue if data in self.unanswered]

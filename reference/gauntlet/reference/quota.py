@@ -1,4 +1,4 @@
-"""What requests will cost the store, as etcd estimates it: bytes of keys and values and a fixed overhead."""
+"""Estimates a request's cost against the storage quota as etcd does: key and value bytes plus an overhead."""
 
 from __future__ import annotations
 

@@ -1,36 +1,34 @@
-"""Watches: who is told of which change, in which order, and what happens to those who cannot keep up.
+"""Delivers the store's changes to watchers in order, and lets slow watchers catch up.
 
 A watcher is in one of four states:
 
     synced     has been given everything up to the present; `notify` gives it each commit as it happens
-    unsynced   is behind: it began in the past, or could not take something; `sync` reads the store for it
-    blocked    its sink was full; it holds what it could not deliver, and `sync` offers that again
-    ended      cancelled, or told that what it needs next has been compacted
+    unsynced   is behind: it began in the past, or missed a commit; `sync` reads the store for it
+    blocked    its sink was full; it holds the undelivered events, and `sync` offers them again
+    ended      cancelled, or told that the revision it needs next has been compacted
 
 Rules (etcd's watchable store):
-
 - A watcher gets every change of its keys from its start revision on, in order of revision, each once, and all
   changes of one revision together. Zero means from the next revision on; a start in the future waits.
-- A watcher that needs a revision below the compaction revision is told so, once, and ends. Reading again may
-  meet a compaction that came meanwhile: the same holds.
-- A slow watcher never holds up the others, nor a commit. It goes on from where it stopped.
-- A commit tells its watchers at once if they are at most WATCHERS_PER_TURN, fewer if it has many changes, and
-  never if it has very many. Else they are behind from then on, and get many commits in one message.
-  That is not their fault, so a compaction waits for them, unless a second one comes.
+- A watcher that needs a revision below the compaction revision is notified of that, once, and ends. The same
+  holds if a compaction happens while it is catching up.
+- A slow watcher never holds up the others, nor a commit. It continues from where it stopped.
+- A commit notifies its watchers at once if they are at most WATCHERS_PER_TURN, fewer if it has many changes,
+  and never if it has very many. Otherwise they become unsynced, and get many commits in one message. Since
+  the hub delayed them, a compaction waits for them, unless a second one comes.
 - Unsynced watchers take turns. One turn reads a bounded number of changes and serves all watchers whose next
   revision lies in that piece, so watchers near each other are served by one read.
-- Progress is known only of watchers that are synced and whose start has come (upstream once sent it to others
-  too, which told clients that they had seen events that were still on their way).
-- A change that filters hide counts as delivered. A change in which the previous value is asked for
-  carries the pair as it was one revision earlier, unless it was created just now or that revision is
-  compacted.
-- Every commit is notified before anything else is asked of the hub.
-- When the store was replaced by a snapshot, watchers that were synced go on from the revision they had
+- Progress is reported only for watchers that are synced and whose start revision has been reached (upstream
+  once sent it to others too, which told clients that they had seen events that were still on their way).
+- A change that filters hide counts as delivered. If the previous value is requested, an event carries the
+  pair as it was one revision earlier, unless the key was just created or that revision is compacted.
+- Every commit must be passed to `notify` before any other call to the hub.
+- When the store is replaced by a snapshot, watchers that were synced continue from the revision they had
   reached.
 
 Sinks: `sink(watcher, revision, events)` takes a batch or returns False, which changes nothing and means
-"later". `revision` is for the response header: the store's when the batch was made. No events mean that
-the watch has ended because of a compaction, at `watcher.compact_revision`. The same object may go to many
+"later". `revision` is for the response header: the store's when the batch was made. No events mean that the
+watch has ended because of a compaction, at `watcher.compact_revision`. The same object may go to many
 watchers, and is encoded once for all of them. A sink may cancel watchers, its own included.
 """
 
@@ -60,14 +58,14 @@ EVENTS_AT_ONCE = 1000
 
 
 class EmptyWatchRangeError(ValueError):
-    """A range whose end is not after its start."""
+    """Raised for a watch on a key range whose end is not after its start."""
 
     def __init__(self) -> None:
         super().__init__("mvcc: watcher range is empty")
 
 
 def check_range(key: bytes, end: bytes) -> None:
-    """Raises EmptyWatchRangeError."""
+    """Raises EmptyWatchRangeError if the watch range [key, end) is empty."""
     if end and end != _FROM_KEY and key >= end:
         raise EmptyWatchRangeError
 
@@ -80,7 +78,7 @@ class State(Enum):
 
 
 class Watcher:
-    """One watch. The hub owns its fields; others read them."""
+    """The state of one watch on a key or range. Only the WatchHub changes its fields."""
 
     __slots__ = (
         "compact_revision",
@@ -112,14 +110,14 @@ class Watcher:
         self.compact_revision = 0  # not zero: ended, or about to, because of this compaction
 
     def wants(self, rev: bytes) -> bool:
-        """The change with this revision key."""
+        """Returns whether the change with revision key `rev` passes this watcher's put and delete filters."""
         if not (self.no_put or self.no_delete):
             return True
         return not (self.no_delete if is_tombstone(rev) else self.no_put)
 
 
 class _Group:
-    """Watchers by what they watch, in the order in which they came."""
+    """A set of watchers in insertion order, indexed by the key or range that they watch."""
 
     def __init__(self) -> None:
         self.watchers: dict[Watcher, None] = {}
@@ -144,7 +142,9 @@ class _Group:
             del self._by_key[watcher.key]
 
     def watching(self, key: bytes) -> list[Watcher]:
-        """A new list: sinks may change the group while it is gone through."""
+        """Returns the watchers of `key` in a new list, because sinks may change the group during
+        iteration.
+        """
         found = list(self._by_key.get(key, ()))
         for members in self._by_range.containing(key):
             found.extend(members)
@@ -156,7 +156,10 @@ def _upper(watcher: Watcher) -> bytes | None:
 
 
 def _events(store: Store, changes: list[Change], places: list[int], previous: bool, made: _Made) -> Events:
-    """Those who get the same are given the same object."""
+    """Returns the watch events for the `changes` at the indices `places`, with prev_kv if `previous`.
+
+    Results are cached in `made`, so watchers that get the same events share one object.
+    """
     events = made.get(chosen := (tuple(places), previous))
     if events is None:
         fields = [event_of(changes[place], store if previous else None) for place in places]
@@ -165,7 +168,7 @@ def _events(store: Store, changes: list[Change], places: list[int], previous: bo
 
 
 class WatchHub:
-    """All watchers of one store."""
+    """Holds all watchers of one store and delivers the store's changes to them."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -187,12 +190,12 @@ class WatchHub:
 
     @property
     def blocked(self) -> int:
-        """How many wait for their sink to have room."""
+        """The number of watchers that are waiting for room in their sinks."""
         return len(self._blocked)
 
     @property
     def pending_events(self) -> int:
-        """How many events wait with them."""
+        """The number of undelivered events that blocked watchers hold."""
         return sum(len(watcher.pending[1]) for watcher in self._blocked if watcher.pending is not None)
 
     def watch(
@@ -206,8 +209,11 @@ class WatchHub:
         no_delete: bool = False,
         prev_kv: bool = False,
     ) -> Watcher:
-        """Adds a watcher; nothing is delivered before this returns. Empty end: one key; one zero byte: from
-        the key on. Raises `EmptyWatchRangeError`."""
+        """Adds a watcher and returns it. No event is delivered before this returns.
+
+        An empty `end` watches one key; a single zero byte watches all keys from `key` on. Raises
+        `EmptyWatchRangeError`.
+        """
         check_range(key, end)
         watcher = Watcher(key, end, start_revision, sink)
         watcher.no_put, watcher.no_delete, watcher.prev_kv = no_put, no_delete, prev_kv
@@ -220,14 +226,16 @@ class WatchHub:
         return watcher
 
     def cancel(self, watcher: Watcher) -> None:
-        """Ends a watcher; no sink is called. One that has ended already stays so."""
+        """Ends a watcher without calling its sink. Does nothing if it has already ended."""
         self._leave(watcher)
         watcher.state = State.ENDED
         watcher.pending = watcher.spared = None
 
     def notify_in_steps(self, revision: int, changes: list[Change]) -> Steps[None]:
-        """`notify` for a commit of any size. Nobody is told at once of one with very many changes: who wants
-        any of them is behind."""
+        """Notifies the watchers of a commit of any size, yielding between steps.
+
+        If the commit has very many changes, the watchers that it affects become unsynced and get them later.
+        """
         if len(changes) > EVENTS_AT_ONCE and self._synced.watchers:
             now = Past(self._store)
             for start in range(0, len(changes), EVENTS_AT_ONCE):
@@ -270,7 +278,9 @@ class WatchHub:
                 self._offer(watcher, revision, _events(self._store, changes, places, watcher.prev_kv, made))
 
     def _notify_of_one(self, revision: int, change: Change) -> None:
-        """As most commits have."""
+        """Delivers a commit with a single change to the synced watchers. This is the common case of
+        `notify`.
+        """
         key, _, rev, _ = change
         watching = self._synced.watching(key)
         hits = [watcher for watcher in watching if watcher.next_revision <= revision and watcher.wants(rev)]
@@ -287,8 +297,11 @@ class WatchHub:
                 self._offer(watcher, revision, events)
 
     def sync(self, limit: int = 1000) -> bool:
-        """One turn for those who are behind, reading about `limit` changes. Returns whether another turn now
-        would find work; blocked watchers whose sinks are all full do not count, they wait for room."""
+        """Runs one round of catch-up for blocked and unsynced watchers, reading about `limit` changes.
+
+        Returns whether another round would find work now. Blocked watchers do not count if all their sinks
+        are full.
+        """
         room = self._retry()
         if self._catching_up is None and self._unsynced:
             self._catching_up = self._catch_up(limit)
@@ -299,7 +312,7 @@ class WatchHub:
         return bool(self._catching_up or self._unsynced or (room and self._blocked))
 
     def _retry(self) -> bool:
-        """Offers again what was refused, to some of those who wait. Whether anybody had room."""
+        """Offers some blocked watchers' pending events to their sinks again; returns whether any accepted."""
         room = False
         for watcher in list(islice(self._blocked, WATCHERS_PER_TURN)):
             pending = watcher.pending
@@ -321,7 +334,10 @@ class WatchHub:
         return room
 
     def _catch_up(self, limit: int) -> Steps[None]:
-        """Takes several turns for a revision that has very many changes."""
+        """Reads about `limit` past changes from the store and delivers them to a batch of unsynced watchers.
+
+        Yields between steps if a revision has very many changes.
+        """
         chosen: dict[Watcher, Watcher] = {}  # each with the first that wants the same
         alike: dict[object, Watcher] = {}
         first = spared = None
@@ -398,8 +414,12 @@ class WatchHub:
             self._block(watcher, revision, Events())
 
     def progress_revision(self, watchers: Iterable[Watcher]) -> int | None:
-        """The revision up to which all these watchers have been given everything; None if that cannot be
-        said of one of them, or there is none. The caller sends it behind what their sinks were given."""
+        """Returns the revision for a progress notification: all `watchers` have been given everything up to
+        it.
+
+        Returns None if that is not certain for one of them, or if there are none. The caller must send the
+        notification after the events that their sinks have accepted.
+        """
         revision = self._store.current_revision
         if self._notified != revision:
             return None
@@ -411,7 +431,9 @@ class WatchHub:
         return known
 
     def open(self, store: Store) -> None:
-        """Another store takes the place of this one: watchers go on from where they were."""
+        """Switches to a new store, as after a snapshot. Watchers continue from the revisions they had
+        reached.
+        """
         self._store = store
         reached = self._notified + 1
         self._notified = self._store.current_revision
@@ -435,7 +457,9 @@ class WatchHub:
             del self._blocked[watcher]
 
     def _outrun(self, watcher: Watcher, revision: int, now: Past) -> None:
-        """A synced one is behind from this revision on."""
+        """Marks a synced watcher as unsynced from `revision` on. `now` keeps its events from being
+        compacted.
+        """
         self._synced.remove(watcher)
         watcher.next_revision, watcher.spared = revision, now
         self._to_unsynced(watcher)

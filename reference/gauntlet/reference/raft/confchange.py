@@ -1,4 +1,4 @@
-"""Membership changes as a function: configuration in, configuration out.
+"""Computes the Raft configuration that results from a membership change, without side effects.
 
 Rules (Raft thesis, chapter 4; etcd's confchange notes):
 1. A simple change alters at most one voter, so old and new majorities overlap.
@@ -22,9 +22,9 @@ from .types import ConfChange, ConfChangeSingle, ConfChangeTransition, ConfChang
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """Who votes and who learns. Learner tuples ascend.
+    """A Raft configuration: the voters and the learners. The learner tuples are sorted.
 
-    `auto_leave`: the leader leaves this joint configuration on its own as soon as it has applied it.
+    With `auto_leave`, the leader leaves this joint configuration on its own as soon as it has applied it.
     """
 
     voters: Joint = NO_VOTERS
@@ -37,11 +37,11 @@ class Configuration:
         return len(self.voters.outgoing) > 0
 
     def members(self) -> list[int]:
-        """Everybody whom a leader feeds, ascending."""
+        """Returns the ids of all voters and learners, to which a leader replicates, in ascending order."""
         return sorted({*self.voters.ids(), *self.learners})
 
     def conf_state(self) -> ConfState:
-        """As it stands in snapshots."""
+        """Returns this configuration as the ConfState that snapshots store."""
         return ConfState(
             voters=list(self.voters.incoming.ids),
             learners=list(self.learners),
@@ -60,7 +60,9 @@ class Configuration:
 
 
 def restore(state: ConfState) -> Configuration:
-    """The configuration of a snapshot. ConfChangeRefused if there can be none like it."""
+    """Returns the configuration that a snapshot's ConfState describes. Raises ConfChangeRefused if
+    invalid.
+    """
     joint = Joint(Majority(state.voters), Majority(state.voters_outgoing))
     learners, learners_next = tuple(sorted(state.learners)), tuple(sorted(state.learners_next))
     voters = {*state.voters, *state.voters_outgoing}
@@ -75,14 +77,17 @@ def restore(state: ConfState) -> Configuration:
 
 
 def as_v2(change: ConfChange | ConfChangeV2) -> ConfChangeV2:
-    """The same change in the newer form."""
+    """Converts a ConfChange to the equivalent ConfChangeV2. A ConfChangeV2 is returned as it is."""
     if isinstance(change, ConfChangeV2):
         return change
     return ConfChangeV2(changes=[ConfChangeSingle(change.type, change.node_id)], context=change.context)
 
 
 def changed(now: Configuration, change: ConfChangeV2) -> Configuration:
-    """The configuration after `change`, whichever of the three below it asks for. ConfChangeRefused."""
+    """Returns the configuration after `change`: a simple change, or entering or leaving joint consensus.
+
+    Raises ConfChangeRefused if the change is not allowed.
+    """
     automatic = change.transition == ConfChangeTransition.AUTO
     if automatic and not change.changes:
         return leave_joint(now)
@@ -117,7 +122,7 @@ def leave_joint(now: Configuration) -> Configuration:
 
 
 def _apply(now: Configuration, changes: Sequence[ConfChangeSingle]) -> Configuration:
-    """`changes` to the incoming half and to the learners, one after the other."""
+    """Returns the configuration with `changes` applied, in order, to its incoming voters and its learners."""
     incoming, outgoing = set(now.voters.incoming.ids), now.voters.outgoing
     learners, learners_next = set(now.learners), set(now.learners_next)
     for change in changes:

@@ -1,4 +1,6 @@
-"""Names and configurations as etcd's raft library logs them, so that its logs and ours compare by line."""
+"""Formats names and configurations as etcd's raft library logs them, so the logs can be compared line by
+line.
+"""
 
 from __future__ import annotations
 
@@ -68,7 +70,9 @@ def describe_conf_state(state: ConfState) -> str:
 
 
 def describe_conf_change(change: ConfChange | ConfChangeV2) -> str:
-    """Long form, as the leader logs a change that it refuses."""
+    """Returns a membership change as text, in the long form in which a leader logs a change that it
+    refuses.
+    """
     newer = as_v2(change)
     text = f"transition:{_TRANSITION_NAMES[newer.transition]}"
     for single in newer.changes:

@@ -1,7 +1,7 @@
-"""The bytes inside conf change entries: two small protocol buffer messages.
+"""Encodes and decodes the two protobuf messages in conf change entries: ConfChange and ConfChangeV2.
 
-The core must read what it is asked to change before it lets the change into the log, and it imports nothing
-outside this package. Whole entries and messages are encoded by gauntlet.reference.formats.raftpb.
+The Raft core must decode a change before it lets the change into the log, and it imports nothing outside this
+package. Whole entries and messages are encoded by gauntlet.reference.formats.raftpb.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ def encode_conf_change_v2(change: ConfChangeV2) -> bytes:
 
 
 def _read_varint(data: bytes, at: int) -> tuple[int, int]:
-    """(value, position after it)."""
+    """Reads the protobuf varint at offset `at`, and returns (its value, the offset after it)."""
     value = shift = 0
     while True:
         if at >= len(data) or shift > 63:
@@ -64,7 +64,10 @@ def _read_varint(data: bytes, at: int) -> tuple[int, int]:
 
 
 def _fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
-    """(field number, value) of each field; fixed-width values, which none of ours uses, come as bytes."""
+    """Yields (field number, value) for each field of a protobuf message.
+
+    Fixed-width values, which conf changes do not use, are returned as bytes.
+    """
     at = 0
     while at < len(data):
         key, at = _read_varint(data, at)
@@ -86,7 +89,10 @@ def _fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
 
 
 def _split(data: bytes) -> tuple[dict[int, int], dict[int, list[bytes]]]:
-    """Numbers and byte strings by field; unknown fields do no harm."""
+    """Parses a protobuf message into its varints and its byte strings, each by field number.
+
+    Unknown fields are not an error.
+    """
     numbers: dict[int, int] = {}
     blobs: dict[int, list[bytes]] = {}
     for field, value in _fields(data):
@@ -98,7 +104,7 @@ def _split(data: bytes) -> tuple[dict[int, int], dict[int, list[bytes]]]:
 
 
 def decode_conf_change(data: bytes) -> ConfChange:
-    """The content of an entry of type CONF_CHANGE. MalformedConfChange."""
+    """Decodes the data of a CONF_CHANGE entry. Raises MalformedConfChange."""
     numbers, blobs = _split(data)
     try:
         kind = ConfChangeType(numbers.get(2, 0))
@@ -109,7 +115,7 @@ def decode_conf_change(data: bytes) -> ConfChange:
 
 
 def decode_conf_change_v2(data: bytes) -> ConfChangeV2:
-    """The content of an entry of type CONF_CHANGE_V2. No bytes: leave the joint configuration."""
+    """Decodes the data of a CONF_CHANGE_V2 entry. Empty data means leaving the joint configuration."""
     numbers, blobs = _split(data)
     changes = []
     try:

@@ -13,7 +13,7 @@ class RaftError(Exception):
 
 
 class ProposalDropped(RaftError):
-    """Definite: the proposal entered no log and may be repeated."""
+    """Raised when Raft drops a proposal. It certainly entered no log, so it may be retried."""
 
     text = "raft proposal dropped"
 
@@ -37,13 +37,13 @@ class SnapshotTemporarilyUnavailable(RaftError):
 
 
 class StepLocalMessage(RaftError):
-    """A message that only the member itself may produce came from outside."""
+    """Raised when a message that only the member itself may produce comes from the network."""
 
     text = "raft: cannot step raft local message"
 
 
 class StepPeerNotFound(RaftError):
-    """An answer came from a member that the configuration does not know."""
+    """Raised when a response comes from a member that is not in the Raft configuration."""
 
     text = "raft: cannot step as peer not found"
 
@@ -53,7 +53,7 @@ class InvalidConfig(RaftError, ValueError):
 
 
 class ConfChangeRefused(RaftError):
-    """A membership change that may not be applied to the configuration in force."""
+    """Raised for a membership change that cannot be applied to the current configuration."""
 
 
 class MalformedConfChange(RaftError):

@@ -91,7 +91,9 @@ class Log:
         return (term, index) >= (self.last_term, self.last_index)
 
     def entries(self, lo: int, hi: int, max_size: int = NO_LIMIT) -> list[Entry]:
-        """Entries [lo, hi), cut to `max_size` encoded bytes but at least one. Compacted."""
+        """Returns the entries [lo, hi), limited to `max_size` encoded bytes but at least one. Raises
+        Compacted.
+        """
         offset = self.offset
         if lo >= offset:
             return limit_size(self.unstable[lo - offset : hi - offset], max_size)
@@ -105,7 +107,11 @@ class Log:
     def maybe_append(
         self, prev_term: int, prev_index: int, entries: list[Entry], committed: int
     ) -> int | None:
-        """Take a leader's append (rule 2). The last index it covers, or None if it is refused."""
+        """Appends a leader's entries if the log matches at (prev_term, prev_index), and updates the commit
+        index.
+
+        Returns the last index that the append covers, or None if it is rejected.
+        """
         if self.term(prev_index) != prev_term:
             return None
         conflict = self._find_conflict(entries)
@@ -136,7 +142,9 @@ class Log:
         return 0
 
     def append(self, entries: list[Entry]) -> None:
-        """Put `entries` at their indexes; whatever was there, or follows, is gone."""
+        """Puts `entries` at their indexes, discarding any existing entries from the first of those indexes
+        on.
+        """
         first = entries[0].index
         if first == self.last_index + 1:
             self.unstable.extend(entries)
@@ -185,7 +193,7 @@ class Log:
         )
 
     def take_unwritten(self) -> tuple[Snapshot | None, list[Entry]]:
-        """What no write has carried yet. It counts as being written from now on."""
+        """Returns the snapshot and entries not yet handed to storage, and marks them as being written."""
         snapshot = None if self.snapshot_in_progress else self.snapshot
         self.snapshot_in_progress = self.snapshot is not None
         start = self.offset_in_progress
@@ -195,7 +203,9 @@ class Log:
         return snapshot, self.unstable[start - self.offset :]
 
     def stable_to(self, term: int, index: int) -> None:
-        """The log up to entry (term, index) is on disk, if that entry is still the one here (rule 5)."""
+        """Marks the log up to the entry (term, index) as durable, unless that entry has been replaced
+        since.
+        """
         if not self.offset <= index <= self.last_index:
             self._logger.info(f"entry at index {index} missing from unstable log; ignoring")
             return
@@ -228,9 +238,10 @@ class Log:
             self.committed = index
 
     def appliable_index(self) -> int:
-        """Up to where the application may have entries now (rules 6 and 7): `applying` if no further.
+        """Returns the highest index that may be handed to the application now; `applying` if nothing new may.
 
-        The thread that applies doesn't wait for the one that writes, so what it gets must be on disk.
+        See rules 6 and 7 of the module. With asynchronous storage, the apply thread does not wait for the
+        write thread, so it gets only entries that are on disk.
         """
         if self.snapshot is not None or self.applying_size >= self.max_applying_size:
             return self.applying
@@ -239,7 +250,7 @@ class Log:
         return self.committed if self.applied == self.applying else self.applying
 
     def take_appliable(self) -> list[Entry]:
-        """Committed entries for the application. They count as being with it until `applied_to`."""
+        """Returns the next committed entries to apply. They count as being applied until `applied_to`."""
         last = self.appliable_index()
         if last <= self.applying:
             return []
@@ -255,7 +266,7 @@ class Log:
         return entries
 
     def applied_to(self, index: int) -> None:
-        """The application has applied everything up to `index`."""
+        """Records that the application has applied all entries up to `index`."""
         if self.committed < index or index < self.applied:
             self._logger.fatal(
                 f"applied({index}) is out of range [prevApplied({self.applied}), committed({self.committed})]"
@@ -267,7 +278,10 @@ class Log:
             self.applying_size -= batches.popleft()[1]
 
     def has_unapplied_conf_changes(self) -> bool:
-        """Whether a committed membership change waits to be applied. Reads in pages of the quota's size."""
+        """Returns whether a committed membership change is not applied yet.
+
+        Reads the log in pages of `max_applying_size` bytes.
+        """
         lo, hi = self.applied + 1, self.committed + 1
         while lo < hi:
             page = self.entries(lo, hi, self.max_applying_size)

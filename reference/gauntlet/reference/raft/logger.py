@@ -1,4 +1,4 @@
-"""Where the core's log lines go: level and text, handed to one function of the application's."""
+"""The Raft core's logger, which passes each line and its level to a callback of the application."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ LogSink = Callable[[str, str], None]
 
 
 class Logger:
-    """Levels are "debug", "info", "warning", "error" and, before the core gives up, "fatal"."""
+    """Passes Raft's log lines to an optional sink, with their level.
+
+    Levels are "debug", "info", "warning", "error" and, before the core raises InvariantBroken, "fatal".
+    """
 
     __slots__ = ("_sink",)
 
@@ -35,7 +38,7 @@ class Logger:
             self._sink("error", line)
 
     def fatal(self, line: str) -> NoReturn:
-        """Say why, and raise: going on would put safety at risk."""
+        """Logs `line` as fatal and raises InvariantBroken, because continuing would put safety at risk."""
         if self._sink is not None:
             self._sink("fatal", line)
         raise InvariantBroken(line)

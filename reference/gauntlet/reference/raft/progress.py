@@ -1,4 +1,4 @@
-"""What a leader knows of one member's log, and how it feeds that member.
+"""The leader's record of one follower's replication progress, and the flow control of appends to it.
 
 Rules (etcd's raft design notes; Raft thesis, chapters 3.5 and 10.2.1):
 1. `match` is the last index known to be equal in both logs, `next` the first index not yet sent;
@@ -58,7 +58,7 @@ class Inflights:
         self.full = len(self._window) >= self.max_messages or (0 < self.max_bytes <= self.bytes)
 
     def free_through(self, index: int) -> None:
-        """Forget the messages whose last index is at most `index`: they have arrived."""
+        """Removes the acknowledged messages from the window: those whose last index is at most `index`."""
         window = self._window
         while window and window[0][0] <= index:
             self.bytes -= window.popleft()[1]
@@ -109,7 +109,7 @@ class Progress:
         self.inflights.clear()
 
     def become_probe(self) -> None:
-        """Probe after `match`, or after the snapshot that the member was sent if that is higher."""
+        """Enters the PROBE state, resuming after `match`, or after the pending snapshot if that is higher."""
         after = self.match
         if self.state is ProgressState.SNAPSHOT:
             after = max(after, self.pending_snapshot)
@@ -146,7 +146,9 @@ class Progress:
         return index > self.sent_commit and self.sent_commit < self.next - 1
 
     def maybe_update(self, index: int) -> bool:
-        """The member has acknowledged `index`. False if that is old news."""
+        """Records that the member has acknowledged `index`. Returns False if `match` was already that
+        high.
+        """
         if index <= self.match:
             return False
         self.match = index
@@ -156,10 +158,10 @@ class Progress:
         return True
 
     def maybe_decrease(self, rejected: int, match_hint: int) -> bool:
-        """The member refused the append after index `rejected`, and may match at `match_hint`.
+        """Lowers `next` after the member rejected the append following index `rejected`.
 
-        False, and nothing changed, if the refusal belongs to an append that is not the current one, or if
-        there is nothing earlier to try.
+        `match_hint` is where the member's log may match. Returns False, and changes nothing, if the rejection
+        is stale or there is nothing earlier to try.
         """
         if self.state is ProgressState.REPLICATE:
             if rejected <= self.match:

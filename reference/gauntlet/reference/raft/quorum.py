@@ -1,4 +1,4 @@
-"""Majorities, and pairs of majorities.
+"""Raft's quorum arithmetic: commit indexes and vote results for majority and joint configurations.
 
 Rules (Raft thesis, chapters 3.4 and 4.3):
 1. A majority configuration of n voters decides with n // 2 + 1 of them.
@@ -85,7 +85,10 @@ EMPTY = Majority()
 
 @dataclass(frozen=True, slots=True)
 class Joint:
-    """Two majorities that must agree. `outgoing` is empty except during a joint membership change."""
+    """A joint Raft quorum: two sets of voters, a majority of each of which must agree.
+
+    `outgoing` is empty except during a joint membership change.
+    """
 
     incoming: Majority = EMPTY
     outgoing: Majority = EMPTY
