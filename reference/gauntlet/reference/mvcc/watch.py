@@ -285,15 +285,21 @@ class WatchHub:
         watching = self._synced.watching(key)
         hits = [watcher for watcher in watching if watcher.next_revision <= revision and watcher.wants(rev)]
         crowded = Past(self._store) if len(hits) > min(WATCHERS_PER_TURN, EVENTS_PER_TURN) else None
-        made: list[Events | None] = [None, None]  # without the previous pair, and with it
+        plain: Events | None = None
+        with_previous: Events | None = None
         for watcher in hits:
             if crowded:
                 self._outrun(watcher, revision, crowded)
             elif watcher.state is State.SYNCED:
                 watcher.next_revision = revision + 1
-                if (events := made[previous := watcher.prev_kv]) is None:
-                    field = event_of(change, self._store if previous else None)
-                    events = made[previous] = Events.joined(field, 1)
+                if watcher.prev_kv:
+                    if with_previous is None:
+                        with_previous = Events.joined(event_of(change, self._store), 1)
+                    events = with_previous
+                else:
+                    if plain is None:
+                        plain = Events.joined(event_of(change, None), 1)
+                    events = plain
                 self._offer(watcher, revision, events)
 
     def sync(self, limit: int = 1000) -> bool:
