@@ -24,7 +24,10 @@ RETRY_SECONDS = 0.5
 
 
 class ReadIndexes:
-    """Batches reads and follows one ReadIndex request at a time. Time is in seconds, given by the caller."""
+    """Batches linearizable reads, with one ReadIndex request pending at a time. Times are in seconds.
+
+    The caller supplies the current time.
+    """
 
     def __init__(self, ask: Callable[[bytes], None], next_id: Callable[[], int], timeout: float) -> None:
         self._ask = ask
@@ -47,7 +50,7 @@ class ReadIndexes:
         return not self._asked and not self._waiting
 
     def start(self, now: float) -> None:
-        """Makes a request for the reads that wait, unless one is under way."""
+        """Sends a ReadIndex request for the waiting reads, unless a request is already pending."""
         if self._asked or not self._waiting:
             return
         self._asked, self._waiting = self._waiting, []
@@ -57,19 +60,24 @@ class ReadIndexes:
         self._send(now)
 
     def answered(self, context: bytes, index: int) -> None:
-        """The leader's answer; one to a request no longer under way is ignored."""
+        """Records the leader's response to a ReadIndex request. Ignores it if the request is no longer
+        pending.
+        """
         if context not in self._ids:
             self.slow += 1
         elif self._index is None:
             self._index = index
 
     def applied(self, index: int) -> None:
-        """Releases the batch if the state machine has reached the answer."""
+        """Releases the pending batch of reads if the applied `index` has reached the batch's read index."""
         if self._index is not None and index >= self._index:
             self._finish(None)
 
     def committed_in_term(self, now: float) -> None:
-        """A leader that had not committed in its term may have kept silent: ask it again."""
+        """Resends an unanswered ReadIndex request once the leader has committed an entry in its term.
+
+        Before that commit, the leader may not have responded.
+        """
         if self._asked and self._index is None:
             self._send(now)
 
@@ -88,7 +96,7 @@ class ReadIndexes:
             self._send(now)
 
     def fail(self, error: RpcError) -> None:
-        """Ends every read, as a member that stops must."""
+        """Fails all pending and waiting reads with `error`, as is required when the member stops."""
         self._finish(error)
         waiting, self._waiting = self._waiting, []
         for done in waiting:

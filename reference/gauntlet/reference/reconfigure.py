@@ -1,14 +1,14 @@
-"""Committed configuration changes: applied to the membership, to raft and to the connections.
+"""Applies committed configuration changes to the membership, to raft and to the peer connections.
 
 Rules (etcd 3.7):
 
-- A change is judged once more when it is applied. Raft must not hear of one that is refused (raft's own rule;
-  to know that nothing is pending any more, it is enough that the entry counts as applied). Nor does the
+- A change is validated again when it is applied. A refused change must not be passed to raft (raft's own
+  rule; to know that nothing is pending any more, it is enough that the entry counts as applied). Nor does the
   membership change where raft can't follow: the last voter stays.
 - A member that is removed stays for a moment, so that the others learn what was committed.
-- An entry with several changes (joint consensus; raft ends the joint configuration by an empty one) counts
-  as a whole or not at all. etcd proposes none; in ours the context is the JSON list of the members added, in
-  order.
+- An entry with several changes (joint consensus; raft ends the joint configuration by an empty one) is
+  applied as a whole or not at all. etcd proposes none; in ours the context is the JSON list of the members
+  added, in order.
 """
 
 from __future__ import annotations
@@ -25,15 +25,18 @@ from gauntlet.reference.raft.types import ConfChange, ConfChangeType, ConfChange
 
 
 def decode_change(entry: Entry) -> ConfChange | ConfChangeV2:
-    """MalformedConfChange."""
+    """Decodes the configuration change in a log entry. Raises MalformedConfChange if it cannot."""
     if entry.type is EntryType.CONF_CHANGE:
         return decode_conf_change(entry.data)
     return decode_conf_change_v2(entry.data)
 
 
 def single_changes(change: ConfChange | ConfChangeV2) -> list[ConfChange]:
-    """What a change asks for, each with the member as it is to be; nothing for the end of a joint
-    configuration. MembershipError where such a member is missing."""
+    """Splits a configuration change into changes of one member each, with the new member data as context.
+
+    The list is empty for the change that ends a joint configuration. Raises MembershipError if a change lacks
+    the member data that it needs.
+    """
     if isinstance(change, ConfChange):
         changes = [change]
     else:
@@ -60,8 +63,10 @@ class Reconfiguration:
         self._peers = peers
 
     def apply(self, entry: Entry) -> tuple[int, Applied]:
-        """Applies the change in an entry; gives its id (0 for one with several changes) and what came of
-        it."""
+        """Applies the configuration change in `entry`, and returns the change's id and the result.
+
+        The id is 0 for an entry with several changes.
+        """
         machine, change = self._machine, decode_change(entry)
         change_id = change.id if isinstance(change, ConfChange) else 0
         try:

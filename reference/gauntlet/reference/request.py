@@ -1,10 +1,11 @@
-"""What an entry of the log asks for: etcd's InternalRaftRequest, as bytes and back.
+"""Encodes and decodes etcd's InternalRaftRequest, the payload of a raft log entry.
 
-One of its fields holds the client's request, `header` says who proposed it and gives it an id of its own. So
-a request is known by the name of its field and its body, and an entry is the body with a few bytes around it.
+One of its fields holds the client's request; `header` names the user who proposed it and gives it an id. So a
+request is identified by the name of its field and its body, and an entry is the body with a few bytes around
+it.
 
-Fields that we do not know stay out of the log. They may be nested as deep as a message can be read at all,
-and inside the entry they are one deeper: no member could read it.
+Unknown protobuf fields are kept out of the log. They may be nested to the limit that can be parsed, and
+inside the entry they are one level deeper, so no member could read the entry.
 """
 
 from __future__ import annotations
@@ -31,7 +32,10 @@ _HEADER = encode(pb.InternalRaftRequest.DESCRIPTOR.fields_by_name["header"].numb
 
 @dataclass(slots=True)
 class Request:
-    """`name` is the field of InternalRaftRequest that `body` goes into. A txn is decoded."""
+    """A client's request as it is stored in a raft log entry, with the user who made it.
+
+    `name` is the field of InternalRaftRequest that holds `body`. The body of a txn is a decoded `Txn`.
+    """
 
     name: str
     body: Any
@@ -51,7 +55,10 @@ def encode_request(name: str, body: Message | Txn, request_id: int, caller: Auth
 
 
 def decode_if(name: str, data: bytes) -> Request | None:
-    """None for an entry of another kind, which its first bytes mostly show."""
+    """Decodes a log entry's data if it holds a request of the kind `name`; otherwise returns None.
+
+    The first bytes usually show the kind, so most other entries are not parsed.
+    """
     if not data or _FIELDS.get(read_varint(data, 0)[0], name) != name:
         return None
     request = decode_request(data)
@@ -59,7 +66,7 @@ def decode_if(name: str, data: bytes) -> Request | None:
 
 
 def decode_request(data: bytes) -> Request:
-    """The name is empty for what only a later version of etcd could have proposed."""
+    """Decodes a log entry's data. The name is empty for a request that only a later etcd could propose."""
     try:
         parsed = pb.InternalRaftRequest.FromString(data)
     except DecodeError:  # etcd proposes txns that are nested deeper than Python's protobuf reads at once
@@ -75,7 +82,7 @@ def decode_request(data: bytes) -> Request:
 
 
 def _read_by_levels(data: bytes) -> pb.InternalRaftRequest:
-    """DecodeError for what is none, however it is read."""
+    """Parses a deeply nested InternalRaftRequest one level at a time. Raises DecodeError if it is invalid."""
     parsed = pb.InternalRaftRequest()
     try:
         _merge_by_levels(parsed, data)

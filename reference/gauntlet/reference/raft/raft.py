@@ -1,21 +1,21 @@
-"""The raft state machine of one member. Everything that decides something about it stands in this file.
+"""The raft state machine of one member. All decisions of the protocol are made in this file.
 
-`step` takes one message, `tick` one interval of time; what follows is queued in `messages`,
-`messages_after_append` and `read_states`, and in the log, from where `RawNode.ready` takes it. Nothing here
-reads a clock, and randomness is the caller's.
+`step` takes one message, `tick` one interval of time; the results are queued in `messages`,
+`messages_after_append` and `read_states`, and in the log, where `RawNode.ready` collects them. Nothing here
+reads a clock, and the caller supplies the randomness.
 
 Rules, with the section of the Raft paper (P), of the thesis (T), or etcd's raft (E) that they come from.
 Each has a transcript in tests/scripts/raft, and test_raft_rules.py shows what goes wrong without it.
 
 Terms and roles (P 5.1)
-- Terms only grow. Whoever sees a later term in a message follows it, but not because of a request for a
+- Terms only grow. A member adopts any later term that it sees in a message, except in a request for a
   pre-vote or the grant of one: their term is the one that would be campaigned for.
 - Messages of an earlier term are ignored. With pre_vote or check_quorum the sender is told of the new term,
   or a deposed leader and a member with a higher term could ignore each other for ever (E).
 
 Elections
-- One vote a term, to the first candidate whose log is at least as new; none in a term that has a leader
-  (P 5.2, 5.4.1). The vote is on disk before it is told, and the candidate's own counts no sooner (P 5.2).
+- One vote a term, to the first candidate whose log is at least as new; none in a term that has a leader (P
+  5.2, 5.4.1). The vote is on disk before it is sent, and the candidate's own counts no sooner (P 5.2).
 - Learners vote too: they may have been promoted without knowing it yet (E).
 - Only a voter campaigns, and only when it has applied every committed membership change and snapshot: it
   would count the votes of a configuration that is no longer in force (E).
@@ -88,7 +88,7 @@ _WITHOUT_TERM = frozenset({MessageType.PROP, MessageType.READ_INDEX})
 
 
 class LeaderState:
-    """What a member knows only while it leads: made at the election, dropped with the leadership."""
+    """The state that a member has only as leader: created at its election, dropped when it steps down."""
 
     __slots__ = (
         "early_reads",
@@ -119,7 +119,10 @@ class LeaderState:
         self.read_acks: dict[int, int] = {}
 
     def track(self, configuration: Configuration, next_index: int, options: Config, heard: bool) -> None:
-        """Follow the logs of the members of `configuration`; new ones are probed at `next_index`."""
+        """Tracks the replication progress of the members of `configuration`, and of no others.
+
+        New members are probed at `next_index`, and count as recently active if `heard` is true.
+        """
         known, self.progress = self.progress, {}
         for member in configuration.members():
             progress = known.get(member)
@@ -131,7 +134,7 @@ class LeaderState:
 
 
 class Raft:
-    """The state machine. `RawNode` is its public face."""
+    """The raft state machine of one member. `RawNode` is its public interface."""
 
     __slots__ = (
         "configuration",
@@ -195,7 +198,7 @@ class Raft:
     # --- terms, roles and time ---
 
     def step(self, message: Message) -> None:
-        """Take one message, from outside or of our own making. Raises ProposalDropped for proposals."""
+        """Processes one message, from a peer or local. Raises ProposalDropped if it drops a proposal."""
         term = message.term
         if term != self.term and term != 0:
             if term < self.term:
@@ -216,7 +219,10 @@ class Raft:
             handler(self, message)
 
     def _enter_term(self, message: Message) -> bool:
-        """Follow a message of a later term there, if there is reason to. False: ignore the message."""
+        """Handles a message's later term, by becoming a follower in that term where the rules require it.
+
+        Returns False if the message must be ignored.
+        """
         kind = message.type
         if self._in_lease(message):
             self.logger.info(
@@ -267,7 +273,7 @@ class Raft:
         self.lead = lead
 
     def _enter(self, term: int) -> None:
-        """Begin anew in `term`, which may be the present one."""
+        """Moves to `term`, which may be the current one, and resets the vote count and the election timer."""
         if self.term != term:
             self.term = term
             self.vote = NONE
@@ -282,7 +288,7 @@ class Raft:
         self.logger.info(f"{self.id:x} became follower at term {term}")
 
     def become_pre_candidate(self) -> None:
-        """Neither term nor vote change."""
+        """Makes this member a pre-candidate, without changing its term or its vote."""
         self.votes = {}
         self._take_role(Role.PRE_CANDIDATE, NONE)
         self.logger.info(f"{self.id:x} became pre-candidate at term {self.term}")
@@ -329,7 +335,7 @@ class Raft:
             self._broadcast_heartbeat()
 
     def _heard_quorum(self) -> bool:
-        """Whether a majority has answered since this was asked last."""
+        """Returns whether a majority has responded since the previous call, and resets the activity flags."""
         progress = self.leading.progress
         heard = {member: each.recent_active for member, each in progress.items()}
         for member, each in progress.items():
@@ -337,7 +343,9 @@ class Raft:
         return self.configuration.voters.vote_result(heard) is VoteResult.WON
 
     def send(self, message: Message) -> None:
-        """Queue a message for the next Ready. Answers that promise something wait for the disk."""
+        """Queues a message for the next Ready. Responses to appends and vote requests wait for the disk
+        write.
+        """
         kind = message.type
         if not message.sender:
             message.sender = self.id
@@ -348,7 +356,9 @@ class Raft:
     # --- elections ---
 
     def campaign(self) -> None:
-        """The election timer ran out, or the application asks for an election."""
+        """Starts an election if this member may: after an election timeout, or at the application's
+        request.
+        """
         self._campaign(pre_vote=self.options.pre_vote)
 
     def _promotable(self) -> bool:
@@ -390,7 +400,10 @@ class Raft:
             )
 
     def _on_vote_request(self, message: Message) -> None:
-        """For a vote or a pre-vote, in our term or, a pre-vote, in a later one."""
+        """Grants or rejects a request for a vote or a pre-vote.
+
+        The request is of the current term; only a pre-vote may be of a later one.
+        """
         pre_vote = message.type == MessageType.PRE_VOTE
         answer = MessageType.PRE_VOTE_RESP if pre_vote else MessageType.VOTE_RESP
         free = (
@@ -419,7 +432,11 @@ class Raft:
         )
 
     def _on_vote_response(self, message: Message) -> None:
-        """A candidate counts votes, a pre-candidate pre-votes; late answers to the other are ignored."""
+        """Counts a vote (as candidate) or a pre-vote (as pre-candidate), and acts if that decides the
+        election.
+
+        Late responses of the other kind are ignored.
+        """
         kind = message.type
         if (kind == MessageType.PRE_VOTE_RESP) is not (self.role is Role.PRE_CANDIDATE):
             return
@@ -446,7 +463,7 @@ class Raft:
             self._broadcast_append()
 
     def _concede(self, message: Message) -> None:
-        """A candidate hears from a leader of its term: the election is over, and it follows."""
+        """Makes a candidate follow the leader of its term who sent `message`, then handles the message."""
         self.become_follower(message.term, message.sender)
         _HANDLERS[Role.FOLLOWER][message.type](self, message)
 
@@ -502,7 +519,7 @@ class Raft:
         self.send(Message(MessageType.APP_RESP, to=message.sender, index=log.committed))
 
     def _restore(self, snapshot: Snapshot) -> bool:
-        """Whether the snapshot has replaced the log."""
+        """Replaces the log with the snapshot if that is necessary and valid. Returns whether it did."""
         log = self.log
         if snapshot.index <= log.committed:
             return False
@@ -530,7 +547,9 @@ class Raft:
         )
 
     def _forward(self, message: Message) -> None:
-        """Send it to the leader. A new message: the one we got may still be the transport's."""
+        """Forwards a message to the leader. It sends a copy, since the transport may still own the
+        original.
+        """
         self.send(
             Message(
                 message.type,
@@ -591,7 +610,9 @@ class Raft:
         self._broadcast_append()
 
     def _append(self, entries: list[Entry]) -> None:
-        """Give entries their place in the leader's log."""
+        """Assigns the current term and the next indexes to `entries`, and appends them to the leader's
+        log.
+        """
         term, index = self.term, self.log.last_index
         placed = entries
         for position, entry in enumerate(entries):
@@ -612,9 +633,10 @@ class Raft:
                 self._send_append(member, progress)
 
     def _send_append(self, member: int, progress: Progress, if_empty: bool = True) -> bool:
-        """Send what the member lacks, unless its flow is stopped. Whether something was sent.
+        """Sends `member` the entries or the snapshot that it lacks, unless replication to it is paused.
 
-        If it lacks nothing an append without entries goes, for the commit index, but only `if_empty`.
+        Returns whether a message was sent. If the member lacks nothing and `if_empty` is true, an append
+        without entries is sent, to carry the commit index.
         """
         state, log, start = progress.state, self.log, progress.next
         last = log.last_index
@@ -643,7 +665,10 @@ class Raft:
         return True
 
     def _send_snapshot(self, member: int, progress: Progress) -> bool:
-        """What the member needs is compacted. A snapshot is too expensive for one that may be gone."""
+        """Sends a snapshot to a member that needs compacted entries. Returns whether it was sent.
+
+        Snapshots are expensive, so a member that has not been active recently gets none.
+        """
         if not progress.recent_active:
             self.logger.debug(f"ignore sending snapshot to {member:x} since it is not recently active")
             return False
@@ -677,7 +702,10 @@ class Raft:
                 progress.sent_commit = commit
 
     def _maybe_commit(self) -> bool:
-        """Commit what a majority holds, if it is of this term. Whether the commit index moved."""
+        """Commits up to the last entry that a majority holds, if that entry is of the current term.
+
+        Returns whether the commit index advanced.
+        """
         log = self.log
         matches = {member: progress.match for member, progress in self.leading.progress.items()}
         index = self.configuration.voters.committed_index(matches)
@@ -723,7 +751,11 @@ class Raft:
             self.send(Message(MessageType.TIMEOUT_NOW, to=member))
 
     def _on_append_refused(self, message: Message, progress: Progress) -> None:
-        """Move back to where the logs may match: the member's hint, and no entry here of a later term."""
+        """Handles a rejected append by retrying from an earlier index, at which the logs may match.
+
+        That index is at most the follower's hint, and skips the leader's entries of a later term than the
+        hint's.
+        """
         member, hint = message.sender, message.reject_hint
         self.logger.debug(
             f"{self.id:x} received MsgAppResp(rejected, hint: (index {hint}, term {message.log_term})) "
@@ -752,7 +784,10 @@ class Raft:
             self._confirm_reads(message.sender, message.context)
 
     def _on_unreachable(self, message: Message, progress: Progress) -> None:
-        """The transport lost something. In REPLICATE, probably an append."""
+        """Handles the transport's report that a message to a member was lost.
+
+        A member in state REPLICATE goes back to PROBE, since the lost message was probably an append.
+        """
         if progress.state is ProgressState.REPLICATE:
             progress.become_probe()
         self.logger.debug(
@@ -760,7 +795,10 @@ class Raft:
         )
 
     def _on_snapshot_status(self, message: Message, progress: Progress) -> None:
-        """The transport tells whether the snapshot arrived. The member itself has not answered yet."""
+        """Handles the transport's report of whether a snapshot arrived, by moving the member to state PROBE.
+
+        The member itself has not responded yet.
+        """
         if progress.state is not ProgressState.SNAPSHOT:
             return
         if message.reject:
@@ -776,11 +814,11 @@ class Raft:
     # --- what is on disk, and what is applied ---
 
     def written(self, term: int, last: tuple[int, int], snapshot: Snapshot | None) -> None:
-        """The log up to the entry `last` (term, index), and the snapshot, are on disk.
+        """Records that the log up to the entry `last` (term, index), and `snapshot`, are on disk.
 
-        `term` is that in which the write began. If it has passed the entries don't count: they may have been
-        replaced, and restored by writes that are still under way. Each change of term is a write of its own,
-        and covers all before it.
+        `term` is the term in which the write began. If that term has ended, the entries are not marked
+        stable: they may have been replaced, and then restored by writes that are still in progress. Each
+        change of term causes a write of its own, which covers all earlier entries.
         """
         log_term, index = last
         if index and term == self.term:
@@ -798,7 +836,7 @@ class Raft:
         self.written(message.term, (message.log_term, message.index), message.snapshot)
 
     def applied(self, entries: list[Entry]) -> None:
-        """The application has applied `entries`."""
+        """Records that the application has applied `entries`."""
         self._applied_to(entries[-1].index)
         if self.role is Role.LEADER and self.leading.uncommitted_size:
             self.leading.uncommitted_size = max(0, self.leading.uncommitted_size - payload_size(entries))
@@ -831,7 +869,10 @@ class Raft:
     # --- membership ---
 
     def _admit_conf_change(self, entry: Entry, position: int) -> bool:
-        """Whether the change may enter the log, `position` after the next entry."""
+        """Returns whether a proposed membership change may enter the log, and if so marks it as pending.
+
+        `position` is the entry's offset in the batch that is being appended.
+        """
         change: ConfChange | ConfChangeV2
         if entry.type == EntryType.CONF_CHANGE:
             change = decode_conf_change(entry.data)
@@ -859,7 +900,10 @@ class Raft:
         return True
 
     def apply_conf_change(self, change: ConfChangeV2) -> ConfState:
-        """Put a committed change into force. ConfChangeRefused if it does not fit the configuration."""
+        """Applies a committed membership change and returns the new configuration.
+
+        Raises ConfChangeRefused if the change does not fit the current configuration.
+        """
         self._switch(confchange.changed(self.configuration, change))
         return self.configuration.conf_state()
 
@@ -891,7 +935,7 @@ class Raft:
     # --- reads ---
 
     def _on_read_index(self, message: Message) -> None:
-        """For the leader. If it is the only voter its commit index is the answer."""
+        """Handles a ReadIndex request on the leader. A sole voter responds at once with its commit index."""
         if len(message.entries) != 1:
             self.logger.error(
                 f"{self.id:x} invalid format of MsgReadIndex from {message.sender:x}, "
@@ -917,14 +961,20 @@ class Raft:
         self._broadcast_heartbeat()
 
     def _start_early_reads(self) -> None:
-        """The commit index has moved, which it only does to entries of this term."""
+        """Starts the ReadIndex requests that were waiting for the leader's first commit in its term.
+
+        Called when the commit index has advanced, which it only does to entries of the current term.
+        """
         if self.leading.early_reads:
             waiting, self.leading.early_reads = self.leading.early_reads, []
             for message in waiting:
                 self._start_read(message)
 
     def _confirm_reads(self, member: int, context: bytes) -> None:
-        """`member` has repeated the number in a heartbeat's context."""
+        """Records that `member` echoed the read number in a heartbeat's `context`.
+
+        Then responds to the ReadIndex requests that a majority has confirmed in this way.
+        """
         leading = self.leading
         number = int.from_bytes(context, "little")
         if number > leading.reads_confirmed + len(leading.reads):
@@ -963,7 +1013,7 @@ class Raft:
     # --- transfer of leadership ---
 
     def _on_transfer(self, message: Message, progress: Progress) -> None:
-        """The sender of the message is the member that shall lead."""
+        """Handles a request to transfer leadership. The message's `sender` is the intended new leader."""
         leading, transferee, previous = self.leading, message.sender, self.leading.transferee
         if progress.is_learner:
             self.logger.debug(f"{self.id:x} is learner. Ignored transferring leadership")
@@ -1001,7 +1051,9 @@ class Raft:
             self._forward(message)
 
     def _on_timeout_now(self, message: Message) -> None:
-        """The leader hands over to us."""
+        """Starts an election at once, without pre-vote, because the leader is transferring leadership
+        here.
+        """
         self.logger.info(
             f"{self.id:x} [term {self.term}] received MsgTimeoutNow from {message.sender:x} "
             "and starts an election to get leadership."

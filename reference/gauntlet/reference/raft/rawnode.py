@@ -1,4 +1,4 @@
-"""The public face of the core: feed it events, take what is to be done from `ready`, report with `advance`.
+"""The public interface of raft: feed it events, get the resulting work from `ready`, then call `advance`.
 
 The caller's duty (etcd's RawNode documentation), for each Ready, in this order:
 1. Write the `snapshot`, which replaces the log; then the `entries`, which overwrite whatever is at their
@@ -8,12 +8,11 @@ The caller's duty (etcd's RawNode documentation), for each Ready, in this order:
    `report_unreachable` of what could not be sent, and `report_snapshot` how each snapshot ended.
 3. Apply `snapshot` and `committed_entries`. Call `apply_conf_change` for each conf change entry, with node
    ids of 0 if the application refuses the change.
-4. Call `advance`. There is no second Ready before that.
-Applying may take longer: who takes the `committed_entries` out of the Ready calls `applied` with them later,
-and gets no others before.
+4. Call `advance`. There is no second Ready before that. Applying may take longer: a caller that takes the
+   `committed_entries` out of the Ready calls `applied` with them later, and gets no others before.
 
 With async_storage_writes 1 and 3 come as messages: STORAGE_APPEND to LOCAL_APPEND_THREAD and STORAGE_APPLY to
-LOCAL_APPLY_THREAD. Each thread works them off in order and then delivers their `responses`; everything else
+LOCAL_APPLY_THREAD. Each thread processes them in order and then delivers their `responses`; everything else
 in `messages` may be sent at once, and `advance` must not be called.
 
 A Ready is accepted when it is returned. Not safe for threads. Nothing here blocks.
@@ -77,7 +76,10 @@ _ANSWERS = frozenset(
 
 @dataclass(slots=True)
 class Ready:
-    """What is to be done. `soft_state` and `hard_state` are None if they are as in the Ready before."""
+    """A batch of work for raft's caller: state to persist, messages to send and entries to apply.
+
+    `soft_state` and `hard_state` are None if they have not changed since the previous Ready.
+    """
 
     soft_state: SoftState | None = None
     hard_state: HardState | None = None
@@ -91,7 +93,10 @@ class Ready:
 
 @dataclass(slots=True)
 class _UnderWay:
-    """What `advance` has to tell the core: the term and the last entry of the write, and its own answers."""
+    """What `advance` must report to raft about the outstanding Ready.
+
+    That is the term and the last entry of the disk write, and the member's responses to itself.
+    """
 
     term: int
     last_entry: tuple[int, int]
@@ -100,7 +105,7 @@ class _UnderWay:
 
 @dataclass(slots=True)
 class Status:
-    """A copy of the state. `progress` is empty unless the member leads."""
+    """A copy of a member's raft state. `progress` is empty unless the member is the leader."""
 
     id: int
     term: int
@@ -115,7 +120,7 @@ class Status:
 
 
 class RawNode:
-    """One raft member. Methods that take proposals raise ProposalDropped: definite, it is in no log."""
+    """One raft member. If a method that takes proposals raises ProposalDropped, the proposal is in no log."""
 
     __slots__ = ("_async", "_hard_state", "_soft_state", "_under_way", "raft")
 
@@ -145,7 +150,7 @@ class RawNode:
 
     @property
     def configuration(self) -> Configuration:
-        """Who votes and who learns."""
+        """The current membership: voters and learners."""
         return self.raft.configuration
 
     # --- events ---
@@ -167,7 +172,7 @@ class RawNode:
         self.raft.step(Message(MessageType.PROP, sender=self.raft.id, entries=entries))
 
     def propose_conf_change(self, change: ConfChange | ConfChangeV2) -> None:
-        """Propose a membership change. One that may not follow the present state becomes an empty entry."""
+        """Proposes a membership change. A change that is not allowed at present becomes an empty entry."""
         if isinstance(change, ConfChange):
             entry = Entry(type=EntryType.CONF_CHANGE, data=encode_conf_change(change))
         else:
@@ -175,13 +180,18 @@ class RawNode:
         self.raft.step(Message(MessageType.PROP, entries=[entry]))
 
     def apply_conf_change(self, change: ConfChange | ConfChangeV2) -> ConfState:
-        """Put a committed change into force; returns the configuration from now on. ConfChangeRefused."""
+        """Applies a committed membership change and returns the new configuration.
+
+        Raises ConfChangeRefused if the change does not fit the current configuration.
+        """
         return self.raft.apply_conf_change(as_v2(change))
 
     def step(self, message: Message) -> None:
-        """Take a message from another member or a storage thread. StepLocalMessage, StepPeerNotFound.
+        """Processes a message from another member or from a storage thread.
 
-        The message, and entries that it proposes, belong to the core from now on.
+        Raises StepLocalMessage for a local type of message that no storage thread sent, and StepPeerNotFound
+        for a response from an unknown member. Raft takes ownership of the message and of the entries that it
+        proposes.
         """
         kind, raft = message.type, self.raft
         if kind in _LOCAL:
@@ -225,7 +235,7 @@ class RawNode:
         )
 
     def ready(self) -> Ready:
-        """The work that has come up since the last Ready. It must be done, and reported with `advance`."""
+        """Returns the work that has accumulated since the last Ready. Do it, and then call `advance`."""
         if self._under_way is not None:
             raise InvariantBroken("two accepted Ready structs without call to Advance")
         raft, log = self.raft, self.raft.log
@@ -260,7 +270,10 @@ class RawNode:
         return ready
 
     def _hand_to_threads(self, ready: Ready, responses: list[Message], last_entry: tuple[int, int]) -> None:
-        """Add the messages to the storage threads. `responses` are what the append thread sends on."""
+        """Adds to `ready` the messages for the append and apply threads of asynchronous storage writes.
+
+        The append thread delivers `responses` after its write.
+        """
         raft, snapshot, state = self.raft, ready.snapshot, ready.hard_state
         writes = ready.entries or responses or state is not None or snapshot is not None
         if writes and (last_entry[1] or snapshot is not None):
@@ -302,7 +315,7 @@ class RawNode:
             ready.messages.append(apply)
 
     def advance(self, ready: Ready) -> None:
-        """The work of the last Ready is done."""
+        """Notifies raft that the work of the last Ready is done."""
         if self._async:
             raise InvariantBroken("Advance must not be called when using AsyncStorageWrites")
         done, self._under_way = self._under_way, None
@@ -316,7 +329,7 @@ class RawNode:
             raft.applied(ready.committed_entries)
 
     def applied(self, entries: list[Entry]) -> None:
-        """These `committed_entries` are applied, which were taken out of their Ready."""
+        """Reports as applied the `committed_entries` that the caller took out of a Ready to apply later."""
         self.raft.applied(entries)
 
     def status(self) -> Status:

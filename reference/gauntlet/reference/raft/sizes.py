@@ -1,4 +1,4 @@
-"""Sizes of entries on the wire: what the limits on messages and batches count.
+"""The encoded sizes of raft entries, which the limits on messages and batches count.
 
 They are those of the protocol buffer encoding that etcd 3.7 gives an entry: term and index always, the type
 unless it is normal, the data unless it is empty.
@@ -30,7 +30,10 @@ def entries_size(entries: list[Entry]) -> int:
 
 
 def payload_size(entries: list[Entry]) -> int:
-    """Bytes of data alone: what the limits on uncommitted entries and on messages in flight count."""
+    """Returns the total bytes of the entries' data, without the encoding's overhead.
+
+    The limits on uncommitted entries and on messages in flight count this size.
+    """
     return sum([len(entry.data) for entry in entries])
 
 

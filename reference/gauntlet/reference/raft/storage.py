@@ -1,4 +1,4 @@
-"""What the core reads of the stable log, and an implementation in memory.
+"""The interface through which raft reads its stable log, and an implementation in memory.
 
 Rules for any Storage:
 1. Everything it returns is durable, and was handed out by a Ready before.
@@ -18,25 +18,36 @@ from .types import NO_LIMIT, ConfState, Entry, HardState, Snapshot
 
 class Storage(Protocol):
     def initial_state(self) -> tuple[HardState, ConfState]:
-        """What was saved last; the zero values if nothing was."""
+        """Returns the hard state and the configuration that were saved last, or zero values if none were."""
 
     def entries(self, lo: int, hi: int, max_size: int) -> list[Entry]:
-        """Entries [lo, hi), cut to `max_size` encoded bytes but at least one. Compacted, Unavailable."""
+        """Returns the entries [lo, hi), limited to `max_size` encoded bytes but at least one entry.
+
+        Raises Compacted or Unavailable if the range begins before or ends after the stored log.
+        """
 
     def term(self, index: int) -> int:
-        """The term at `index` in [first_index() - 1, last_index()]. Compacted, Unavailable."""
+        """Returns the term of the entry at `index`, which must be in [first_index() - 1, last_index()].
+
+        Raises Compacted below that range, and Unavailable above it.
+        """
 
     def last_index(self) -> int: ...
 
     def first_index(self) -> int:
-        """The first index whose entry is there, or would be if the log is empty."""
+        """Returns the index of the first stored entry, or the index that it would have if the log is
+        empty.
+        """
 
     def snapshot(self) -> Snapshot:
-        """The newest snapshot. SnapshotTemporarilyUnavailable: ask again later."""
+        """Returns the newest snapshot. Raises SnapshotTemporarilyUnavailable if the caller should retry."""
 
 
 class MemoryStorage:
-    """The whole log in a list. An etcd member uses it too: the write-ahead log holds the durable copy."""
+    """Raft storage that keeps the whole log in a list.
+
+    An etcd member uses it too: the write-ahead log holds the durable copy.
+    """
 
     __slots__ = ("_base", "_base_term", "_entries", "_hard_state", "_snapshot")
 
@@ -83,7 +94,7 @@ class MemoryStorage:
         return self._snapshot
 
     def append(self, entries: list[Entry]) -> None:
-        """Add `entries`, which follow or overwrite what is there. What is compacted stays so."""
+        """Appends `entries`, replacing stored entries from their first index on. Skips compacted indexes."""
         if not entries:
             return
         position = entries[0].index - self._base - 1
@@ -101,7 +112,9 @@ class MemoryStorage:
         self._entries.extend(entries)
 
     def apply_snapshot(self, snapshot: Snapshot) -> None:
-        """Replace everything by `snapshot`. SnapshotOutOfDate if there is one at that index or later."""
+        """Replaces the log with `snapshot`. Raises SnapshotOutOfDate unless it is newer than the stored
+        one.
+        """
         if self._snapshot.index and self._snapshot.index >= snapshot.index:
             raise SnapshotOutOfDate
         self._snapshot = snapshot
@@ -110,7 +123,10 @@ class MemoryStorage:
         self._entries = []
 
     def create_snapshot(self, index: int, conf_state: ConfState | None, data: bytes) -> Snapshot:
-        """Remember the application's state at `index`. None: the configuration is the previous one's."""
+        """Stores and returns a snapshot of the application's state at `index`.
+
+        If `conf_state` is None, the previous snapshot's configuration is kept.
+        """
         if index <= self._snapshot.index:
             raise SnapshotOutOfDate
         if index > self.last_index():

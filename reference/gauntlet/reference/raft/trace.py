@@ -1,4 +1,4 @@
-"""What a member does, as events of etcd-io/raft's TLA+ specification (tla/Traceetcdraft.tla there).
+"""Traces a raft member as events of etcd-io/raft's TLA+ specification (tla/Traceetcdraft.tla there).
 
 The trace of a whole cluster, its events in the order in which they happened, is a behaviour of the
 specification, or shows where a member left it. The names are upstream's (state_trace.go there).
@@ -6,8 +6,8 @@ specification, or shows where a member left it. The names are upstream's (state_
 The specification is narrower than raft, and the trace follows it where it can:
 - It knows no pre-votes: trace members that run without them.
 - It knows no leases: a vote request that is ignored because of one counts as lost.
-- An append commits no more than what it covers, so no more is told.
-- The answer to an append of an earlier term is a refusal, though it only tells the term.
+- An append commits no more than what it covers, so no higher commit index is recorded.
+- The answer to an append of an earlier term is a refusal, though it only reports the term.
 - The answer to a snapshot has no name in it and counts as lost. The specification hears of the member when it
   answers the next append; a heartbeat before that has another commit index than expected.
 """

@@ -103,9 +103,9 @@ class ConfState:
 
 @dataclass(slots=True)
 class Snapshot:
-    """The state machine at (index, term), and the configuration in force there. index 0 means none.
+    """The state machine at (index, term), and the configuration in force there. Index 0 means no snapshot.
 
-    `data` is the application's: bytes, where a snapshot is encoded, or whatever stands for them.
+    `data` is opaque to raft: the encoded bytes, or any object by which the application represents them.
     """
 
     index: int = 0
@@ -116,7 +116,7 @@ class Snapshot:
 
 @dataclass(slots=True)
 class ConfChange:
-    """One simple membership change; `context` is the application's."""
+    """One simple membership change. `context` is opaque data of the application."""
 
     type: ConfChangeType = ConfChangeType.ADD_NODE
     node_id: int = 0
@@ -132,7 +132,10 @@ class ConfChangeSingle:
 
 @dataclass(slots=True)
 class ConfChangeV2:
-    """Several changes at once, through a joint configuration where needed. None: leave the joint one."""
+    """Several membership changes made at once, through a joint configuration where needed.
+
+    An empty list of changes means leaving the joint configuration.
+    """
 
     transition: ConfChangeTransition = ConfChangeTransition.AUTO
     changes: list[ConfChangeSingle] = field(default_factory=list)
@@ -141,7 +144,7 @@ class ConfChangeV2:
 
 @dataclass(slots=True)
 class Message:
-    """What members send each other, and what a member's storage threads send it.
+    """A raft message, between two members or between a member and its storage threads.
 
     `sender` is the field that the wire calls `from`. `snapshot` is None unless type is SNAP.
     """
@@ -164,7 +167,7 @@ class Message:
 
 @dataclass(slots=True)
 class SoftState:
-    """What is worth telling the application but need not survive a restart."""
+    """The raft state that the application may observe but that is not persisted: leader and role."""
 
     lead: int = NONE
     role: Role = Role.FOLLOWER

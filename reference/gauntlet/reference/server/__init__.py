@@ -1,1 +1,1 @@
-"""The shell around the node: listeners, peers, the real disk and clock, configuration, the command."""
+"""The server process around the node: listeners, peers, real disk and clock, configuration, command line."""

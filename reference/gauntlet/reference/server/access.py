@@ -1,4 +1,4 @@
-"""What every HTTP request to the client port passes first: old paths, host names, CORS.
+"""The filter for every HTTP request on the client port: legacy paths, the host whitelist and CORS.
 
 Rules (etcd's access controller): `/v3beta/` means `/v3/`. Without TLS the Host header must be on the
 whitelist, against DNS rebinding. With client certificates and authentication on, a gateway
@@ -17,7 +17,10 @@ CN_REFUSED = "CommonName of client sending a request against gateway will be ign
 
 
 class Access:
-    """Wraps `handler`. `*` in `hosts` or `origins` stands for all of them."""
+    """An HTTP handler that checks the Host header and applies CORS before it calls `handler`.
+
+    `*` in `hosts` or `origins` allows all.
+    """
 
     def __init__(
         self,
@@ -26,7 +29,10 @@ class Access:
         origins: Iterable[str],
         refuses_names: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`refuses_names` says whether client certificates and authentication are both on."""
+        """`refuses_names` returns whether client certificates and authentication are both on.
+
+        If so, gateway requests whose certificate has a common name are refused.
+        """
         self._handler = handler
         self._hosts = frozenset(hosts)
         self._origins = frozenset(origins)
@@ -63,7 +69,7 @@ class Access:
 
 
 class _WithHeaders:
-    """A responder that adds headers to whatever is answered."""
+    """A responder wrapper that adds fixed headers to every HTTP response."""
 
     def __init__(self, responder: HttpResponder, headers: list[tuple[str, str]]) -> None:
         self._responder = responder

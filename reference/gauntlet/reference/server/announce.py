@@ -1,6 +1,6 @@
-"""What comes before a member is loaded: its settings, and the first lines of its log.
+"""Builds a member's settings and writes its first log lines, before the rest of the server is loaded.
 
-Loading takes the most of a start: who waits should see at once that something happens, and what it is.
+Loading takes most of the startup time, and the user should see at once what is starting.
 """
 
 from __future__ import annotations
@@ -31,9 +31,10 @@ DEPRECATED = {
 
 
 def prepare(given: Mapping[str, str], arguments: Sequence[str]) -> tuple[Config, Logger]:
-    """Settings and log out of the flags that were given (by name); `arguments`: as they were typed.
+    """Builds the settings and the logger from the flags in `given`, and writes the first log lines.
 
-    UsageError for what cannot be understood, and for a log that cannot be written.
+    `given` maps flag names to values; `arguments` is the command line as typed. Raises UsageError for invalid
+    flags, and for a log that cannot be written.
     """
     path = given.get("config-file")
     warnings: list[str] = []
@@ -82,7 +83,10 @@ def _without_effect(given: Mapping[str, str]) -> Iterator[str]:
 
 
 def _check_trace(config: Config) -> None:
-    """UsageError for a trace that cannot be written. It may lie in a data directory yet to be made."""
+    """Raises UsageError if the raft trace file cannot be written.
+
+    The file may be in a data directory that is yet to be created.
+    """
     if not config.raft_trace:
         return
     path = os.path.abspath(config.raft_trace)
@@ -101,7 +105,9 @@ def tell(
     config_file: str | None,
     arguments: Sequence[str],
 ) -> None:
-    """What somebody who wonders about settings wants to find in the log."""
+    """Logs notes and warnings about the settings, such as deprecated flags and ignored environment
+    variables.
+    """
     if config_file:
         log.info(
             "loaded server configuration, other configuration command line flags and environment variables "
@@ -133,7 +139,7 @@ def tell(
 
 
 def described(config: Config) -> dict[str, object]:
-    """The settings that decide how a member behaves, under etcd's names."""
+    """Returns the settings that determine a member's behavior, keyed by etcd's names for them."""
     return {
         "etcd-version": VERSION,
         "name": config.name,

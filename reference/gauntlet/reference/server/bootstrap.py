@@ -1,13 +1,14 @@
-"""From flags and a data directory to a member that can be started.
+"""Opens or creates a member's data directory according to its flags, so that the member can start.
 
 Rules (etcd's static bootstrap):
 
 - A directory that holds a log wins: the member continues, and the initial-cluster flags are not looked at.
 - A new member of a new cluster writes, before anything else, one entry per initial member that adds it, all
   of term 1 and committed. Every member writes the same ones, so that they agree from the first index on.
-- A member that joins starts with an empty log: it is told everything by the leader. Until then it knows the
+- A member that joins starts with an empty log: the leader sends it everything. Until then it knows the
   members by what its flags and the running cluster say.
-- Member and cluster ids come from peer URLs and token alone, so that nobody needs to ask anybody.
+- Member and cluster ids come from peer URLs and token alone, so every member can compute them without
+  communication.
 - Everything is read and checked before anything is written, so a refused start changes nothing.
 """
 
@@ -46,9 +47,10 @@ class ExistingCluster:
 
 @dataclass(slots=True)
 class Bootstrap:
-    """What log and database remember, and who this member is.
+    """The opened data directory of a member: its files, and the state and identity read from them.
 
-    `joining`: the members of the cluster that is joined, itself included; empty otherwise.
+    `joining` lists the members of the cluster that this member is joining, itself included; otherwise it is
+    empty.
     """
 
     disk: FileDisk
@@ -60,8 +62,9 @@ class Bootstrap:
 
 
 def bootstrap(config: Config, host: Host, existing: ExistingCluster | None = None) -> Bootstrap:
-    """Opens or makes the data directory. UsageError, DataDirError and NewerFormatError say in one line what
-    is wrong.
+    """Opens or creates the member's data directory.
+
+    Raises UsageError, DataDirError or NewerFormatError, with a one-line message.
 
     `existing` is the cluster that a new member with --initial-cluster-state existing joins.
     """
@@ -128,12 +131,15 @@ def reopen(disk: FileDisk, database: MemberDatabase) -> tuple[Recovered, MemoryB
 
 
 def _first(recovered: Recovered) -> int:
-    """The entry behind which the log begins."""
+    """Returns the index just before the log's first entry: that of the snapshot, or 0 without one."""
     return 0 if recovered.snapshot is None else recovered.snapshot.index
 
 
 def _check_together(recovered: Recovered, backend: MemoryBackend) -> None:
-    """The database stands at an entry of the log, and what it holds is committed. CorruptDataError."""
+    """Raises CorruptDataError unless the database's applied index lies within the raft log.
+
+    Also raises the recovered commit index to that index, since whatever was applied is committed.
+    """
     index, _ = backend.position()
     first = _first(recovered)
     last = first + len(recovered.entries)
@@ -147,7 +153,10 @@ def _check_together(recovered: Recovered, backend: MemoryBackend) -> None:
 def _join(
     config: Config, existing: ExistingCluster, comparison: UrlComparison
 ) -> tuple[Recovered, list[Member]]:
-    """An empty log under the id that the cluster has given to this member's URLs."""
+    """Returns the empty log of a joining member, and the members of the cluster that it joins.
+
+    The member's id is the one that the cluster has assigned to its peer URLs.
+    """
     try:
         members = match_existing(_described_members(config), existing.members, comparison.same)
     except membership.ClusterConfigError as error:
@@ -157,7 +166,10 @@ def _join(
 
 
 def _described_members(config: Config) -> list[Member]:
-    """The members the flags describe; UsageError where this one is not among them, or URLs come twice."""
+    """Returns the members that --initial-cluster lists.
+
+    Raises UsageError if this member is not among them, or if a URL appears twice.
+    """
     members = first_members(config.initial_cluster, config.initial_cluster_token)
     if config.name not in config.initial_cluster:
         raise UsageError(f'couldn\'t find local name "{config.name}" in the initial cluster configuration')
@@ -196,7 +208,9 @@ def _mismatch(name: str, described: Sequence[str], advertised: Sequence[str], re
 
 
 def _create(config: Config, comparison: UrlComparison) -> Recovered:
-    """A log with the entries that add every initial member."""
+    """Returns the first raft log of a new cluster's member: one committed entry to add each initial
+    member.
+    """
     members = _first_members(config, comparison)
     own = next(member.id for member in members if member.name == config.name)
     cluster = membership.cluster_id(member.id for member in members)
@@ -209,8 +223,11 @@ def _create(config: Config, comparison: UrlComparison) -> Recovered:
 
 
 def raft_storage(recovered: Recovered, conf_state: ConfState) -> MemoryStorage:
-    """The log as raft reads it. `conf_state` is that of the database, which may be further than the log's
-    beginning: what lies between the two is not applied again."""
+    """Returns the recovered log and hard state as in-memory storage for raft.
+
+    `conf_state` comes from the database, which may be ahead of the start of the log; the entries in between
+    are not applied again.
+    """
     storage = MemoryStorage()
     snapshot = recovered.snapshot or Snapshot()
     storage.apply_snapshot(Snapshot(snapshot.index, snapshot.term, conf_state))

@@ -1,7 +1,7 @@
-"""What certificates say, and certificates of our own.
+"""Inspects X.509 certificates and creates self-signed ones.
 
-Apart from tls.py because `cryptography` is a fifth of what a member would have to load: it is imported when
-the first certificate has to be looked at or made.
+This is separate from tls.py because `cryptography` would be a fifth of a member's imports. It is imported
+when the first certificate has to be inspected or created.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ from gauntlet.reference.server.tls import file_stamp
 
 
 def check_revoked(shown: Sequence[bytes], crl_file: str) -> None:
-    """Whether none of a client's certificates (DER), with those that signed it, is on the revocation list.
+    """Raises ssl.SSLCertVerificationError if any certificate (DER) in a client's chain is revoked.
 
-    ssl.SSLCertVerificationError ends the handshake, here and in `check_client`.
+    That error ends the TLS handshake, here and in `check_client`.
     """
     serials = revoked(crl_file)
     if any(x509.load_der_x509_certificate(raw).serial_number in serials for raw in shown):
@@ -32,7 +32,10 @@ def check_revoked(shown: Sequence[bytes], crl_file: str) -> None:
 
 
 def check_client(raw: bytes, allowed_names: Sequence[str], allowed_hosts: Sequence[str]) -> None:
-    """Whether a client with this certificate (DER) may come in; empty arguments allow everybody."""
+    """Raises ssl.SSLCertVerificationError unless a client certificate (DER) has an allowed name and host.
+
+    An empty list allows any common name or any host.
+    """
     certificate = x509.load_der_x509_certificate(raw)
     if allowed_names and common_name(certificate) not in allowed_names:
         raise ssl.SSLCertVerificationError("client certificate authentication failed")
@@ -66,7 +69,7 @@ def common_name(certificate: x509.Certificate) -> str:
 
 
 def subject_names(certificate: x509.Certificate) -> tuple[list[str], list[str]]:
-    """DNS names and IP addresses, as text."""
+    """Returns the DNS names and the IP addresses among a certificate's subject alternative names."""
     try:
         names_ = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except x509.ExtensionNotFound:
@@ -98,7 +101,7 @@ def names(certificate: x509.Certificate, host: str) -> bool:
 
 
 def make(cert: Path, key: Path, hosts: Sequence[str], years: int) -> None:
-    """A self-signed certificate and its key, in PEM files."""
+    """Creates a self-signed certificate for `hosts`, and writes it and its key to PEM files."""
     private = ec.generate_private_key(ec.SECP521R1())
     subject = x509.Name([x509.NameAttribute(NameOID.ORGANIZATION_NAME, "etcd")])
     now = datetime.now(UTC)

@@ -1,9 +1,8 @@
-"""What members ask each other about the cluster over the peer port: promoting a learner, and whether a
-downgrade is under way.
+"""The peer port's HTTP endpoints for promoting a learner and for asking whether a downgrade is enabled.
 
-Rules (etcd 3.7): a follower posts to /members/promote/{id in decimal} at the leader, with the caller's
-token in `Authorization`, again and again while there is a leader to ask, until it is promoted, refused for
-good, or the request times out.
+Rules (etcd 3.7): a follower posts to /members/promote/{id in decimal} at the leader, with the caller's token
+in `Authorization`. It retries while there is a leader, until the learner is promoted, the request is
+definitely refused, or it times out.
 """
 
 from __future__ import annotations
@@ -33,7 +32,10 @@ _REFUSALS: dict[RpcError, tuple[int, str]] = {
 
 
 def read_promoted(answer: HttpResponse) -> Sequence[Member] | RpcError | None:
-    """What an answer to a promotion says; None where it is worth another attempt."""
+    """Parses the leader's response to a request to promote a learner.
+
+    Returns the member list on success, the error of a definite refusal, or None if a retry makes sense.
+    """
     if answer.status == 200:
         try:
             return decode_members(answer.body)
@@ -50,7 +52,7 @@ def read_promoted(answer: HttpResponse) -> Sequence[Member] | RpcError | None:
 
 
 def serve_cluster(routes: Routes, node: Node, cluster: ClusterService) -> None:
-    """Answers the other members' questions about the cluster."""
+    """Adds the peer endpoints for learner promotion and downgrade status to `routes`."""
     headers = [("X-Etcd-Cluster-ID", format_id(node.config.cluster_id))]
 
     def promote(request: HttpRequest, responder: HttpResponder) -> None:

@@ -1,13 +1,13 @@
-"""When to compact by itself: the two modes of --auto-compaction-mode, without a clock of their own.
+"""Decides when to compact automatically, in the two modes of --auto-compaction-mode. It reads no clock.
 
 Rules (etcd's v3compactor):
 
-- Periodic, with period P: ten times within P, or within an hour where P is longer, the revision is noted.
+- Periodic, with period P: ten times within P, or within an hour where P is longer, the revision is sampled.
   Once P has passed, the store is compacted at the revision of P ago; from then on every P, at most every
-  hour. A compaction that failed is tried again at the next note.
-  Nothing is done where the revision did not move.
+  hour. A compaction that failed is tried again at the next sample. Nothing is done where the revision did not
+  move.
 - By revision, keeping R: every five minutes at the present revision less R, if that moved.
-- Only a leader compacts; the notes go on meanwhile.
+- Only a leader compacts; the other members keep sampling.
 """
 
 from __future__ import annotations
@@ -24,14 +24,17 @@ class Compactor(Protocol):
     """Seconds between two calls of `due`."""
 
     def due(self, now: float, revision: int, leads: bool) -> int | None:
-        """The revision to compact at, if it is time."""
+        """Returns the revision to compact at, or None if no compaction is due."""
 
     def compacted(self, now: float, revision: int) -> None:
-        """It was done, or had been done already."""
+        """Records that the compaction at `revision` succeeded, or had been done already."""
 
 
 class Periodic:
-    """`now` is in seconds and starts when the compactor does."""
+    """The periodic mode of automatic compaction, which keeps `period` seconds of history.
+
+    Times are in seconds; the constructor's `now` is when the compactor starts.
+    """
 
     def __init__(self, period: float, now: float) -> None:
         within = min(period, HOUR)

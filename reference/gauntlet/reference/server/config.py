@@ -1,4 +1,4 @@
-"""What a member is told: flags and environment made into one checked value."""
+"""A member's configuration: its flags and environment variables, validated and combined into a `Config`."""
 
 from __future__ import annotations
 
@@ -25,10 +25,11 @@ MISSING_TLS = "TLS key/cert (--cert-file, --key-file)"
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """A member's settings. Times in seconds, sizes in bytes.
+    """A member's settings. Times are in seconds, sizes in bytes.
 
-    `segment_bytes` (a file of the log), `max_raft_message` (with its entries) and `max_inflight` (appends
-    that a follower has not answered) have no flag, as in etcd; small ones make rare cases frequent.
+    `segment_bytes` (the size of a WAL file), `max_raft_message` (including its entries) and `max_inflight`
+    (appends that a follower has not acknowledged) have no flag, as in etcd. Small values make rare cases
+    frequent.
     """
 
     name: str
@@ -89,7 +90,10 @@ class Config:
 
 
 def check_together(given: Mapping[str, str]) -> None:
-    """UsageError where flags need or exclude each other, or name two ways to the first members."""
+    """Raises UsageError if a flag lacks another that it needs, or if flags conflict.
+
+    For example, only one way of finding the initial members may be given.
+    """
     state = given.get("initial-cluster-state", "new")
     member = given.get("proxy", "off") == "off"
     if member and "listen-client-urls" in given and "advertise-client-urls" not in given:
@@ -123,7 +127,7 @@ def split_urls(flag: str, text: str) -> tuple[str, ...]:
 
 
 def check_url_schemes(given: Mapping[str, str], tls: settings.TlsSettings) -> None:
-    """A listener with TLS needs a certificate; UsageError in etcd's words where there is none."""
+    """Raises UsageError, with etcd's message, if a listen URL uses TLS but no certificate is configured."""
     for flag, files in (
         ("listen-client-urls", tls.client),
         ("listen-client-http-urls", tls.client),
@@ -142,7 +146,9 @@ def check_url_schemes(given: Mapping[str, str], tls: settings.TlsSettings) -> No
 
 
 def check_timing(heartbeat: int, election: int) -> None:
-    """UsageError, in etcd's words, for intervals (ms) with which no leader would stay."""
+    """Raises etcd's UsageError for a heartbeat interval and election timeout (ms) unfit for a stable
+    leader.
+    """
     if heartbeat <= 0:
         raise UsageError("--heartbeat-interval must be >0 (set to 0ms)")
     if election < 5 * heartbeat:
@@ -157,7 +163,10 @@ def check_timing(heartbeat: int, election: int) -> None:
 def first_members(
     name: str, peer_urls: Sequence[str], given: Mapping[str, str]
 ) -> tuple[dict[str, list[str]], str]:
-    """The cluster as far as the flags tell, and its token. ClusterConfigError."""
+    """Returns the initial members' peer URLs by name, as far as the flags give them, and the cluster token.
+
+    Raises ClusterConfigError if --initial-cluster is invalid.
+    """
     if token := given.get("discovery-token") or given.get("discovery"):
         # Until the others are known; the members' ids come from the token of the discovery.
         return {name: sorted(peer_urls)}, token
@@ -167,7 +176,7 @@ def first_members(
 
 
 def build(given: Mapping[str, str]) -> Config:
-    """A Config out of the flags that were given; UsageError where they do not fit together."""
+    """Builds a Config from the given flags. Raises UsageError if they are inconsistent."""
     flags = settings.FlagValues(given)
     text = flags.text
 

@@ -1,10 +1,10 @@
-"""The YAML file of --config-file, as values of flags.
+"""Reads the YAML file of --config-file and converts it to flag values.
 
-Rules (etcd's embed package): with a file, flags and environment count for nothing. Keys are the flags'
-names; TLS is in the maps client-transport-security and peer-transport-security, sockets in socket-options,
-discovery in discovery-config, whose map `client` has the maps `secure` and `auth`. Lists stand for
-comma-separated text, durations are nanoseconds (texts like `10s` are taken, too). Letter case in keys does
-not matter. Unknown keys are ignored with a warning.
+Rules (etcd's embed package): with a file, flags and environment are ignored. Keys are the flags' names; TLS
+is in the maps client-transport-security and peer-transport-security, sockets in socket-options, discovery in
+discovery-config, whose map `client` has the maps `secure` and `auth`. Lists stand for comma-separated text,
+durations are nanoseconds (texts like `10s` are taken, too). Letter case in keys does not matter. Unknown keys
+are ignored with a warning.
 """
 
 from __future__ import annotations
@@ -92,7 +92,10 @@ _NEEDS_QUOTES: Final = re.compile(
 
 
 def read_config_file(path: str, warn: Callable[[str], None] = lambda _: None) -> dict[str, str]:
-    """What the file gives, by flag name. UsageError in one line for what cannot be understood."""
+    """Returns the settings in a YAML config file as flag values by flag name.
+
+    Raises UsageError, with a one-line message, if the file is unreadable or invalid.
+    """
     try:
         settings = dict(_settings(read_document(path)))
     except OSError as error:
@@ -143,7 +146,9 @@ def _flags(settings: dict[str, Value], path: str, warn: Callable[[str], None]) -
 
 
 def _settings(content: Value, parent: str = "") -> Iterator[tuple[str, Value]]:
-    """The values that are not empty, by their keys in lower case, joined with dots."""
+    """Yields the non-empty settings of a YAML map as (key, value). Keys are lower case, nested ones
+    dotted.
+    """
     if content is None:
         return
     if not isinstance(content, dict):
@@ -158,7 +163,7 @@ def _settings(content: Value, parent: str = "") -> Iterator[tuple[str, Value]]:
 
 
 def _text(flag: Flag, value: Value, origin: str) -> str | None:
-    """The value as a command line would give it; None where the default applies."""
+    """Converts a YAML value to the text that the flag takes on a command line. None means the default."""
     if isinstance(value, list):
         return check(flag, Items([_scalar(flag, item, origin) for item in value]), origin)
     text = _scalar(flag, value, origin)
@@ -193,7 +198,7 @@ def _scalar(flag: Flag, value: Value, origin: str) -> str:
 
 
 def _number(text: str) -> int:
-    """Templates often write large whole numbers as floats. ValueError."""
+    """Parses an integer, or raises ValueError. Accepts whole floats, which templates often produce."""
     text = text.replace("_", "")
     try:
         return parse_int(text)

@@ -22,7 +22,10 @@ _PARSER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
 
 
 def read_document(path: str) -> Value:
-    """Raises OSError, yaml.YAMLError, or ValueError for a limit or a bad alias."""
+    """Parses the first YAML document in a file.
+
+    Raises OSError, yaml.YAMLError, or ValueError for an exceeded limit or a bad alias.
+    """
     with Path(path).open("rb") as file:
         data = file.read(MAX_BYTES + 1)
     if len(data) > MAX_BYTES:

@@ -1,14 +1,13 @@
-"""Whether members still store the same: what to conclude from their hashes. No network here.
+"""Decides from the members' KV hashes whether a member is corrupt. This module does no networking.
 
 Rules (etcd's corruption checker):
-
-- At start: a peer with another hash at the same revision and compaction means that this one must not serve.
-- Now and then (`judge_present`), by the leader: a follower ahead of the leader, in revision or compaction, or
-  with another hash at the same compaction, is corrupt; so is the leader if its own hash changed in between.
-  Only one alarm is raised a round.
-- After compactions (`judge_compaction`), by the leader: members are grouped by the hash that it left.
-  Who is not in the majority is corrupt; without a majority nobody knows who, and the alarm is for member 0.
-  A round that could not ask everybody looks at the next older hash.
+- At start: this member must not serve if a peer has a different hash at the same revision and compaction.
+- Periodically (`judge_present`), by the leader: a follower ahead of the leader, in revision or compaction, or
+  with a different hash at the same compaction, is corrupt; so is the leader if its own hash changed in
+  between. Only one alarm is raised per round.
+- After compactions (`judge_compaction`), by the leader: members are grouped by the compaction's hash. Members
+  outside the majority are corrupt; without a majority the culprit is unknown, and the alarm is for member 0.
+  A round that could not ask every member goes on to the next older hash.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ WHOLE_CLUSTER = 0
 
 
 def differs_at_start(own: HashResult, peers: Sequence[PeerHash]) -> list[PeerHash]:
-    """The peers that contradict this member."""
+    """Returns the peers whose KV hash differs from this member's at the same compact revision."""
     return [
         peer
         for peer in peers
@@ -35,7 +34,10 @@ def differs_at_start(own: HashResult, peers: Sequence[PeerHash]) -> list[PeerHas
 def judge_present(
     member_id: int, before: HashResult, after: HashResult, peers: Sequence[PeerHash]
 ) -> tuple[int, str] | None:
-    """Whom to raise the alarm for, and why. `before` and `after` asking the peers are the leader's."""
+    """Returns the id of a member to raise a CORRUPT alarm for, and the reason; None if all is consistent.
+
+    `before` and `after` are the leader's own hashes from before and after it asked the peers.
+    """
     same = before.hash_revision == after.hash_revision and before.compact_revision == after.compact_revision
     if same and before.hash != after.hash:
         return member_id, "found hash mismatch"
@@ -53,7 +55,10 @@ def judge_present(
 
 @dataclass(frozen=True, slots=True)
 class Verdict:
-    """`settled` False: not everybody could be asked, look at an older hash. `corrupt` are member ids."""
+    """The result of comparing the members' hashes of one compaction. `corrupt` holds member ids.
+
+    `settled` is False if not every member could be asked, so that an older hash should be compared.
+    """
 
     settled: bool
     agreed: bool

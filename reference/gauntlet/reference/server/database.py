@@ -2,12 +2,12 @@
 
 Rules:
 
-1. It holds the state at one entry of the log, and says at which. What it lacks comes from the log at the
-   start.
+1. It holds the state at one entry of the log, and records that entry's index. Later entries are replayed from
+   the log at startup.
 2. A file appears whole or not at all: it is made under another name, synced and renamed.
-3. The state that the leader sends is `INDEX.snap.db` until the log says that it counts; then it takes the
-   place of the database. A member that ends between the two does that when it starts.
-4. Who reads a copy reads the file that was the database then, until it lets go.
+3. A snapshot from the leader is kept as `INDEX.snap.db` until the log has recorded it; then it replaces the
+   database. A member that crashes between these two steps does the replacement when it starts.
+4. A reader of a pinned state keeps reading the file that was the database then, until it releases the pin.
 
 One thread calls everything but `sizes` and `received_file`.
 """
@@ -41,10 +41,10 @@ _PAIRS_A_COMMIT = 10_000
 
 
 class File:
-    """An open database. It is closed when it is `retired` and nobody reads it any more."""
+    """An open database file with a reference count. The last call of `retire` closes it."""
 
     def __init__(self, files: Files, path: PurePath) -> None:
-        """DataDirLockedError where another process has it."""
+        """Opens and locks the file. Raises DataDirLockedError if another process holds the lock."""
         self.files = files
         self._fd = files.open(path)
         self._readers = 1
@@ -66,14 +66,17 @@ class File:
         self._readers += 1
 
     def retire(self) -> None:
-        """One reader less; the database itself counts for one."""
+        """Drops one reference, and closes the file at the last. The database itself holds one reference."""
         self._readers -= 1
         if not self._readers:
             self.files.close(self._fd)
 
 
 class MemberDatabase:
-    """`clock`, `tally` and `sync` as for FileDisk."""
+    """A member's bbolt database file, `member/snap/db`.
+
+    As in FileDisk, `clock` times the writes, `tally` collects the disk metrics, and `sync=False` skips fsync.
+    """
 
     sizes = Sizes(0, 0)
 
@@ -96,14 +99,17 @@ class MemberDatabase:
         self._source = self._path  # of what `read` gave
 
     def load(self, index: int) -> MemoryBackend:
-        """`read`, then `resume`."""
+        """Reads the database's contents, makes the file ready for commits, and returns the contents."""
         backend = self.read(index)
         self.resume(backend)
         return backend
 
     def read(self, index: int) -> MemoryBackend:
-        """What it holds; an empty one where there is none. Nothing is written. `index` is that of the newest
-        snapshot that the log names. CorruptDataError, DataDirLockedError, NewerFormatError."""
+        """Returns the database's contents, or an empty backend if there is no database. Writes nothing.
+
+        `index` is that of the newest snapshot that the log records. Raises CorruptDataError,
+        DataDirLockedError or NewerFormatError.
+        """
         with self._fatal("open"):
             names = self._files.listdir(self._directory)
             received, missing = self.received_file(index), self._path.name not in names
@@ -128,15 +134,17 @@ class MemberDatabase:
             return self._path.name in self._files.listdir(self._directory)
 
     def check_format(self) -> None:
-        """NewerFormatError if a later release wrote it."""
+        """Raises NewerFormatError if a later release wrote the database file."""
         self.close()
         with suppress(OSError):
             self._file = File(self._files, self._path)
             check_format(self._path, self._file.read)
 
     def resume(self, backend: MemoryBackend, *, rewrite: bool = False) -> None:
-        """Makes the file ready for commits. `backend` is what `read` gave; with `rewrite`, what the file is
-        to hold instead."""
+        """Makes the database file ready for commits.
+
+        `backend` is what `read` returned or, with `rewrite`, the contents that are to replace the file's.
+        """
         with self._fatal("open"):
             if rewrite or self._file is None:
                 self._make(PAGE_BYTES, backend.pairs())
@@ -151,7 +159,7 @@ class MemberDatabase:
         return self._directory / f"{index:016x}.snap.db"
 
     def remove_received(self, index: int) -> None:
-        """Removes what leaders sent and raft did not take, up to an entry that the database has."""
+        """Deletes the snapshot files that leaders sent and raft did not use, up to the applied `index`."""
         newest = self.received_file(index).name
         with self._fatal("clean up beside"):
             for name in self._files.listdir(self._directory):
@@ -175,7 +183,9 @@ class MemberDatabase:
         self._measure()
 
     def pin(self) -> tuple[Pin, Callable[[], None]]:
-        """The present state, which any thread may read, and what lets go of it."""
+        """Pins the database's current state for reading from any thread. Returns the pin and a release
+        callback.
+        """
         file, database = self._opened()
         file.keep()
         pin = database.pin()
@@ -189,14 +199,14 @@ class MemberDatabase:
         return pin, let_go
 
     def replace(self, path: PurePath) -> None:
-        """Another file becomes the database."""
+        """Replaces the database with the file at `path`, by renaming that file."""
         with self._fatal("replace"):
             self._files.rename(path, self._path)
             self._sync_directory()
             self._take(File(self._files, self._path))
 
     def defragment(self) -> str | None:
-        """Writes it anew, without free pages; or says why it stays as it is."""
+        """Rewrites the database without free pages. Returns None, or the reason why it was left unchanged."""
         file, _ = self._opened()
         self.tally.defragmenting = True
         try:
@@ -222,7 +232,7 @@ class MemberDatabase:
         return self._file, self._database
 
     def _index(self) -> int:
-        """Of the entry at which the present file stands."""
+        """Returns the consistent index in the database file: the index of the last entry applied to it."""
         file = File(self._files, self._path)
         try:
             return int.from_bytes(read_meta(Reader(file.read)).get(CONSISTENT_INDEX, b""), "big")
@@ -278,20 +288,22 @@ def read_meta(reader: Reader) -> dict[bytes, bytes]:
 
 
 def check_format(path: PurePath, read: Read) -> None:
-    """NewerFormatError if a later release wrote the database. Damage is left to whoever reads it."""
+    """Raises NewerFormatError if a later release wrote the database. Reporting damage is left to later
+    reads.
+    """
     format_of(path, read(0, HEAD_BYTES))
     with suppress(CorruptFileError):
         check_storage_version(path, read_meta(Reader(read)).get(STORAGE_VERSION))
 
 
 def _whole(reader: Reader, name: str) -> Iterator[Pair]:
-    """The pairs of a bucket. CorruptFileError at the end if some are missing."""
+    """Yields a bucket's key-value pairs, then raises CorruptFileError if some could not be read."""
     yield from reader.pairs(name)
     reader.check()
 
 
 def fill(files: Files, fd: int, page_bytes: int, buckets: Mapping[str, Iterable[Pair]]) -> None:
-    """Makes an empty file a database with these buckets. Nothing is synced."""
+    """Writes a bbolt database with the given buckets into an empty file. Nothing is synced."""
     write_all(files, fd, [Write(0, empty_file(page_bytes))])
     database = Database(lambda offset, length: files.pread(fd, length, offset))
 

@@ -32,7 +32,10 @@ def default_host() -> str | None:
 def with_default_host(
     given: Mapping[str, str], find: Callable[[], str | None] = default_host
 ) -> dict[str, str]:
-    """`given`, with the advertised URLs that the rule changes."""
+    """Returns a copy of the flags in which default advertise URLs use the machine's IP address.
+
+    As in etcd, a URL is changed only if the matching listen URL is on 0.0.0.0.
+    """
     changed = dict(given)
     for listen, advertise, assumed in (
         ("listen-client-urls", "advertise-client-urls", False),  # a command line must name it
