@@ -1,15 +1,16 @@
-"""The first members of a cluster out of another cluster: --discovery-token and --discovery-endpoints.
+"""Finds a new cluster's initial members through another etcd: --discovery-token and --discovery-endpoints.
 
 Rules (etcd 3.7, v3discovery):
 
-- Whoever makes a new cluster writes its size under `/_etcd/registry/TOKEN/_config/size`. Every member writes
+- The creator of a new cluster writes its size under `/_etcd/registry/TOKEN/_config/size`. Every member writes
   `NAME=URLS` under `/_etcd/registry/TOKEN/members/ID` and waits until as many are there.
-- Who wrote first, by create revision, is a member. A member that finds the cluster full before or after it
-  has written stops; one that has written already, and comes back without a log, finds itself among them.
+- The first to write, by create revision, become the members. A member that finds the cluster full before or
+  after it has written stops; one that has written already, and comes back without a log, finds itself among
+  them.
 - A size that is not there, or is no positive number, ends the attempt. Any other failure of the service is
   tried again after a pause that doubles, from two seconds to 256.
 - The token is the cluster's token: the ids of members and cluster follow from it.
-- Only a member that founds a cluster asks; a log, if there is one, counts more.
+- Only a founding member uses discovery; an existing log takes precedence.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ MAX_DOUBLINGS = 8
 
 
 class DiscoveryError(Exception):
-    """Discovery cannot make this member one of a cluster. The message is one clear line."""
+    """Discovery could not place this member in a cluster. The message is a single line."""
 
     def __init__(self, reason: str) -> None:
         super().__init__(f"failed to join discovery cluster ({reason})")
@@ -50,7 +51,7 @@ class ServiceError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """A key of the service: who wrote what, and when (the create revision)."""
+    """A key-value pair read from the discovery service. `revision` is its create revision."""
 
     key: str
     value: str
@@ -58,21 +59,28 @@ class Found:
 
 
 class Service(Protocol):
-    """The cluster that knows the members. ServiceError when it does not do what it is asked for."""
+    """A client of the etcd cluster that serves discovery. Its methods raise ServiceError if a request
+    fails.
+    """
 
     async def get(self, key: str, *, prefix: bool = False) -> tuple[list[Found], int]:
-        """What is there, and the present revision."""
+        """Returns the key-value pairs at `key`, or under it with `prefix`, and the store's current
+        revision.
+        """
 
     async def put(self, key: str, value: str) -> None: ...
 
     def watch(self, prefix: str, revision: int) -> AsyncIterator[list[Found]]:
-        """What is written below `prefix` from `revision` on."""
+        """Yields batches of the key-value pairs written under `prefix`, from `revision` on."""
 
     async def close(self) -> None: ...
 
 
 async def discover(config: Config, log: Logger, files: Files) -> Config:
-    """`config` with the members that discovery names, where it is asked for. DiscoveryError, UsageError."""
+    """Returns `config` with the initial members that discovery finds. Raises DiscoveryError or UsageError.
+
+    `config` is returned unchanged if no discovery is configured, or if the member already has a log.
+    """
     settings = config.discovery
     if settings is None and not config.v2.discovery:
         return config
@@ -107,13 +115,13 @@ async def discover(config: Config, log: Logger, files: Files) -> Config:
 
 @dataclass(slots=True)
 class Registered:
-    """The members known so far, the first to write first."""
+    """The members known to have registered with the discovery service, in order of registration."""
 
     prefix: str
     members: list[Found] = field(default_factory=list)
 
     def add(self, found: Found) -> str | None:
-        """The objection to it, if there is one."""
+        """Adds a member's registration and returns None, or returns the reason why it is rejected."""
         if not found.key.startswith(self.prefix):
             return "invalid peer registry key"
         if "=" not in found.value:
@@ -146,7 +154,10 @@ class Discovery:
         self._retries = 0
 
     async def join(self) -> str:
-        """The members in the form of --initial-cluster. DiscoveryError."""
+        """Registers this member, waits for the others, and returns them all in --initial-cluster syntax.
+
+        Raises DiscoveryError if the cluster is full or its size is missing or invalid.
+        """
         await self._check()
         await self._register()
         while True:
@@ -155,7 +166,9 @@ class Discovery:
                 return ",".join(member.value for member in registered.members[:size])
 
     async def _check(self) -> tuple[int, Registered, int]:
-        """The size, the members and the revision at which they were looked at."""
+        """Reads the cluster's size and its registered members, and returns them with the revision of the
+        read.
+        """
         while True:
             try:
                 size = await self._size()
@@ -200,7 +213,10 @@ class Discovery:
         )
 
     async def _wait(self, size: int, registered: Registered, revision: int) -> bool:
-        """True once all members are there; False when the watch broke off, so that one has to look again."""
+        """Watches for registrations. Returns True once there are `size`, or False if the watch ended first.
+
+        After False, the caller must read the registrations again.
+        """
         counts = {"cluster_size": size, "found_peers": len(registered.members)}
         self._log.info("waiting for peers from discovery service", **counts)
         try:

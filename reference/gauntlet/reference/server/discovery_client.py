@@ -1,9 +1,9 @@
-"""The discovery service over gRPC, as an etcd client asks it.
+"""A gRPC client for the discovery service, which behaves like etcd's own client.
 
 Rules (etcd's clientv3 as 3.7 sets it up for discovery): https means TLS, http means none; without a scheme
 there is TLS when a certificate or CA is given or --discovery-insecure-transport is false. Endpoints are asked
 in turn; the request time-out is for all of them together. With user and password a token is fetched first,
-within the dial time-out; a service without authentication does not mind.
+within the dial time-out; it is no error if the service has authentication off.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ WATCH, AUTHENTICATE = "etcdserverpb.Watch/Watch", "etcdserverpb.Auth/Authenticat
 
 
 class GrpcService:
-    """Implements discovery.Service."""
+    """The gRPC client of the etcd cluster that serves v3 discovery. Implements `discovery.Service`."""
 
     def __init__(self, settings: Discovery) -> None:
         self._settings = settings
@@ -38,7 +38,10 @@ class GrpcService:
 
     @classmethod
     async def open(cls, settings: Discovery) -> GrpcService:
-        """UsageError for files that cannot be used, ServiceError where the user is not let in."""
+        """Connects to the discovery endpoints, authenticates if a user is configured, and returns the client.
+
+        Raises UsageError for unusable TLS files, and ServiceError if authentication fails.
+        """
         service = cls(settings)
         try:
             for endpoint in settings.endpoints:
@@ -115,7 +118,7 @@ class GrpcService:
             raise ServiceError(self._words(error)) from None
 
     async def _each(self, method: str, request: Any, timeout: float) -> Any:
-        """Asks one endpoint after the other until one is there."""
+        """Sends a unary request to each endpoint in turn until one is reachable, and returns its response."""
         info = services[f"/{method}"]
         for left in range(len(self._channels), 0, -1):
             call = self._channels[0].unary_unary(
@@ -157,6 +160,6 @@ def _found(kv: Any) -> Found:
 
 
 def _end(prefix: str) -> bytes:
-    """The end of the range of all keys with the prefix, which ends in a letter."""
+    """Returns the range end that covers all keys with `prefix`. The prefix must end in a letter."""
     raw = prefix.encode()
     return raw[:-1] + bytes([raw[-1] + 1])

@@ -1,8 +1,8 @@
-"""TLS for the discovery client: a socket of this process on one side, the discovery service on the other.
+"""A TLS tunnel for the discovery client, from a local Unix socket to the discovery service.
 
-gRPC's client cannot be told to trust anybody, and its TLS library takes no signatures with P-521, the curve
-of the certificates that members of etcd make for themselves. So gRPC speaks plainly to a socket in a private
-folder, and Python's TLS carries the bytes on. What is checked is what an etcd client checks.
+gRPC's client cannot skip certificate verification, and its TLS library rejects signatures with P-521, the
+curve of the certificates that etcd members generate for themselves. So gRPC sends plaintext to a socket in a
+private folder, and Python's TLS forwards the bytes. It verifies what an etcd client verifies.
 """
 
 from __future__ import annotations
@@ -21,7 +21,10 @@ DEFAULT_PORT = 443
 
 
 class Tunnel:
-    """Made by `open`. gRPC's target is `target`; `failure` says why it could not connect."""
+    """A local Unix socket whose connections are forwarded over TLS to a discovery endpoint.
+
+    Create it with `open`, and let gRPC dial `target`. `failure` says why the last attempt to connect failed.
+    """
 
     def __init__(self, endpoint: str, unix: bool, context: ssl.SSLContext, timeout: float) -> None:
         self._endpoint = endpoint
@@ -36,7 +39,9 @@ class Tunnel:
 
     @classmethod
     async def open(cls, settings: Discovery, endpoint: str, unix: bool) -> Tunnel:
-        """`endpoint` is host:port, or the path of a socket. UsageError for files that cannot be used."""
+        """Starts a tunnel to `endpoint`: host:port, or a socket path. Raises UsageError for unusable TLS
+        files.
+        """
         tunnel = cls(endpoint, unix, client_context(settings), settings.dial_timeout)
         tunnel._server = await asyncio.start_unix_server(tunnel._accept, tunnel._path)
         return tunnel
@@ -86,7 +91,7 @@ class Tunnel:
 
 
 async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Everything from here to there; the end of it ends the other direction, too, as gRPC would."""
+    """Copies all data from `reader` to `writer`, then closes the connection both ways, as gRPC would."""
     while data := await reader.read(CHUNK):
         writer.write(data)
         await writer.drain()
@@ -94,7 +99,7 @@ async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
 
 def client_context(settings: Discovery) -> ssl.SSLContext:
-    """For dialing the service. UsageError for files that cannot be used."""
+    """Returns the TLS context for dialing the discovery service. Raises UsageError for unusable files."""
     try:
         context = ssl.create_default_context(cafile=settings.ca_file or None)
     except (OSError, ssl.SSLError) as error:

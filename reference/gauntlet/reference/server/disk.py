@@ -1,5 +1,5 @@
-"""The log: `<data-dir>/member/wal`, and beside the database the `.snap` files that say from where on it is
-needed.
+"""A member's write-ahead log, in `<data-dir>/member/wal`, and the `.snap` files beside the database, which
+say from which index on the log is needed.
 
 Rules (their sources: etcd 3.7, storage/wal and etcdserver/api/snap; fsync: Rebello et al.,
 "Can Applications Recover from fsync Failures?", USENIX ATC 2020):
@@ -7,7 +7,7 @@ Rules (their sources: etcd 3.7, storage/wal and etcdserver/api/snap; fsync: Rebe
 1. One process owns the directory: by flock, and, against etcd itself, by the lock etcd takes on the log.
 2. A log appears whole or not at all: it is made in `wal.tmp`, synced, renamed, and the parent synced.
 3. A batch is one write and one fdatasync.
-4. After any failed write or sync the disk is dead for good. A sync is never repeated, because the kernel
+4. After any failed write or sync all later operations fail too. A sync is never repeated, because the kernel
    may have dropped the dirty pages and would then report success for data that is lost.
 5. A snapshot file is written beside its place, synced, renamed, its directory synced, and only then marked
    in the log. A file without its mark is ignored, a broken one is renamed `*.broken`, and the next older
@@ -57,7 +57,7 @@ class WrongOwnerError(DataDirError):
 
 
 class CorruptDataError(DataDirError):
-    """What the directory holds contradicts itself."""
+    """The contents of the data directory are damaged or inconsistent."""
 
 
 def wal_directory(data_dir: PurePath | str, wal_dir: PurePath | str | None) -> PurePath:
@@ -74,7 +74,10 @@ def _after_last_gap(segments: list[tuple[int, int]]) -> list[tuple[int, int]]:
 
 
 def segments_in(files: Files, directory: PurePath) -> list[tuple[int, int]]:
-    """The log's segments there, in order; none where no member lived before."""
+    """Returns the (sequence number, first index) of each WAL segment in `directory`, in order.
+
+    The list is empty if no member has used the directory.
+    """
     try:
         names = files.listdir(directory)
     except FileNotFoundError:
@@ -83,11 +86,13 @@ def segments_in(files: Files, directory: PurePath) -> list[tuple[int, int]]:
 
 
 class FileDisk:
-    """The log of one member. First `create` or `load`, as `has_log` says. storage.py has it
-    do what the driver asks for.
+    """The write-ahead log and snapshot files of one member.
 
-    `sync` False leaves out every fsync (etcd's --unsafe-no-fsync). `max_wals` and `max_snapshots` bound the
-    files kept once they are released; 0 keeps all. `clock` is asked how long the disk took.
+    First call `load` if `has_log` is true, and `create` otherwise. storage.py then passes the driver's write
+    requests to it.
+
+    `sync=False` skips every fsync (etcd's --unsafe-no-fsync). `max_wals` and `max_snapshots` limit the files
+    kept once they are released; 0 keeps all. `clock` times the disk operations.
     """
 
     def __init__(
@@ -102,7 +107,10 @@ class FileDisk:
         max_snapshots: int = 5,
         sync: bool = True,
     ) -> None:
-        """DataDirLockedError when another process has it, DataDirError when it cannot be made."""
+        """Creates the data directory if it is missing, and locks it.
+
+        Raises DataDirLockedError if another process holds the lock, and DataDirError if it cannot be created.
+        """
         self._files = files
         self._clock = clock
         self.data_dir = PurePath(data_dir)
@@ -146,7 +154,7 @@ class FileDisk:
         return fd
 
     def _make_directory(self, directory: PurePath) -> None:
-        """Makes it and those above it, as far as they are missing."""
+        """Creates `directory` and any missing parents."""
         try:
             self._files.mkdir(directory)
         except FileExistsError:
@@ -159,11 +167,11 @@ class FileDisk:
 
     @property
     def has_log(self) -> bool:
-        """Whether a member lived here before."""
+        """Whether the WAL directory holds a log, which means that a member has run here before."""
         return bool(segments_in(self._files, self.wal_dir))
 
     def check_unused(self) -> None:
-        """DataDirError unless a new member can start here."""
+        """Raises DataDirError if the data directory already holds a member's log or snapshots."""
         if self.has_log:
             raise DataDirError(f"data directory {self.data_dir} already holds a member")
         if self._snapshot_names():
@@ -176,7 +184,7 @@ class FileDisk:
         hard_state: HardState | None = None,
         entries: Sequence[Entry] = (),
     ) -> None:
-        """Starts the log of a new member. It appears with these entries and this state, or not at all."""
+        """Creates the WAL of a new member atomically, with the given hard state and entries."""
         self.check_unused()
         with self._fatal("create the log"):
             self._metadata = wal.Metadata(node_id, cluster_id)
@@ -204,7 +212,9 @@ class FileDisk:
         self._fd = self._wal_dir_fd = -1
 
     def load(self, *, node_id: int | None = None, cluster_id: int | None = None) -> Recovered:
-        """`read`, then `resume`."""
+        """Reads the newest usable snapshot and the log after it, then repairs the log and readies it for
+        writes.
+        """
         recovered = self.read(node_id=node_id, cluster_id=cluster_id)
         self.resume()
         return recovered
@@ -214,9 +224,10 @@ class FileDisk:
     ) -> Recovered:
         """Reads the newest usable snapshot and the log after it.
 
-        Given ids must be those of the directory, else WrongOwnerError. CorruptDataError for any damage that
-        is not a torn tail. NewerFormatError. A log of `format_1` does not show whether records after its end
-        were lost, so any end but the usual one counts as torn: it gets a warning, and a copy is kept.
+        Raises WrongOwnerError if a given id is not the directory's, CorruptDataError for any damage other
+        than a torn tail, and NewerFormatError for the files of a later release. A log of `format_1` does not
+        show whether records after its end were lost, so any end but the usual one counts as torn: it gets a
+        warning, and a copy is kept.
         """
         with self._fatal("read the log"):
             self._close_log()
@@ -238,7 +249,7 @@ class FileDisk:
         return Recovered(owner.node_id, owner.cluster_id, replay.hard_state, snapshot, replay.entries)
 
     def resume(self) -> None:
-        """Repairs what `read` has found; the log is then ready for more."""
+        """Repairs the damage that `read` found, and makes the log ready for appends."""
         with self._fatal("read the log"):
             self._remove_leftovers()
             for name in sorted(self._broken):
@@ -276,7 +287,7 @@ class FileDisk:
         )
 
     def snapshots(self) -> Iterator[Snapshot]:
-        """The readable snapshots, newest first. NewerFormatError."""
+        """Yields the readable snapshots, newest first. Raises NewerFormatError for one of a later release."""
         for name in self._snapshot_names():
             path = self.snap_dir / name
             try:
@@ -293,7 +304,9 @@ class FileDisk:
         return sorted(filter(snapfile.parse_snapshot_name, names), reverse=True)
 
     def _replay(self, replay: wal.Replay, position: int, format_1: bool) -> wal.SegmentReader:
-        """Feeds `replay` from the segment at `position` on. The reader returned stands at the log's end."""
+        """Feeds `replay` the records of the segments from `position` on. Returns the reader, at the log's
+        end.
+        """
         crc = 0
         segments = self._segments[position:]
         for segment in segments:
@@ -368,8 +381,10 @@ class FileDisk:
     def save_snapshot(
         self, snapshot: Snapshot, hard_state: HardState | None = None, entries: Sequence[Entry] = ()
     ) -> None:
-        """Writes the file, and says in the log that it is there; `hard_state` and `entries` as in
-        ports.Write."""
+        """Writes the snapshot file, and then records the snapshot in the WAL.
+
+        `hard_state` and `entries` are appended in the same write, as in `ports.Write`.
+        """
         if not snapshot.index:
             raise ValueError("the empty snapshot is never saved")
         self.write_snapshot_file(snapshot)
@@ -380,7 +395,7 @@ class FileDisk:
             self._append(sync=True)
 
     def write_snapshot_file(self, snapshot: Snapshot) -> None:
-        """Makes or replaces the file, atomically and durably."""
+        """Creates or replaces the snapshot's `.snap` file, atomically and durably."""
         with self._fatal("save a snapshot"):
             began = self._clock()
             content = snapfile.encode_snapshot_file(snapshot)
@@ -401,7 +416,9 @@ class FileDisk:
             self.tally.snapshot_save.observe(self._clock() - began)
 
     def _raised(self, snapshot: Snapshot) -> HardState | None:
-        """The hard state that makes the snapshot count, if the last one does not."""
+        """Returns a hard state that commits up to the snapshot's index, or None if the last one already
+        does.
+        """
         last = self._hard_state
         if last.commit >= snapshot.index:
             return None
@@ -409,7 +426,10 @@ class FileDisk:
         return HardState(term, last.vote if term == last.term else 0, snapshot.index)
 
     def _record(self, hard_state: HardState | None, entries: Sequence[Entry]) -> None:
-        """Encodes entries first: a state must never be on disk before the entries it commits."""
+        """Encodes `entries` and then `hard_state` for the next write to the WAL.
+
+        A hard state must never be on disk before the entries that it commits.
+        """
         if entries:
             self._encoder.entries(entries)
             self._last_index = entries[-1].index
@@ -449,7 +469,9 @@ class FileDisk:
         self._segments.append(segment)
 
     def _start_segment(self, path: PurePath) -> None:
-        """Makes a preallocated file that holds what the encoder has, and goes on in it."""
+        """Creates a preallocated WAL segment with the encoder's pending records, and makes it the current
+        one.
+        """
         self._fd = self._files.open(path, create=True)
         self._lock_against_etcd()
         # Zeros, so that fdatasync need not write the file's size each time.
@@ -486,7 +508,7 @@ class FileDisk:
                     self._files.unlink(self.snap_dir / name)
 
     def close(self) -> None:
-        """Syncs what was written and gives up the directory. A dead disk is closed without a sync."""
+        """Syncs what was written and unlocks the data directory. After a disk failure, it skips the sync."""
         if self._lock_fd < 0:
             return
         try:
@@ -499,7 +521,9 @@ class FileDisk:
             self._lock_fd = -1
 
     def abandon(self) -> None:
-        """`close` after a refused start: the directories made for it are removed if they are empty."""
+        """Closes the log after a failed startup, and removes the directories created for it if they are
+        empty.
+        """
         try:
             for directory in reversed(self._made):
                 with suppress(OSError):
@@ -510,7 +534,7 @@ class FileDisk:
     # ---- shared
 
     def _write_all(self, fd: int, data: bytes, offset: int) -> None:
-        """One pwrite, unless the system takes less than all of it."""
+        """Writes all of `data` at `offset`: with one pwrite, or with more after a short write."""
         written = self._files.pwrite(fd, data, offset)
         while written < len(data):
             written += self._files.pwrite(fd, memoryview(data)[written:], offset + written)
@@ -530,7 +554,7 @@ class FileDisk:
             self._files.close(fd)
 
     def _remove_unfinished(self, directory: PurePath) -> None:
-        """A directory of files, left behind by a life that ended while it made it."""
+        """Deletes a directory and its files, if an earlier process left it behind half-created."""
         try:
             names = self._files.listdir(directory)
         except FileNotFoundError:
@@ -541,7 +565,9 @@ class FileDisk:
 
     @contextmanager
     def _fatal(self, doing: str) -> Iterator[None]:
-        """Turns any error of the operating system into the end of this disk."""
+        """Converts an OSError in the block to DiskFailedError, and makes all later operations raise that
+        too.
+        """
         if self._failed is not None:
             raise DiskFailedError(self._failed)
         try:

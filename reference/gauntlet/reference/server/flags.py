@@ -345,7 +345,7 @@ Gauntlet
 
 
 def read_table(table: str, unsupported: Mapping[str, str]) -> dict[str, Flag]:
-    """The flags of a table like the one above, by name."""
+    """Parses a text table of flags, in the format of `_TABLE`, and returns the flags by name."""
     flags = {}
     group, row = "", ""
     for line in table.splitlines():
@@ -396,7 +396,7 @@ IGNORED: Final = frozenset(
 
 
 def parse_int(text: str) -> int:
-    """An integer of 64 bits in Go's notation, where a leading zero means octal. ValueError."""
+    """Parses a 64-bit integer in Go's notation, where a leading zero means octal. Raises ValueError."""
     if re.fullmatch(r"[-+]?0[0-7_]+", text):
         number = int(text, 8)
     else:
@@ -407,7 +407,7 @@ def parse_int(text: str) -> int:
 
 
 def check(flag: Flag, text: str, origin: str) -> str:
-    """The flag's value in its usual spelling. UsageError names `origin`."""
+    """Validates a flag's value and returns it in canonical form. Raises a UsageError that names `origin`."""
     try:
         if flag.kind == "bool":
             return str(parse_bool(text)).lower()
@@ -451,7 +451,7 @@ PROXY_COMMANDS: Final = ("gateway", "grpc-proxy")
 
 
 def overridden(arguments: Iterable[str], environment: Mapping[str, str]) -> list[str]:
-    """Variables that count for nothing because the same flag is on the command line."""
+    """Returns the environment variables that are ignored because the same flag is on the command line."""
     named = {argument.lstrip("-").partition("=")[0] for argument in arguments if argument.startswith("-")}
     return sorted(
         flag.variable for flag in FLAGS.values() if flag.name in named and environment.get(flag.variable)
@@ -508,7 +508,7 @@ def parse(
 
 
 def _meant(word: str, known: Iterable[str], dashes: str = "") -> str:
-    """To follow etcd's own complaint."""
+    """Returns a ": did you mean ...?" suffix for etcd's error message, or "" if no known name is similar."""
     from difflib import get_close_matches  # only a mistyped name waits for it
 
     return "".join(f": did you mean {dashes}{near}?" for near in get_close_matches(word, known, 1, 0.75))

@@ -1,4 +1,4 @@
-"""--force-new-cluster: what is left of a cluster goes on with one member.
+"""--force-new-cluster: restarts a surviving member as the only member of its cluster.
 
 Rules (etcd 3.7): everything that was not committed is dropped. Then the log gets one committed change for
 each other member, removing it, and one that adds this member if the log knows nothing of it. The cluster
@@ -17,7 +17,10 @@ _ADDS = (ConfChangeType.ADD_NODE, ConfChangeType.ADD_LEARNER_NODE)
 
 
 def force_alone(recovered: Recovered, peer_urls: list[str]) -> list[Entry]:
-    """Changes `recovered` to a member that is alone; gives the entries to be written behind its log."""
+    """Changes the `recovered` state so that this member is the cluster's only one.
+
+    Returns the membership changes that the caller must append to the log on disk.
+    """
     commit = recovered.hard_state.commit
     recovered.entries = [entry for entry in recovered.entries if entry.index <= commit]
     known = _members(recovered)
@@ -40,7 +43,7 @@ def force_alone(recovered: Recovered, peer_urls: list[str]) -> list[Entry]:
 
 
 def _members(recovered: Recovered) -> list[int]:
-    """Who is a member by what was committed, in order of ids."""
+    """Returns the sorted ids of the members, according to the snapshot and the committed entries."""
     known: set[int] = set()
     if recovered.snapshot is not None:
         state = recovered.snapshot.conf_state

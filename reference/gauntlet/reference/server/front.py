@@ -37,13 +37,13 @@ OVERHEAD = 512 * 1024
 
 
 def on_first_request(make: Callable[[], HttpHandler]) -> HttpHandler:
-    """A handler that is made when somebody asks: what it loads is not waited for at the start."""
+    """Returns a handler that calls `make` at the first request, so that its imports do not delay startup."""
     made = cache(make)
     return lambda request, responder: made()(request, responder)
 
 
 class Front:
-    """Everything between the clients' sockets and the method table."""
+    """A member's client-facing servers: gRPC, HTTP and metrics, from the sockets to the RPC handlers."""
 
     def __init__(
         self,
@@ -116,7 +116,7 @@ class Front:
         return MetricsPage(collector, self.tally, host.describe_process)
 
     async def listen(self, listeners: Listeners) -> None:
-        """Serves the clients."""
+        """Starts serving gRPC and HTTP on the client URLs."""
         for url in self._config.listen_client_urls:
             await self._listen(self._server, listeners, url, "grpc" if self._split else "grpc+http")
         for url in self._config.web.http_urls:

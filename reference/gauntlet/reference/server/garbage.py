@@ -1,16 +1,16 @@
-"""When a member's process looks for cyclic garbage. That stops everything, for up to a microsecond an object.
+"""Schedules a member's cyclic garbage collections, which pause it for up to a microsecond per object.
 
 Rules:
-
-- Requests live until they are applied, so a busy member mostly finds live ones: it waits for MANY new
-  objects. A member that has time looks as soon as there are FEW, and nobody notices.
-- What has survived is looked at again now and then, for a thousandth of the time.
-- The code and the store are no garbage, and going through a million keys takes a fifth of a second. So all
-  that lives is set aside: at the start, and whenever the store is larger by GROWTH than it ever was.
-  Cycles among that, such as the transports of open connections, are not freed; the quota bounds how often.
-- The one exception follows a large snapshot from the leader: then everything is looked at once.
-- Protobuf returns all free memory to the system now and then, in the middle of a request: 16 ms for 260 MB.
-  So there is never much of it. What a shrinking log leaves is returned as soon as it is SHRUNK bytes.
+- Requests live until they are applied, so a busy member would mostly find live objects: it waits for MANY new
+  objects. An idle member collects as soon as there are FEW, when the pause goes unnoticed.
+- Full collections of the surviving objects take a thousandth of the time.
+- The code and the store are not garbage, and traversing a million keys takes a fifth of a second. So all live
+  objects are frozen (`gc.freeze`): at startup, and whenever the store is larger by GROWTH than it ever was.
+  Cycles among them, such as the transports of open connections, are not freed; the quota bounds how often
+  that happens.
+- The one exception follows a large snapshot from the leader: then all objects are examined one time.
+- Protobuf occasionally returns all free memory to the system in the middle of a request: 16 ms for 260 MB. To
+  keep free memory small, what a shrinking log releases is returned as soon as it reaches SHRUNK bytes.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _NEVER = 1 << 30
 
 
 class Collector:
-    """Takes over from Python's own schedule. `stored`: the revisions in the store."""
+    """Runs garbage collections in place of Python's own schedule. `stored` counts the store's revisions."""
 
     def __init__(self, clock: Callable[[], float], stored: int) -> None:
         self._clock = clock
@@ -44,20 +44,28 @@ class Collector:
         gc.enable()
 
     def replaced(self, stored: int) -> None:
-        """A leader's store has taken the place of the one that was set aside."""
+        """Unfreezes all objects for the next collection, if a large snapshot has replaced the frozen store.
+
+        `stored` is the number of revisions in the new store.
+        """
         if stored >= GROWTH:
             gc.unfreeze()
             self._set_aside = 0
 
     def follow_log(self, growth: int) -> None:
-        """To be called every INTERVAL, with the bytes that the log in memory has gained since the start."""
+        """Returns free memory to the system once the in-memory raft log has shrunk by SHRUNK bytes.
+
+        Call it every INTERVAL, with the bytes that the log has gained since startup.
+        """
         if growth <= self._longest_log - SHRUNK:
             return_free_memory()
             self._longest_log = growth
         self._longest_log = max(self._longest_log, growth)
 
     def look(self, stored: int, busy: bool) -> None:
-        """To be called every INTERVAL."""
+        """Runs a garbage collection if one is due. Call it every INTERVAL, with the store's count of
+        revisions.
+        """
         now = self._clock()
         grown = stored >= self._set_aside + GROWTH
         if grown or now >= self._full_at:

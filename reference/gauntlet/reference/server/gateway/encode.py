@@ -1,5 +1,8 @@
-"""Messages as the gateway writes them: proto field names, 64-bit integers as strings, bytes as base64, enums
-by name, fields with their default left out, no white space."""
+"""Encodes protobuf messages as the gateway's JSON.
+
+It uses proto field names, 64-bit integers as strings, bytes as base64 and enums by name. Fields with their
+default value are left out, and there is no white space.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ ITEMS_A_STEP = 32
 
 
 def to_json(message: Message) -> Steps[bytes]:
-    """The fields in their order; a long list of messages in steps."""
+    """Encodes a message as JSON, with the fields in order. Yields between chunks of a long repeated field."""
     fields = message.ListFields()
     lists = {field.name for field, value in fields if _is_long(field, value)}
     if not lists:
@@ -55,7 +58,10 @@ def message_text(message: Message) -> bytes:
 
 
 def result_line(message: Message, rest: bytes = b"{}") -> bytes:
-    """A message of a stream; `rest` is the text of its last fields."""
+    """Encodes one response of a stream as the JSON line `{"result": ...}`.
+
+    `rest` is a JSON object, already encoded, whose fields are appended to the message's.
+    """
     own = message_text(message)
     comma = b"," if len(own) > 2 and len(rest) > 2 else b""
     return b"".join((b'{"result":', own[:-1], comma, rest[1:], b"}\n"))
@@ -66,7 +72,7 @@ def error_body(error: RpcError) -> bytes:
 
 
 def error_line(error: RpcError) -> bytes:
-    """The error that ends a stream."""
+    """Encodes the error that ends a stream as the JSON line `{"error": ...}`."""
     return _text({"error": _status(error)}) + b"\n"
 
 
