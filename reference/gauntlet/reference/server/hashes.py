@@ -1,7 +1,7 @@
-"""GET /members/hashkv on the peer port: how members compare what they store. Both ends of it.
+"""Client and server of GET /members/hashkv on the peer port, with which members compare their KV hashes.
 
-The body and the answer are JSON with numbers as numbers; the words for a revision that cannot be hashed are
-those the other side looks for.
+Request and response are JSON, with numbers not quoted. The error texts for a revision that cannot be hashed
+are the ones that the requesting member matches on.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ _MISMATCH = "cluster ID mismatch"
 
 @dataclass(frozen=True, slots=True)
 class PeerHash:
-    """What a peer answered; `error` where it has no hash, `reached` False where nobody answered."""
+    """A peer's response to a request for its KV hash.
+
+    `error` is set if the peer could not hash the revision; `reached` is False if it gave no usable response.
+    """
 
     member: Member
     revision: int = 0
@@ -85,7 +88,7 @@ def _answer(node: Node, revision: int, responder: HttpResponder) -> Steps[None]:
 
 
 async def ask_peers(node: Node, revision: int, tls: ssl.SSLContext | None) -> list[PeerHash]:
-    """The hash at `revision` of every other member, one after the other."""
+    """Asks every other member in turn for its KV hash at `revision`, and returns the responses."""
     own = node.config.member_id
     others = [member for member in node.machine.cluster.members() if member.id != own]
     return [await _ask(node, member, revision, tls) for member in others]

@@ -1,4 +1,4 @@
-"""What a member says of itself over HTTP: /health, /livez and /readyz, and /version."""
+"""A member's HTTP status endpoints: /health, /livez, /readyz and /version."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ READY = ("data_corruption", "serializable_read", "linearizable_read", "non_learn
 
 
 def health_pages(node: Node, tally: Tally) -> dict[str, HttpHandler]:
-    """/health, /livez and /readyz by path; they are on the metrics listeners, too."""
+    """Returns the handlers of /health, /livez and /readyz, by path. The metrics listeners serve them too."""
     pages = Health(node, tally)
     routes: dict[str, HttpHandler] = {"/health": pages.health}
     for root, names in (("livez", LIVE), ("readyz", READY)):
@@ -33,7 +33,10 @@ def health_pages(node: Node, tally: Tally) -> dict[str, HttpHandler]:
 
 
 def version_page(cluster: Cluster, node: Node | None = None) -> HttpHandler:
-    """/version. The peer port has it without a `node`: members do not read each other's storage version."""
+    """Returns the handler of /version.
+
+    The peer port passes no `node`, because members do not read each other's storage version.
+    """
 
     def page(request: HttpRequest, responder: HttpResponder) -> None:
         storage = cluster.version if node is None else node.storage_version(VERSION)
@@ -85,8 +88,11 @@ class Health:
             self._node.read(lambda error: report(f"RANGE ERROR:{error.message}" if error else ""))
 
     def checks(self, kind: str, names: tuple[str, ...], exclude: str | None) -> HttpHandler:
-        """A page that runs `names` and lists each with its outcome, as Kubernetes probes expect it; `exclude`
-        is the field of the query that leaves some out."""
+        """Returns a handler that runs the health checks `names` and lists their outcomes, for Kubernetes
+        probes.
+
+        `exclude` is the name of the query parameter that lists checks to skip.
+        """
 
         def page(request: HttpRequest, responder: HttpResponder) -> None:
             excluded = set(request.query.get(exclude, [])) if exclude else set()

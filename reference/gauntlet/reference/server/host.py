@@ -1,13 +1,12 @@
-"""What a member asks of the world, as one object that is given to it.
+"""A member's access to its environment, bundled in one injected object, the `Host`.
 
 Rules:
-
-- Time, files, threads, chance, names and sockets come from here and from the event loop the member runs on,
-  and from nowhere else: everything a member does follows from its inputs. system.py has the real ones; a
-  simulator gives its own, and drives the same member.
+- Time, files, threads, randomness, name lookups and sockets come only from here and from the member's event
+  loop, so everything a member does follows from its inputs. system.py has the real implementations; a
+  simulator supplies its own, and drives the same member.
 - The event loop's time is `clock.monotonic`.
-- What TLS reads and draws, and the files of the log, are the machine's own: neither decides what a member
-  says.
+- TLS's files and randomness, and the files that log lines go to, use the real machine: neither affects a
+  member's messages.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Clock:
-    """Two plain functions, because they are called several times for each request."""
+    """A member's monotonic and wall clocks: plain functions, since each request calls them several times."""
 
     monotonic: Callable[[], float]
     """Seconds since some moment; the time of the event loop."""
@@ -34,12 +33,12 @@ class Clock:
 
 
 class Files(Protocol):
-    """What a data directory needs of a file system. An open file or directory is a number.
+    """The file system operations that a data directory needs. Open files and directories are descriptors.
 
-    What was written is safe from a loss of power once `fsync` or `fdatasync` has returned, and a name (made,
-    renamed or removed) once `fsync` of its directory has. Until then any part of it may be there or not.
+    Written data survives a power loss once `fsync` or `fdatasync` has returned, and a name (created, renamed
+    or removed) once `fsync` of its directory has. Until then any part of it may be lost.
 
-    All raise OSError as the system does, with errno and, where a path was given, the path.
+    All methods raise OSError as the system does, with errno and, where a path was given, the path.
     """
 
     # An open file.
@@ -49,83 +48,91 @@ class Files(Protocol):
         there."""
 
     def close(self, fd: int, /) -> None:
-        """Gives its locks up too. Nothing is synced."""
+        """Closes a descriptor and releases its locks. Nothing is synced."""
 
     def pread(self, fd: int, length: int, offset: int, /) -> bytes:
-        """So many bytes, or fewer at the end of the file."""
+        """Reads `length` bytes at `offset`, or fewer at the end of the file."""
 
     def pwrite(self, fd: int, data: bytes | memoryview, offset: int, /) -> int:
-        """How many bytes were written, which may be fewer than all."""
+        """Writes `data` at `offset`. Returns the number of bytes written, which may be fewer than all."""
 
     def ftruncate(self, fd: int, size: int, /) -> None:
-        """Bytes that are added are zeros."""
+        """Sets the file's size. If the file grows, the new bytes are zeros."""
 
     def allocate(self, fd: int, size: int, /) -> None:
-        """Reserves the room, as zeros, for a file of so many bytes; a longer one stays as it is."""
+        """Preallocates the file to `size` bytes, filled with zeros. A longer file stays as it is."""
 
     def fdatasync(self, fd: int, /) -> None: ...
 
     def fsync(self, fd: int, /) -> None: ...
 
     def lock(self, fd: int, /) -> None:
-        """Keeps everybody else from locking this file or directory. BlockingIOError: somebody has."""
+        """Takes an exclusive lock on the file or directory. Raises BlockingIOError if it is already
+        locked.
+        """
 
     # By path.
 
     def read(self, path: PurePath, /) -> bytes: ...
 
     def rename(self, path: PurePath, target: PurePath, /) -> None:
-        """Replaces a file of that name, or an empty directory if `path` is one."""
+        """Renames `path` to `target`, replacing a file there, or an empty directory if `path` is a
+        directory.
+        """
 
     def unlink(self, path: PurePath, /) -> None: ...
 
     # Directories.
 
     def open_directory(self, path: PurePath, /) -> int:
-        """For `fsync`, `lock` and `close`."""
+        """Opens a directory and returns a descriptor for `fsync`, `lock` and `close`."""
 
     def listdir(self, path: PurePath, /) -> list[str]:
-        """In no order."""
+        """Returns the names in a directory, in no particular order."""
 
     def mkdir(self, path: PurePath, /) -> None:
-        """One directory, mode 0700."""
+        """Creates a directory with mode 0700. Its parent must exist."""
 
     def rmdir(self, path: PurePath, /) -> None: ...
 
 
 class Worker(Protocol):
-    """Does what would hold the event loop up, one piece after the other."""
+    """Runs blocking jobs off the event loop, one after the other."""
 
     def submit(self, work: Callable[[], None], then: Callable[[], None], /) -> None:
-        """Runs `work` off the event loop, then `then` in it.
+        """Runs `work` off the event loop, and afterwards `then` in the loop.
 
-        When `work` raises, `on_failure` is called in the event loop instead, and nothing runs any more.
+        If `work` raises, the worker's `on_failure` is called in the loop instead, and no further job runs.
         """
 
     async def close(self) -> None:
-        """Returns when everything submitted has run, or nothing runs any more."""
+        """Waits until all submitted jobs have run, or until a failure has stopped the worker."""
 
 
 class MakeWorker(Protocol):
     def __call__(self, name: str, on_failure: Callable[[Exception], None], /) -> Worker:
-        """Called in the event loop, in which `on_failure` and every `then` run.
+        """Creates a worker. Call this in the event loop in which `on_failure` and every `then` are to run.
 
-        The names: `disk` (the log), `database`, `snapshots` (those that the leader sends), `bcrypt`
-        (passwords), `names` (of hosts).
+        The names are `disk` (the log), `database`, `snapshots` (those that the leader sends), `bcrypt`
+        (passwords) and `names` (host name lookups).
         """
 
 
 class OpenSocket(Protocol):
     def __call__(self, url: str, /, *, reuse_port: bool = False, reserve: int = 0) -> socket.socket:
-        """A listening socket for the event loop's `create_server`. OSError names the URL.
+        """Opens a listening socket for the event loop's `create_server`. Raises an OSError that names the
+        URL.
 
-        So many open files as `reserve` says are left for other things than connections to it.
+        `reserve` is the number of file descriptors that connections to this socket must leave for other uses.
         """
 
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """Made once for each life of a member."""
+    """A member's environment, real or simulated: clock, files, randomness, workers, sockets, name lookup.
+
+    A new Host is made each time the member starts.
+    """
 
     clock: Clock
     files: Files

@@ -1,6 +1,6 @@
-"""Which handler answers which path of the client port: the pages, and the RPCs as JSON below /v3/.
+"""Routes HTTP requests on the client port: to pages such as /health, or to the JSON gateway below /v3/.
 
-Where there is nothing the answers are those of Go's mux.
+Unknown paths get the same responses as from Go's mux.
 """
 
 from __future__ import annotations
@@ -32,9 +32,10 @@ def client_web(
     refuses_names: Callable[[], bool],
     v2: HttpHandler | None = None,
 ) -> HttpHandler:
-    """The client port: `pages`, `v2` below /v2/, and with `gateway` the RPCs as JSON below /v3/.
+    """Returns the HTTP handler of the client port.
 
-    `max_message` in bytes; `hosts` and `origins` as `--host-whitelist` and `--cors` give them.
+    It serves `pages`, `v2` below /v2/, and with `gateway` the RPCs as JSON below /v3/. `max_message` is in
+    bytes; `hosts` and `origins` are the values of `--host-whitelist` and `--cors`.
     """
     calls = Gateway(methods, max_message, turns)
 
@@ -56,8 +57,11 @@ def client_web(
 
 
 def pages_handler(routes: Mapping[str, HttpHandler]) -> HttpHandler:
-    """Unknown paths get Go's 404, paths with empty or dotted parts its redirect to the path without.
-    /metrics and /debug/vars answer any method, as Go's handlers do."""
+    """Returns an HTTP handler that dispatches to `routes` by path.
+
+    As in Go, an unknown path gets a 404, a path with empty or dot segments is redirected to its clean form,
+    and /metrics and /debug/vars accept any method.
+    """
 
     def handle(request: HttpRequest, responder: HttpResponder) -> None:
         path = request.path
@@ -73,7 +77,7 @@ def pages_handler(routes: Mapping[str, HttpHandler]) -> HttpHandler:
 
 
 def send_elsewhere(request: HttpRequest, responder: HttpResponder) -> None:
-    """The answer where there is no page."""
+    """Responds to an unknown path as Go's mux does: with a redirect to the cleaned path, or an error."""
     if request.target == "*":
         responder.start(400, content_length=0)
         responder.end()

@@ -1,4 +1,4 @@
-"""The cluster as flags describe it, and the members that it makes."""
+"""Parses --initial-cluster, and derives the initial members and their ids from it."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from gauntlet.reference.membership import ClusterConfigError, Member, check_urls
 
 
 def lower_scheme(url: str) -> str:
-    """As Go prints the URL. A member's id is made from that text."""
+    """Returns `url` with its scheme in lower case, as Go prints it. Member ids are derived from that text."""
     scheme, colon, rest = url.partition(":")
     return scheme.lower() + colon + rest
 
 
 def parse_initial_cluster(text: str) -> dict[str, list[str]]:
-    """--initial-cluster: `name=url,name=url,...`; a name may come several times."""
+    """Parses --initial-cluster (`name=url,name=url,...`) into peer URLs by name. A name may be repeated."""
     found: dict[str, list[str]] = {}
     for pair in text.split(","):
         name, equals, url = pair.partition("=")

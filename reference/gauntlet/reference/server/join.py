@@ -1,4 +1,4 @@
-"""What a new member asks the others before it starts.
+"""The queries that a new member sends to its peers before it joins or founds a cluster.
 
 Rules (etcd 3.7, bootstrap.go):
 
@@ -7,7 +7,7 @@ Rules (etcd 3.7, bootstrap.go):
   member can speak.
 - Founding a new one: a member that the others know to have run before has lost its disk. It must not start
   again under the same id, for it may have voted and acknowledged what it no longer knows.
-- A directory that holds a log needs nobody's word.
+- A member whose data directory holds a log skips these queries.
 """
 
 from __future__ import annotations
@@ -34,7 +34,11 @@ OLDEST = (3, 0)
 async def look_around(
     config: Config, files: Files, tls: ssl.SSLContext | None = None
 ) -> ExistingCluster | None:
-    """The cluster to be joined, None for a member that founds one or continues. UsageError: it must not."""
+    """Queries the peers of a new member, and returns the running cluster that it is to join.
+
+    Returns None if the member founds a cluster or restarts from its log. Raises UsageError if it must not
+    start.
+    """
     if has_log(config, files):
         return None
     others = sorted(
@@ -61,14 +65,17 @@ async def look_around(
 
 
 def has_log(config: Config, files: Files) -> bool:
-    """Whether a member lived in the directory before."""
+    """Returns whether the configured WAL directory holds a log, so that a member has run there before."""
     return bool(segments_in(files, wal_directory(config.data_dir, config.wal_dir)))
 
 
 async def first_answer(
     urls: Iterable[str], timeout: float, tls: ssl.SSLContext | None
 ) -> ExistingCluster | None:
-    """The cluster as the first of these peer URLs to answer knows it; `timeout` seconds for each."""
+    """Asks each peer URL in turn for the cluster's id and members. Returns the first valid response, or None.
+
+    `timeout` is in seconds and applies to each URL.
+    """
     for url in urls:
         answer = await _get(url, "/members", timeout, tls)
         if answer is None:
@@ -84,7 +91,7 @@ async def first_answer(
 
 
 async def _speaks_our_version(config: Config, members: Iterable[Member], tls: ssl.SSLContext | None) -> bool:
-    """At least one member says what the cluster speaks, and none says something out of our reach."""
+    """Returns whether at least one peer reports the cluster version, and none reports an unsupported one."""
     newest = parse_version(VERSION) or OLDEST
     own = sorted(config.initial_cluster.get(config.name, ()))
     known = False

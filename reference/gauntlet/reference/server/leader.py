@@ -1,8 +1,7 @@
-"""What members ask of the leader over the peer port beside raft: renewing leases, looking them up, and
-promoting learners.
+"""Forwards lease renewals, lease lookups and learner promotions to the leader, over HTTP on the peer port.
 
-Rules (etcd's lease forwarding): a follower asks the leader's peer URLs one after the other, again and again
-while there is a leader to ask, until it answers, says that there is no such lease, or the request times out.
+Rules (etcd's lease forwarding): a follower tries the leader's peer URLs in turn. It retries while there is a
+leader, until the leader responds, reports that there is no such lease, or the request times out.
 """
 
 from __future__ import annotations
@@ -35,7 +34,10 @@ PROTOBUF = "application/protobuf"
 
 
 class LeaderClient:
-    """Implements services.lease.LeaderLeases and services.cluster.LeaderMembers over HTTP."""
+    """Forwards lease requests and learner promotions to the leader over HTTP.
+
+    Implements `services.lease.LeaderLeases` and `services.cluster.LeaderMembers`.
+    """
 
     def __init__(
         self, node: Node, loop: asyncio.AbstractEventLoop, tls: ssl.SSLContext | None = None
@@ -100,8 +102,12 @@ class LeaderClient:
         read: Callable[[HttpResponse], Any],
         then: Callable[[Any], None],
     ) -> None:
-        """Asks until `read` makes something of an answer (None: ask again); `attempt` bounds one try, in
-        seconds."""
+        """Posts to the leader until `read` turns a response into a result other than None; passes it to
+        `then`.
+
+        `attempt` is the timeout of one try, in seconds. `then` gets an error if the request times out or is
+        cancelled.
+        """
         deadline = self._loop.time() + self._node.config.request_timeout
         try:
             while (left := deadline - self._loop.time()) > 0:
@@ -134,7 +140,7 @@ class LeaderClient:
 
 
 def serve_leases(routes: Routes, leases: LeaseService) -> None:
-    """Answers the other members' questions about leases."""
+    """Adds to `routes` the peer endpoints through which followers renew and look up leases."""
 
     def respond(responder: HttpResponder, result: Any, encode: Callable[[Any], bytes]) -> None:
         if not isinstance(result, RpcError):

@@ -1,4 +1,4 @@
-"""A member's life, from its settings to its exit status."""
+"""Runs a member from start to stop, given its settings, and produces the process's exit status."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def _collect_garbage(node: Node) -> None:
 
 
 async def run(config: Config, log: Logger, host: Host) -> int:
-    """A member's life as this process; returns the exit status."""
+    """Runs a member, or a v2 proxy, as this process, with signal handling. Returns the exit status."""
     stop = asyncio.Event()
 
     def ready() -> None:
@@ -111,7 +111,7 @@ async def run(config: Config, log: Logger, host: Host) -> int:
 
 
 async def run_proxy(config: Config, log: Logger, host: Host) -> NoReturn:
-    """The process as a v2 proxy. It has nothing to save, so signals just end it."""
+    """Runs this process as a v2 proxy. A proxy has nothing to save, so signals simply terminate it."""
     from gauntlet.reference.v2.proxy import Proxy
 
     gc.enable()
@@ -125,10 +125,11 @@ async def live_in(
     stop: asyncio.Event,
     on_member: Callable[[Member], None],
 ) -> str | None:
-    """A member's life in this loop, until `stop` is set or it ends by itself: why it failed, or None.
+    """Runs a member in the current event loop until `stop` is set or the member ends by itself.
 
-    `on_member` is given the member before it starts; `stop` is heeded from then on. What keeps a member from
-    starting is raised: one of REFUSALS, or OSError.
+    Returns the reason why the member failed, or None if it did not. `on_member` is called with the member
+    before it starts; `stop` takes effect from then on. If the member cannot start, raises one of REFUSALS or
+    OSError.
     """
     loop = asyncio.get_running_loop()
     ended: asyncio.Future[str | None] = loop.create_future()

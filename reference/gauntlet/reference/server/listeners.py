@@ -1,7 +1,8 @@
-"""Every address of a member, claimed before anything else is done.
+"""Binds all of a member's listen addresses before any other step of startup.
 
-A port in use is so known at once, before a directory is made or a cluster is asked, and nobody can take the
-port while the member joins. Clients that come before the member serves wait in the queue of the socket.
+A port in use is thus detected before a directory is created or a cluster is contacted, and no other process
+can take the port while the member joins. Clients that connect before the member serves wait in the socket's
+queue.
 """
 
 from __future__ import annotations
@@ -16,12 +17,17 @@ RESERVED_FILES = 150
 
 
 def secure_twin(url: str) -> str:
-    """The same address with TLS. A member that has both for its clients serves both on one socket."""
+    """Returns `url` with the TLS form of its scheme. A member with both client URLs serves them on one
+    socket.
+    """
     return url.replace("://", "s://", 1)
 
 
 class Listeners:
-    """OSError names the first address that cannot be had; then none is kept."""
+    """The listening sockets for all of a member's URLs, held until its servers take them.
+
+    If an address cannot be bound, the constructor closes the others and raises an OSError that names it.
+    """
 
     def __init__(self, config: Config, open_socket: OpenSocket) -> None:
         clients = config.listen_client_urls
@@ -38,12 +44,12 @@ class Listeners:
             raise
 
     def take(self, url: str) -> socket.socket:
-        """The socket of the URL, which is the caller's from now on."""
+        """Removes and returns the socket for `url`. The caller owns it from then on."""
         at = next(number for number, (known, _) in enumerate(self._sockets) if known == url)
         return self._sockets.pop(at)[1]
 
     def close(self) -> None:
-        """Gives up what nobody has taken."""
+        """Closes the sockets that have not been taken."""
         for _, held in self._sockets:
             held.close()
         self._sockets.clear()

@@ -1,7 +1,7 @@
-"""Log lines in the shape etcd's are: one JSON object a line, or columns for people.
+"""Writes log lines in etcd's formats: one JSON object per line, or human-readable columns.
 
-Every line says its level, time, caller and message. What modules say through Python's own logging, and
-Python's warnings, become such lines too, once `relay` is called.
+Every line has a level, time, caller and message. After `relay` is called, records of Python's `logging` and
+Python's warnings are written in the same way.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ LEVELS = {"debug": 0, "info": 1, "warn": 2, "error": 3, "dpanic": 4, "panic": 5,
 
 
 class Logger:
-    """Writes to stderr, stdout or files, as `--log-outputs` names them, or to streams that are given."""
+    """A member's logger. It writes to stderr, stdout or files, as in `--log-outputs`, or to given streams."""
 
     def __init__(
         self,
@@ -32,9 +32,9 @@ class Logger:
         rotation: LogRotation | None = None,
         wall: Callable[[], float] = time.time,
     ) -> None:
-        """ValueError for an unknown level or format; OSError where a file cannot be opened.
+        """Opens the log's outputs. `wall` returns the seconds since 1970.
 
-        `wall`: seconds since 1970.
+        Raises ValueError for an unknown level or format, and OSError if a file cannot be opened.
         """
         if level not in LEVELS:
             raise ValueError(f"--log-level: {level!r} is none of {', '.join(LEVELS)}")
@@ -61,11 +61,11 @@ class Logger:
         self._write("error", sys._getframe(1), message, fields)
 
     def log(self, level: str, message: str, **fields: object) -> None:
-        """One line; underscores in field names become dashes, which is how etcd writes them."""
+        """Writes one log line. Underscores in field names become dashes, as etcd writes them."""
         self._write(level, sys._getframe(1), message, fields)
 
     def relay(self) -> None:
-        """Takes what this process logs and warns of in Python's way."""
+        """Routes this process's `logging` records and Python warnings to this logger."""
         logging.captureWarnings(True)
         root = logging.getLogger()
         root.addHandler(_Relay(self))
@@ -113,13 +113,14 @@ class _Relay(logging.Handler):
 
 
 def _short(path: str) -> str:
-    """The file and its folder."""
+    """Returns the last two components of `path`: the folder and the file name."""
     return "/".join(path.rsplit("/", 2)[-2:])
 
 
 def header_log(environment: Mapping[str, str], wall: Callable[[], float]) -> Callable[[str], None] | None:
-    """Takes the wire's lines about header fields to stderr, where Go's library puts its own under
-    GODEBUG=http2debug=2; None without that setting.
+    """Returns a function that logs HTTP/2 header fields to stderr, as Go does under GODEBUG=http2debug=2.
+
+    Returns None if the environment lacks that setting.
     """
     if "http2debug=2" not in environment.get("GODEBUG", ""):
         return None

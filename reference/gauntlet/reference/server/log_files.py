@@ -1,9 +1,8 @@
-"""Where a log goes. Whatever becomes of that place, the member goes on: a pipe that nobody reads, a terminal
-that was closed, a full disk.
+"""Log outputs whose failure never stops the member: an unread pipe, a closed terminal, a full disk.
 
-Rules of --enable-log-rotation (those of the rotation etcd uses): a full file is renamed to `name-<time>.ext`,
-perhaps compressed, and a new one begun; of the old ones only so many are kept, and none older than so many
-days.
+Rules of --enable-log-rotation (those of the rotation that etcd uses): a full file is renamed to
+`name-<time>.ext`, optionally compressed, and a new one is started. Old files are deleted beyond a maximum
+number and a maximum age in days.
 """
 
 from __future__ import annotations
@@ -30,9 +29,11 @@ PATIENCE_MS = 50  # with a reader that has kept up so far
 
 
 class Output(io.TextIOBase):
-    """A file, terminal, pipe or socket; it owns the descriptor. A reader that has stopped cannot stop the
-    member, as it does etcd (its issue 22214). What is not taken goes out with a later line; beyond a
-    megabyte, lines are dropped."""
+    """A log stream to a file, terminal, pipe or socket that does not hang. It owns the descriptor.
+
+    A stalled reader cannot block the member, as it blocks etcd (etcd issue 22214). Text that cannot be
+    written is sent with a later line; beyond a megabyte of backlog, lines are dropped.
+    """
 
     def __init__(self, fd: int) -> None:
         self._fd = fd
@@ -58,7 +59,9 @@ class Output(io.TextIOBase):
 
 
 def standard(stream: TextIO) -> TextIO | Output:
-    """For stderr or stdout."""
+    """Wraps stderr or stdout in an Output, which a stalled reader cannot block. Returns an in-memory stream
+    as is.
+    """
     try:
         return Output(os.dup(stream.fileno()))
     except OSError:  # a stream in memory has no descriptor
@@ -66,12 +69,14 @@ def standard(stream: TextIO) -> TextIO | Output:
 
 
 def appending(path: str | Path) -> int:
-    """A descriptor for an Output. OSError."""
+    """Opens or creates a file for appending, and returns the descriptor for an Output. Raises OSError."""
     return os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o666)
 
 
 class RotatingFile(Output):
-    """Where a new file cannot be begun, the old one grows."""
+    """A log file that is rotated at a size limit. If a new file cannot be created, the old one keeps
+    growing.
+    """
 
     def __init__(self, fd: int, path: str, rotation: LogRotation) -> None:
         super().__init__(fd)
@@ -100,7 +105,7 @@ class RotatingFile(Output):
         self._forget()
 
     def _backups(self) -> list[Path]:
-        """Oldest first."""
+        """Returns the rotated log files, oldest first."""
         path = self._path
         name = re.compile(rf"{re.escape(path.stem)}-{STAMPED}{re.escape(path.suffix)}(\.gz)?")
         return sorted(each for each in path.parent.iterdir() if name.fullmatch(each.name))

@@ -1,6 +1,7 @@
 """`gauntlet-etcd`: a drop-in for the `etcd` command.
 
-Tools ask for the version before they start a member, so what a member needs is loaded after that question.
+Tools run `--version` before they start a member, so the server's modules are imported only after that flag is
+handled.
 """
 
 from __future__ import annotations
@@ -48,13 +49,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _end_at_ctrl_c() -> None:
-    """As etcd does, until there is something that can end in order."""
+    """Makes Ctrl-C kill the process at once, as in etcd, until a handler for orderly shutdown is
+    installed.
+    """
     if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
         signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
 def say(text: str) -> int:
-    """Prints an answer; the exit status tells whether anybody could read it."""
+    """Prints `text` to stdout and returns the exit status: 0, or EXIT_FAILED if it could not be written."""
     if sys.stdout is None:
         print("gauntlet-etcd: cannot write to stdout: it is closed", file=sys.stderr)
         return EXIT_FAILED

@@ -1,4 +1,5 @@
-"""The gateway itself: finds the RPC, reads its JSON, calls the handler that gRPC calls, writes the JSON.
+"""The JSON gateway's HTTP handler: finds the RPC, reads its JSON, calls the handler that gRPC calls, writes
+the JSON.
 
 Rules (grpc-gateway 2.29 as etcd 3.7 sets it up):
 
@@ -7,8 +8,9 @@ Rules (grpc-gateway 2.29 as etcd 3.7 sets it up):
 - A streaming call answers line by line, `{"result":..}`, and an error as a last line `{"error":..}`; the HTTP
   status is decided by the first line. A stream of requests takes one JSON value after the other, as they
   arrive; the end of the body, or a value that cannot be read, only ends the requests. A client is not read
-  from while the values that it has sent are still being looked at.
-- A client that hangs up cancels the call. The identity in a client's certificate is not the call's.
+  from while the values that it has sent are still being parsed.
+- A client that hangs up cancels the call. The identity in a client's certificate is not passed on to the
+  call.
 """
 
 from __future__ import annotations
@@ -68,8 +70,11 @@ DEADLINE = RpcError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", definit
 
 
 class Gateway:
-    """An HTTP handler for everything below /v3/. `max_message` is the size of a request message in bytes;
-    `turns` the time that all requests share."""
+    """The HTTP handler for everything below /v3/, which serves the RPCs as JSON.
+
+    `max_message` is the size limit of a request message, in bytes. `turns` shares the event loop's time among
+    the requests.
+    """
 
     def __init__(self, methods: Mapping[str, Method], max_message: int, turns: Turns) -> None:
         self._methods = methods
@@ -108,12 +113,14 @@ class Gateway:
 
 
 class Call:
-    """One request on its way through."""
+    """One gateway request in progress: it parses the JSON, calls the RPC's handler and writes the
+    responses.
+    """
 
     def __init__(
         self, gateway: Gateway, request: HttpRequest, responder: HttpResponder, method: Method
     ) -> None:
-        """RpcError for headers that make no sense."""
+        """Builds the call's context from the HTTP headers. Raises RpcError if a header is invalid."""
         self._max_message = gateway.max_message
         self._turns = gateway.turns
         self._request = request
@@ -155,7 +162,7 @@ class Call:
         self._turns.run(self._while_heard(steps))
 
     def _while_heard(self, steps: Steps[None]) -> Iterator[None]:
-        """For a client that has gone nothing more is read or written."""
+        """Runs `steps`, but abandons them once the client has disconnected."""
         for _ in steps:
             if self._gone:
                 return
@@ -271,7 +278,7 @@ class Call:
             self._run(self._read())
 
     def _read(self) -> Steps[None]:
-        """Takes the values that have arrived, one after the other."""
+        """Parses the JSON values received so far and passes them to the stream's handler, in order."""
         while not (self._over or self._half_closed):
             value = self._values.take()
             if value is not None:
@@ -302,7 +309,7 @@ class Call:
         self._hand_on(message)
 
     def _hand_on(self, message: Message) -> None:
-        """To the service; what it raises ends the call, and no more than that."""
+        """Passes a request to the stream's handler. An exception from the handler fails only this call."""
         if self._receiver is None or self._over:
             return
         try:
@@ -338,7 +345,9 @@ class Call:
         self._responder.end()
 
     def _fail_early(self, error: RpcError) -> None:
-        """An error in place of an answer: of a unary call, or before a stream began."""
+        """Ends the call with `error` as the whole HTTP response: for a unary call, or before a stream
+        began.
+        """
         if not self._over:
             self._end()
             refuse(self._responder, error)
@@ -371,7 +380,7 @@ class Call:
 
 
 def refuse(responder: HttpResponder, error: RpcError) -> None:
-    """An error as the whole answer."""
+    """Sends `error` as the whole HTTP response, in JSON, with the HTTP status of its gRPC code."""
     names_scheme = error.code is Code.UNAUTHENTICATED
     headers = [("WWW-Authenticate", error.message)] if names_scheme else []
     responder.send(HTTP_STATUS[error.code], error_body(error), JSON, headers)

@@ -1,8 +1,8 @@
-"""HTTP headers of a gateway request as the metadata of the call it makes (grpc-gateway's rules).
+"""Converts the HTTP headers of a gateway request to gRPC metadata, by grpc-gateway's rules.
 
 `Grpc-Metadata-X` becomes `x`; the headers that HTTP itself defines become `grpcgateway-<name>`;
 `Authorization` is also passed on under its own name; the host and the client's address travel as
-`x-forwarded-*`. All others stay behind. `Grpc-Timeout` is the call's deadline.
+`x-forwarded-*`. All others are dropped. `Grpc-Timeout` is the call's deadline.
 """
 
 from __future__ import annotations
@@ -49,7 +49,10 @@ _VALUE = re.compile(r"[ -~]*")
 
 
 def call_metadata(headers: Mapping[str, str], peer: str) -> dict[str, str]:
-    """RpcError for a binary header that is not base64. `peer` is `host:port` or empty."""
+    """Returns the gRPC metadata for a gateway request's HTTP headers.
+
+    `peer` is the client's `host:port`, or empty. Raises RpcError for a binary header that is not base64.
+    """
     metadata: dict[str, str] = {}
     authorization = headers.get("authorization")
     if authorization is not None:
@@ -78,7 +81,9 @@ def call_metadata(headers: Mapping[str, str], peer: str) -> dict[str, str]:
 
 
 def timeout(headers: Mapping[str, str]) -> float | None:
-    """Seconds the call may take, None for ever; RpcError when the header makes no sense."""
+    """Returns the Grpc-Timeout header in seconds, or None for no timeout. Raises RpcError if it is
+    invalid.
+    """
     text = headers.get("grpc-timeout")
     if not text:
         return None

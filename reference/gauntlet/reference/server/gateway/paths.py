@@ -1,4 +1,4 @@
-"""Which HTTP path stands for which RPC. All are POST. etcd 3.7 offers no path for RangeStream."""
+"""Maps the JSON gateway's HTTP paths to RPCs. All take POST. etcd 3.7 has no path for RangeStream."""
 
 from __future__ import annotations
 

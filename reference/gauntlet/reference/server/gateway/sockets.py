@@ -37,13 +37,15 @@ VERSION = [("Sec-Websocket-Version", "13"), ("X-Content-Type-Options", "nosniff"
 
 @runtime_checkable
 class Upgradable(Protocol):
-    """A responder whose connection can be taken over: one of HTTP/1.1."""
+    """An HTTP/1.1 responder, whose connection can be handed over to another protocol such as WebSocket."""
 
     def take_over(self, head: bytes, begin: Callable[[asyncio.Transport], Successor]) -> None: ...
 
 
 def accept(key: str) -> str | None:
-    """What the server answers to a client's key; None for one that is not 16 bytes in base64."""
+    """Returns the Sec-WebSocket-Accept value for a client's key, or None if that is not 16 bytes in
+    base64.
+    """
     try:
         if len(base64.b64decode(key, validate=True)) != 16:
             return None
@@ -97,7 +99,7 @@ def upgrade(
 
 
 class SocketCall:
-    """A WebSocket as the request and the responder of the gateway."""
+    """Adapts a WebSocket to the HTTP request and responder interfaces that the gateway uses."""
 
     socket: WebSocket
 
@@ -129,7 +131,10 @@ class SocketCall:
     def read_body(
         self, callback: Callable[[bytes], None], limit: int, too_large: Callable[[], None] | None = None
     ) -> None:
-        """The body of one value ends with it: nobody half-closes a WebSocket."""
+        """Arranges for `callback` to get the first complete JSON value as the whole request body.
+
+        The body must end there, because clients do not half-close a WebSocket.
+        """
         self._first, self._limit, self._too_large = callback, limit, too_large
 
     def on_data(self, callback: Callable[[bytes], None]) -> None:
@@ -154,7 +159,9 @@ class SocketCall:
         return 0 if self.closed else self.socket.backlog
 
     def start(self, status: int, headers: HeaderItems = (), content_length: int | None = None) -> None:
-        """There is no place for a status: the messages say what it would."""
+        """Marks the response as started. A WebSocket carries no HTTP status; the messages convey any
+        error.
+        """
         self.started = True
 
     def write(self, data: bytes) -> None:
@@ -200,7 +207,9 @@ class SocketCall:
                 self._look()
 
     def _look(self) -> None:
-        """Whether the first value is whole."""
+        """Passes the first JSON value to the `read_body` callback once it is complete, or reports it too
+        large.
+        """
         if self._first is None or self.closed:
             return
         value = self._values.take()
@@ -230,7 +239,10 @@ class SocketCall:
 
 
 class _Owner:
-    """Tells a call what its socket tells, whose names are the responder's, too."""
+    """Forwards a WebSocket's events to a SocketCall.
+
+    It is a separate object because the events' names clash with the call's responder methods.
+    """
 
     def __init__(self, call: SocketCall) -> None:
         self.on_message = call.message
