@@ -1,4 +1,4 @@
-"""A running member, put together: node, driver, disk, peers, services and listeners on one asyncio loop."""
+"""Assembles a running member: node, driver, disk, peers, services and listeners on one asyncio loop."""
 
 from __future__ import annotations
 
@@ -54,7 +54,10 @@ DEFECT = "the member failed"  # begins the reason for an end that is its own fau
 
 
 class Member:
-    """Made on the loop it runs on. `start` returns once the member serves clients."""
+    """A complete etcd-compatible member. Create it inside the event loop that it will run on.
+
+    `start` returns once the member serves clients.
+    """
 
     def __init__(
         self,
@@ -66,10 +69,11 @@ class Member:
         contexts: Contexts | None = None,
         listeners: Listeners | None = None,
     ) -> None:
-        """`on_end` is called when the member ends by itself: with the reason, or None if it was removed.
-        `existing` is the cluster that a new member joins, `listeners` its addresses if they are claimed.
+        """Opens the data directory and assembles the member's components.
 
-        UsageError, DataDirError: the flags or the data directory cannot be used.
+        `on_end` is called when the member ends by itself: with the reason, or None if it was removed.
+        `existing` is the cluster that a new member joins, and `listeners` its sockets if they are already
+        bound. Raises UsageError or DataDirError if the flags or the data directory cannot be used.
         """
         self.config = config
         self.on_ready: Callable[[], None] = lambda: None  # called before the first client is served
@@ -182,7 +186,9 @@ class Member:
         return machine
 
     def _defragment(self, boot: Bootstrap) -> None:
-        """Where --bootstrap-defrag-threshold-megabytes asks for it."""
+        """Defragments the database at startup if its free space reaches
+        --bootstrap-defrag-threshold-megabytes.
+        """
         threshold, sizes = self.config.upkeep.defrag_threshold, boot.database.sizes
         if not threshold:
             return
@@ -261,7 +267,7 @@ class Member:
     # Life.
 
     async def start(self) -> None:
-        """Joins, and serves."""
+        """Connects to the peers, publishes this member to the cluster, and starts serving clients."""
         for url in self.config.listen_peer_urls:
             tls = self._tls.peers if urlsplit(url).scheme.endswith("s") else None
             await self._peer_server.listen(url, tls, self._listeners.take(url))
@@ -282,7 +288,9 @@ class Member:
         self.log.info("ready to serve client requests")
 
     async def stop(self) -> None:
-        """Hands leadership over, answers everybody, and closes the disk."""
+        """Shuts down gracefully: transfers leadership, responds to all pending requests and closes the
+        disk.
+        """
         if self.node.is_leader and not self.driver.ended:
             await self._hand_over()
         self.driver.stop()
@@ -309,7 +317,7 @@ class Member:
                 await answer_of(partial(self.node.transfer_leadership, target))
 
     async def _publish(self) -> None:
-        """Tells the cluster this member's name and client URLs, until the cluster has taken it."""
+        """Proposes this member's name and client URLs to the cluster, retrying until they are applied."""
         request = membershippb.ClusterMemberAttrSetRequest(
             member_ID=self.member_id,
             member_attributes=membershippb.Attributes(
@@ -344,8 +352,11 @@ class Member:
 
 
 def local_host(config: Config) -> str:
-    """The address to dial peers from: with SetMemberLocalAddr the first one advertised that others can reach,
-    empty for the system's choice."""
+    """Returns the local address to dial peers from, or "" to let the system choose.
+
+    With the feature gate SetMemberLocalAddr, it is the first advertised peer IP address that others can
+    reach.
+    """
     if config.enabled("SetMemberLocalAddr"):
         for url in config.advertise_peer_urls:
             host = urlsplit(url).hostname or ""

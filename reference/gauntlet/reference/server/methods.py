@@ -1,4 +1,4 @@
-"""Which service answers which RPC."""
+"""Creates a member's API services and maps each RPC to its handler."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from gauntlet.reference.services.watch import WatchService
 
 
 class Leader(LeaderLeases, LeaderMembers, Protocol):
-    """What members ask of the leader over the peer port."""
+    """The requests that a member forwards to the leader over the peer port: for leases and for promotions."""
 
 
 class Api:
-    """The services of one node, and the table by which the wire finds them."""
+    """The API services of one member, and the method table through which gRPC and the gateway call them."""
 
     def __init__(
         self,

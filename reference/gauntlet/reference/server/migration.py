@@ -26,12 +26,12 @@ log = logging.getLogger(__name__)
 
 
 def holds_store(snapshot: Snapshot) -> bool:
-    """Whether it is of format 1."""
+    """Returns whether the snapshot contains the whole store, as those of data format 1 do."""
     return bool(snapshot.data.startswith(store_dump.MAGIC))
 
 
 def convert_store(contents: store_dump.Contents) -> MemoryBackend:
-    """The store as format 2 has it."""
+    """Converts the store's contents from a snapshot of data format 1 into a backend of format 2."""
     backend = MemoryBackend({name: Bucket(sorted(pairs.items())) for name, pairs in contents.items()})
     store_storage_version(backend, Cluster(backend))
     backend.take_changes()
@@ -39,13 +39,17 @@ def convert_store(contents: store_dump.Contents) -> MemoryBackend:
 
 
 def convert_snapshot(snapshot: Snapshot) -> Snapshot:
-    """A snapshot of format 1 without its store."""
+    """Converts a snapshot of data format 1 to format 2, which keeps the members but not the store."""
     contents, _ = store_dump.recover(snapshot.data)
     return replace(snapshot, data=Cluster(convert_store(contents)).in_v2_form())
 
 
 def convert_snapshot_files(disk: FileDisk, current: Snapshot) -> Snapshot:
-    """Steps 2 and 3, once the database is durable. Returns what has become of `current`."""
+    """Rewrites the `.snap` files of data format 1 in format 2, `current` last. Returns the converted
+    `current`.
+
+    Call it only once the migrated database is durable.
+    """
     for snapshot in disk.snapshots():
         if holds_store(snapshot) and snapshot.index != current.index:
             disk.write_snapshot_file(convert_snapshot(snapshot))

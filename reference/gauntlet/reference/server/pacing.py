@@ -1,4 +1,4 @@
-"""How tasks share the event loop with everything else, and how they hear of changes in the store."""
+"""Helpers for asyncio tasks: running long work in time slices, and waiting for a change in the store."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ T = TypeVar("T")
 
 
 async def in_turns(turns: Turns, steps: Steps[T]) -> T:
-    """What the steps come to. They draw on the budget that all clients share, and stop with the task."""
+    """Runs the generator `steps` in time slices on the event loop, and returns its return value.
+
+    The slices come from the time budget that all clients share. Cancelling the task stops the generator.
+    """
     result: asyncio.Future[T] = asyncio.get_running_loop().create_future()
 
     def advance() -> Steps[None]:
@@ -34,7 +37,7 @@ async def in_turns(turns: Turns, steps: Steps[T]) -> T:
 
 
 async def next_change(hub: WatchHub, key: bytes, end: bytes = b"") -> None:
-    """Returns when the range changes, or may have changed with a snapshot."""
+    """Waits until a key in the range changes, or a snapshot may have changed one."""
     changed = asyncio.Event()
 
     def sink(_watcher: Watcher, _revision: int, _events: Events) -> bool:

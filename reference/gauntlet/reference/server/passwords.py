@@ -1,4 +1,4 @@
-"""bcrypt off the event loop: hashing takes 50 ms and more, and lets go of the interpreter meanwhile.
+"""Runs bcrypt off the event loop: hashing takes 50 ms or more, and releases the GIL meanwhile.
 
 Rules (Go's bcrypt, which wrote what is in etcd's databases): a password to be hashed has at most 72 bytes; of
 one to be compared only the first 72 count. A cost out of range is replaced by the default.
@@ -38,7 +38,7 @@ def effective_cost(cost: int) -> int:
 
 
 class BcryptPasswords:
-    """Implements services.auth.Passwords."""
+    """Hashes and compares passwords with bcrypt on worker threads. Implements `services.auth.Passwords`."""
 
     def __init__(self, cost: int, random: Random, make_worker: Callable[[], Worker]) -> None:
         self._cost = effective_cost(cost)
@@ -63,7 +63,7 @@ class BcryptPasswords:
         return "".join(self._random.choices(LETTERS, k=PREFIX_LENGTH))
 
     async def close(self) -> None:
-        """Waits for the passwords being hashed; those behind them are forgotten."""
+        """Waits for the hashes that are being computed. Queued requests are dropped."""
         self._closed = True
         for worker in self._workers:
             await worker.close()
@@ -90,7 +90,7 @@ class BcryptPasswords:
 
 
 def new_salt(cost: int, random: bytes) -> bytes:
-    """What bcrypt.gensalt makes, of bytes that are given."""
+    """Returns a bcrypt salt as `bcrypt.gensalt` does, but from the given random bytes."""
     return b"$2a$%02d$" % cost + base64.b64encode(random).translate(_ALPHABET)[:_SALT_LETTERS]
 
 

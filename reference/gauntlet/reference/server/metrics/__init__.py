@@ -1,1 +1,1 @@
-"""What the member counts, and how Prometheus reads it. The names are etcd's; see docs/node/metrics.md."""
+"""The member's counters and their export to Prometheus, under etcd's names. See docs/node/metrics.md."""

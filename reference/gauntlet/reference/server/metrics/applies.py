@@ -1,4 +1,4 @@
-"""Counts what applying entries does."""
+"""Records metrics about applied log entries: their durations, and counts of the operations in them."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ from gauntlet.reference.server.metrics.tally import APPLY_BOUNDS, Histogram, Tal
 
 
 class Applies:
-    """`slow_after` seconds make an apply a slow one; `on_slow` hears of it: operation, seconds."""
+    """Observes a node's applied entries and records their metrics in `tally`.
+
+    If an apply takes more than `slow_after` seconds, `on_slow` is called with the operation and the seconds.
+    """
 
     def __init__(
         self, tally: Tally, clock: Clock, node: Node, slow_after: float, on_slow: Callable[[str, float], None]
@@ -40,7 +43,10 @@ class Applies:
         node.observe_pause = self.paused
 
     def applied(self, name: str, request: Any, result: Applied, took: float) -> None:
-        """`name` is the field of InternalRaftRequest that held the request; `took` in seconds."""
+        """Records the metrics of one applied request, which took `took` seconds.
+
+        `name` is the field of InternalRaftRequest that held the request.
+        """
         error = result.error
         known = self._succeeded if error is None else self._failed
         times = known.get(name)
@@ -64,7 +70,10 @@ class Applies:
                 self._revoke(result.revoked_keys)
 
     def paused(self, took: float) -> None:
-        """A batch frees the index and the database together."""
+        """Records a compaction batch of `took` seconds as a pause of both the database and the key index.
+
+        One batch compacts the two together.
+        """
         self._tally.compaction_pauses.observe(took * 1000)
         self._tally.index_compaction_pauses.observe(took * 1000)
 
@@ -109,5 +118,5 @@ class Applies:
 
 
 def _operation(name: str) -> str:
-    """As etcd's metrics call it: `lease_grant` is LeaseGrant."""
+    """Converts a request's field name to etcd's metric label: `lease_grant` becomes `LeaseGrant`."""
     return "".join(part.capitalize() for part in name.split("_"))

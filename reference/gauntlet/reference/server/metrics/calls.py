@@ -1,4 +1,4 @@
-"""Counts the calls of clients by standing in front of the handlers, for gRPC and the gateway alike."""
+"""Counts and times client calls by wrapping the RPC handlers, for gRPC and the gateway alike."""
 
 from __future__ import annotations
 
@@ -55,10 +55,11 @@ _ENCODED_OR_ERROR = (bytes, RpcError)
 
 
 class Calls:
-    """Wraps a method table. `timed` keeps a histogram a method, as `--metrics=extensive` asks.
+    """Wraps the handlers of an RPC method table to count and time the calls.
 
-    `on_slow` is called with method, seconds, request and answer of a unary call that took longer than
-    `slow_after` seconds; 0 is never.
+    `timed` keeps a latency histogram per method, for `--metrics=extensive`. `on_slow` is called with the
+    method, seconds, request and response of a unary call that took longer than `slow_after` seconds; 0
+    disables that.
     """
 
     def __init__(
@@ -92,12 +93,17 @@ class Calls:
         return table
 
     def settle(self) -> None:
-        """Counts what was only written down. To be called before anybody reads the numbers."""
+        """Adds the buffered durations of unary calls to the counters and histograms. Call it before a
+        scrape.
+        """
         for counter in self._unary:
             counter.settle()
 
     def _txn(self, path: str, handler: UnaryHandler, write: UnaryHandler) -> UnaryHandler:
-        """A txn that only reads is a request type of its own. It is never applied, so it is counted here."""
+        """Returns a Txn handler that counts read-only txns as a request type of their own.
+
+        They are never applied, so their operations are counted here. Other txns go to `write`.
+        """
 
         def read(context: Context, request: pb.TxnRequest, reply: Reply) -> None:
             def answer(result: Answer) -> None:
@@ -139,8 +145,10 @@ class Calls:
 
 
 class _Unary:
-    """In front of one handler. Most calls succeed: how long they took is written down, and made histograms of
-    a thousand at a time."""
+    """Counts and times the calls of one unary RPC handler.
+
+    Most calls succeed: their durations are buffered, and added to the histograms a thousand at a time.
+    """
 
     def __init__(self, calls: Calls, path: str, handler: UnaryHandler, rpc: RpcTally, name: str = "") -> None:
         self._name = name or REQUEST_NAMES.get(path.removeprefix("/etcdserverpb."))
@@ -195,7 +203,9 @@ class _Unary:
             recent.clear()
 
     def _histograms(self, ok: bool) -> Iterator[Histogram]:
-        """Where the time of a call counts."""
+        """Yields the histograms that record the duration of a successful (`ok`) or failed call of this
+        RPC.
+        """
         tally, path, name = self._tally, self._path, self._name
         if self._rpc.times is not None:
             yield self._rpc.times
@@ -208,9 +218,9 @@ class _Unary:
 
 
 class _Stream:
-    """Between a stream and its service: passes everything on, in both directions.
+    """A proxy between a gRPC stream and its service that counts the messages in both directions.
 
-    It and its receiver hold each other until the stream is over.
+    The proxy and its receiver reference each other until the stream ends.
     """
 
     def __init__(
@@ -251,7 +261,10 @@ class _Stream:
             tally.leases_renewed += message.TTL > 0
 
     def _watch_sent(self, response: Any, rest: Rest | None, took: float) -> None:
-        """`response` is encoded only where `rest` has events."""
+        """Records the metrics of a watch response that took `took` seconds to send.
+
+        `response` is a message; it may be encoded bytes only if `rest` has events.
+        """
         tally = self._tally
         if events := len(response.events if rest is None else rest):
             tally.events += events

@@ -1,6 +1,6 @@
-"""Reads the member when Prometheus asks: node, state machine, peers and the tally, under etcd's names.
+"""Collects a member's Prometheus metrics, under etcd's names, from node, state machine, peers and counters.
 
-What etcd counts and a Python node cannot say honestly is not here; docs/node/metrics.md says why.
+etcd metrics that a Python node cannot report truthfully are left out; docs/node/metrics.md says why.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ CODE_NAMES: dict[Code, str] = {
 
 
 class MemberCollector:
-    """A collector for a CollectorRegistry. `peers` gives the status of each other member by id."""
+    """The Prometheus collector of a member's metrics. `peers` returns each other member's status by id."""
 
     def __init__(
         self,
@@ -43,7 +43,7 @@ class MemberCollector:
         quota: int,
         features: Mapping[str, tuple[str, bool]],
     ) -> None:
-        """`features` are the feature gates: stage and whether it is on, by name."""
+        """`features` maps the name of each feature gate to its stage and whether it is enabled."""
         self._node = node
         self._tally = tally
         self._calls = calls
@@ -324,7 +324,7 @@ class MemberCollector:
 
 
 def _snapshots(name: str, label: str, tallies: Mapping[str, SnapshotTally]) -> Iterator[Metric]:
-    """Like in etcd, only peers with which there was something to count."""
+    """Yields the metrics of snapshot transfers, per peer. As in etcd, peers without any are not listed."""
     for suffix, kind, attribute in (
         ("success", "counter", "done"),
         ("failures", "counter", "failed"),

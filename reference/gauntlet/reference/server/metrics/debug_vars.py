@@ -1,4 +1,4 @@
-"""/debug/vars."""
+"""The /debug/vars page, which imitates etcd's expvar output."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from gauntlet.reference.raft.progress import STATE_NAMES
 
 
 def debug_vars(node: Node) -> dict[str, object]:
-    """What expvar shows of an etcd, as far as it has a meaning here."""
+    """Returns the variables of /debug/vars: those of etcd's expvar that apply to this Python node."""
     import resource  # Windows lacks it, and must be able to import this module.
 
     status = node.raft.status()

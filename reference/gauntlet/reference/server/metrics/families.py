@@ -1,7 +1,7 @@
-"""Prometheus' values out of plain numbers, and their text form.
+"""Builds Prometheus metrics from plain numbers, and writes them in the text exposition format (0.0.4).
 
-etcd has counters whose names do not end in `_total`, which prometheus-client's own writer cannot say; so the
-text (exposition format 0.0.4) is written here.
+prometheus-client's own writer is not used, because it cannot write etcd's counters whose names do not end in
+`_total`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def gauge(name: str, words: str, value: float | None = None) -> Metric:
 
 
 def labelled(name: str, words: str, kind: str, labels: Labels, values: Mapping[Key, float]) -> Metric:
-    """`kind` is counter or gauge; a value for each tuple of label values."""
+    """Returns a counter or gauge (`kind`) with one sample for each tuple of label values in `values`."""
     metric = Metric(name, words, kind)
     for key, value in values.items():
         metric.add_sample(name, dict(zip(labels, key, strict=True)), value)
@@ -51,7 +51,7 @@ def histogram(
 
 
 def text(metrics: Iterable[Metric]) -> bytes:
-    """Sorted by name, labels too, as Go's client writes them."""
+    """Renders metrics in Prometheus's text format, with names and labels sorted as Go's client does."""
     lines: list[str] = []
     for name, metric in sorted((_header_name(metric), metric) for metric in metrics if metric.samples):
         lines.append(f"# HELP {name} {_escape(metric.documentation)}\n")
@@ -67,7 +67,7 @@ def text(metrics: Iterable[Metric]) -> bytes:
 
 
 def _label_order(label: tuple[str, str]) -> tuple[bool, str]:
-    """By name, the bound of a bucket last."""
+    """Returns the key that sorts labels by name, with the bucket bound `le` last."""
     return label[0] == "le", label[0]
 
 
@@ -76,7 +76,10 @@ _KINDS = {"unknown": "untyped", "info": "gauge", "stateset": "gauge", "gaugehist
 
 
 def _header_name(metric: Metric) -> str:
-    """prometheus-client keeps the names of its own counters without their suffix."""
+    """Returns the name for a metric's HELP and TYPE lines.
+
+    For a counter this is the sample's name, since prometheus-client stores its own without their suffix.
+    """
     return str(metric.samples[0].name) if metric.type in ("counter", "info") else str(metric.name)
 
 

@@ -1,4 +1,4 @@
-"""/metrics. The front imports this, and with it the library, for the first scrape."""
+"""The /metrics handler. front.py imports it, and with it prometheus-client, only at the first scrape."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ TEXT_FORMAT = "text/plain; version=0.0.4; charset=utf-8; escaping=underscores"
 
 
 class MetricsPage:
-    """The registry of one member; nothing is shared with others. describe_process: the host's."""
+    """The HTTP handler of /metrics, with a Prometheus registry that is private to one member.
+
+    `describe_process` comes from the `Host` and registers the process's metrics.
+    """
 
     def __init__(
         self, member: Collector, tally: Tally, describe_process: Callable[[CollectorRegistry], None]

@@ -1,4 +1,4 @@
-"""What /metrics says of the process: its time, memory and open files."""
+"""The process's own metrics for /metrics: CPU time, memory and open files."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class _PortableProcessCollector(Collector):
 
 
 class _UnderEtcdsNames(Collector):
-    """What runs the process, and its open files where the system says it."""
+    """Reports the Python version, the file descriptor limit and, if known, their use, under etcd's names."""
 
     def collect(self) -> Iterator[Metric]:
         python = f"none ({platform.python_implementation()} {platform.python_version()})"

@@ -1,5 +1,5 @@
-"""Counters as plain numbers: the paths that are taken often add to an integer and nothing more. The collector
-turns them into metrics when somebody asks.
+"""A member's metrics as plain numbers, so that hot paths only add to an integer. The collector converts them
+to Prometheus metrics at each scrape.
 
 Counters of the disk's thread are written by that thread alone and read by the loop: a reader may see a
 histogram whose sum is one observation ahead of its count, never a torn number.
@@ -23,7 +23,7 @@ SNAPSHOT_BOUNDS = powers(0.1, 2, 10)
 
 
 class Histogram:
-    """Counts per bucket, not cumulative; the last one is for what is above all bounds."""
+    """A histogram with non-cumulative counts per bucket. The last bucket is for values above all bounds."""
 
     __slots__ = ("bounds", "counts", "sum")
 
@@ -45,7 +45,7 @@ class Histogram:
 
 
 class RpcTally:
-    """One RPC: calls, messages, outcomes by status code, and with `timed` how long they took (seconds)."""
+    """The counters of one RPC method: calls, messages, status codes and, if `timed`, durations in seconds."""
 
     __slots__ = ("handled", "received", "sent", "started", "times")
 
@@ -64,7 +64,9 @@ DEFAULT_BOUNDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 
 
 class SnapshotTally:
-    """Snapshots from one sender, or to one peer: under way, done, failed, and how long the done ones took."""
+    """Counters of the snapshot transfers from or to one peer: running, done, failed, and time to
+    completion.
+    """
 
     __slots__ = ("done", "failed", "running", "times")
 
@@ -80,7 +82,9 @@ class SnapshotTally:
 
 
 class DiskTally:
-    """What the disk's threads add to. Seconds and bytes."""
+    """The metrics of WAL, snapshot and database writes, in seconds and bytes. The disk threads update
+    them.
+    """
 
     def __init__(self) -> None:
         self.fsync = Histogram()
@@ -100,7 +104,7 @@ class DiskTally:
 
 
 class Tally:
-    """Everything counted since the process started."""
+    """A member's counters and histograms for /metrics, accumulated since the process started."""
 
     def __init__(self) -> None:
         self.disk = DiskTally()

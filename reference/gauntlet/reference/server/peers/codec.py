@@ -32,7 +32,7 @@ _MESSAGE_HEARTBEAT = _U64.pack(len(_MESSAGE_HEARTBEAT_BODY)) + _MESSAGE_HEARTBEA
 
 
 class CodecError(ValueError):
-    """The stream cannot be what a member sends."""
+    """The bytes on a peer stream are not a valid encoding of raft messages."""
 
 
 class MessageEncoder:
@@ -47,7 +47,7 @@ class MessageEncoder:
 
 
 class AppendEncoder:
-    """For MsgApp only."""
+    """Encodes raft messages for a msgappv2 stream, which carries only MsgApp."""
 
     heartbeat = b"\x00"
 
@@ -77,7 +77,7 @@ class AppendEncoder:
 
 
 class _Buffered:
-    """Keeps what is left of a stream after its last whole frame.
+    """The base of the peer stream decoders, which buffers the bytes after the last complete frame.
 
     Pieces are joined only when the next frame (or entry) is whole, so a large one is not copied again with
     every piece of it.
@@ -90,7 +90,9 @@ class _Buffered:
         self._need = 1
 
     def feed(self, data: bytes) -> list[Message]:
-        """The messages that are complete now; the link's heartbeats are not among them."""
+        """Consumes more bytes of the stream and returns the messages that they complete, without link
+        heartbeats.
+        """
         out: list[Message] = []
         if self._have:
             self._pieces.append(data)
@@ -107,11 +109,14 @@ class _Buffered:
 
     @property
     def pending(self) -> int:
-        """Bytes of a frame that is not complete yet."""
+        """The number of buffered bytes of an incomplete frame."""
         return self._have
 
     def _scan(self, data: bytes, out: list[Message]) -> int:
-        """Add the messages in `data` and return how much of it they took; `_need` says what is missing."""
+        """Appends the complete messages in `data` to `out`, and returns the number of bytes consumed.
+
+        Sets `_need` to the bytes that must be buffered before the next attempt.
+        """
         raise NotImplementedError
 
     def _body(self, data: bytes, pos: int) -> tuple[bytes, int] | None:
@@ -144,7 +149,10 @@ class MessageDecoder(_Buffered):
 
 
 class AppendDecoder(_Buffered):
-    """`local` and `remote` are the member ids that form 1 leaves out."""
+    """Decodes a msgappv2 stream into MsgApp messages.
+
+    `local` and `remote` are the ids of receiver and sender, which the compact frames (type 1) omit.
+    """
 
     def __init__(self, local: int, remote: int, limit: int = READ_LIMIT) -> None:
         super().__init__(limit)
@@ -235,7 +243,10 @@ class SnapshotDecoder:
         self.message: Message | None = None
 
     def feed(self, data: bytes) -> bytes:
-        """Take a piece of the body and return the database bytes in it; `message` is set before the first."""
+        """Consumes a chunk of the request body and returns the database bytes in it.
+
+        `message` is set before any database bytes are returned.
+        """
         if self.message is not None:
             return data
         head = self._head
@@ -255,7 +266,7 @@ class SnapshotDecoder:
 
 
 def snapshot_head(message: Message) -> bytes:
-    """What goes before the database in the body of a snapshot request."""
+    """Returns the length-prefixed raft message that precedes the database in a snapshot request's body."""
     body = encode_message(message)
     return _U64.pack(len(body)) + body
 
