@@ -113,8 +113,8 @@ class MakeWorker(Protocol):
     def __call__(self, name: str, on_failure: Callable[[Exception], None], /) -> Worker:
         """Creates a worker. Call this in the event loop in which `on_failure` and every `then` are to run.
 
-        The names are `disk` (the log), `database`, `snapshots` (those that the leader sends), `bcrypt`
-        (passwords) and `names` (host name lookups).
+        The names are `disk` (the log), `database`, `snapshots` (those that the leader sends), `copies` (reads
+        of the database for sending), `bcrypt` (passwords) and `names` (host name lookups).
         """
 
 

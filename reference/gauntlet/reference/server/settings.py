@@ -1,6 +1,6 @@
-"""The groups of a member's Config: TLS, HTTP, logs, compaction, checks, sockets.
+"""The groups of settings in a member's Config: TLS, HTTP, logs, compaction, checks, sockets.
 
-Each is a value of its own, and has a function that makes it out of the flags or raises UsageError.
+Each is a dataclass, with a function that builds it from the flags or raises UsageError.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ COMPACTION_PAUSE = 0.01  # seconds between two batches
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """One side's TLS: the client port, or the peer port. Paths are empty where nothing was given."""
+    """The TLS files and options of either the client port or the peer port. Paths not given are empty."""
 
     cert_file: str = ""
     key_file: str = ""
@@ -55,7 +55,10 @@ class TlsSettings:
 
 @dataclass(frozen=True, slots=True)
 class WebSettings:
-    """`http_urls` not empty: HTTP is served there, and the client URLs are for gRPC alone."""
+    """The settings for HTTP requests from clients.
+
+    If `http_urls` is not empty, HTTP is served there, and the client URLs serve only gRPC.
+    """
 
     http_urls: tuple[str, ...]
     cors: tuple[str, ...]
@@ -66,7 +69,10 @@ class WebSettings:
 
 @dataclass(frozen=True, slots=True)
 class LogRotation:
-    """Megabytes, days and counts; 0 days or copies means no limit."""
+    """The settings of log rotation. `max_size` is in megabytes and `max_age` in days.
+
+    0 for `max_age` or `max_backups` means no limit.
+    """
 
     max_size: int = 100
     max_age: int = 0
@@ -77,7 +83,10 @@ class LogRotation:
 
 @dataclass(frozen=True, slots=True)
 class UpkeepSettings:
-    """What the member does by itself. Times in seconds; 0 is off. Retention is seconds or revisions."""
+    """The settings of a member's background work, such as compaction, corruption checks and commits.
+
+    Times are in seconds, and 0 means off. The retention is in seconds or in revisions, depending on the mode.
+    """
 
     compaction_mode: str
     compaction_retention: float
@@ -97,7 +106,7 @@ class UpkeepSettings:
 
 @dataclass(frozen=True, slots=True)
 class SocketSettings:
-    """Listeners, and the connections between members. Times in seconds."""
+    """The socket options of the listeners, and the timeouts (in seconds) of connections between members."""
 
     reuse_port: bool
     read_timeout: float
@@ -106,7 +115,10 @@ class SocketSettings:
 
 @dataclass(frozen=True, slots=True)
 class Discovery:
-    """How to reach the cluster that knows the members of this one. `endpoints` are as given; seconds."""
+    """The settings for connecting to the etcd cluster that serves v3 discovery.
+
+    `endpoints` are in the form in which the flag gives them. Times are in seconds.
+    """
 
     endpoints: tuple[str, ...]
     token: str
@@ -125,7 +137,10 @@ class Discovery:
 
 @dataclass(frozen=True, slots=True)
 class V2Settings:
-    """What etcd 3.4 had for v2. URLs are empty where not given; seconds, 0 for no limit."""
+    """The settings of etcd 3.4's v2 features: the API, discovery and the proxy.
+
+    URLs not given are empty. Times are in seconds, and 0 means no limit.
+    """
 
     enabled: bool
     discovery: str
@@ -155,7 +170,7 @@ FEATURES: dict[str, tuple[str, bool]] = {
 
 
 class FlagValues:
-    """The values that were given, and the table's defaults for the others."""
+    """Typed access to the values of flags, with the defaults in `table` for flags that were not given."""
 
     def __init__(self, given: Mapping[str, str], table: Mapping[str, Flag] = FLAGS) -> None:
         self._given = given
@@ -174,7 +189,9 @@ class FlagValues:
         return tuple(part.strip() for part in self.text(name).split(",") if part.strip())
 
     def allowed(self, name: str) -> tuple[str, ...]:
-        """The names that have access; none means no restriction."""
+        """Returns the certificate names that the allow-list flag `name` admits. Empty means no
+        restriction.
+        """
         text = self._given.get(name)
         if text is None:
             return ()
@@ -206,7 +223,7 @@ def socket_settings(flags: FlagValues) -> SocketSettings:
 
 
 def tls_settings(flags: FlagValues) -> TlsSettings:
-    """UsageError where the TLS flags do not fit together."""
+    """Builds the TLS settings from the flags. Raises UsageError if the TLS flags are inconsistent."""
     client, peer = _files(flags, ""), _files(flags, "peer-")
     for prefix, files in (("", client), ("peer-", peer)):
         if bool(files.cert_file) != bool(files.key_file):
@@ -305,8 +322,11 @@ def upkeep_settings(flags: FlagValues, features: dict[str, tuple[str, bool]]) ->
 
 
 def _retention(mode: str, text: str) -> float:
-    """Revisions, or seconds: a bare number is hours. A duration in revision mode counts nanoseconds, as in
-    etcd, where it is a mistake that keeps everything."""
+    """Parses --auto-compaction-retention: into revisions in revision mode, and otherwise into seconds.
+
+    In periodic mode a bare number means hours. In revision mode a duration counts as its nanoseconds, as in
+    etcd, where that mistake keeps all history.
+    """
     text = text.removeprefix("+")
     if text.isdigit():
         return float(text) if mode == "revision" else int(text) * HOUR

@@ -1,6 +1,6 @@
-"""--auth-token jwt: the keys and the method of signed tokens.
+"""Loads the keys and the signing method of JWT tokens, for `--auth-token jwt`.
 
-Apart from tokens.py because the libraries it needs are slow to load, and most members have simple tokens.
+This is separate from tokens.py because its libraries are slow to load, and most members use simple tokens.
 """
 
 from __future__ import annotations
@@ -29,7 +29,9 @@ _KINDS: dict[str, tuple[type[Any], type[Any]]] = {
 
 
 def signed_tokens(options: Mapping[str, str], wall: Callable[[], float]) -> SignedTokens:
-    """The provider for the options behind `jwt,`. UsageError says what is wrong."""
+    """Returns the JWT token provider for the options of `--auth-token jwt,...`. Raises UsageError for bad
+    ones.
+    """
     method = options.get("sign-method", "")
     try:
         ttl = parse_duration(options["ttl"]) if options.get("ttl") else DEFAULT_TTL

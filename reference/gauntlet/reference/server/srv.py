@@ -1,9 +1,9 @@
-"""The first members of a cluster out of DNS: --discovery-srv.
+"""Finds a cluster's initial members in DNS SRV records: --discovery-srv.
 
 Rules (etcd's srv package): `_etcd-server-ssl._tcp.DOMAIN` names members that speak https,
 `_etcd-server._tcp.DOMAIN` those that speak http, with `-NAME` behind the service when --discovery-srv-name is
 given; one of the two is enough. The record that has the address of one of this member's advertised URLs is
-this member; the others are numbered. Only a member without a log asks.
+this member; the others are numbered. Only a member without a log queries DNS.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ _FAILED = "error querying DNS SRV records for _"
 
 
 def with_srv(given: Mapping[str, str], resolver: dns.resolver.Resolver | None = None) -> dict[str, str]:
-    """`given` with the initial cluster that DNS names, if that is asked for; UsageError if it names none."""
+    """Returns the flags with `initial-cluster` filled in from DNS, if --discovery-srv applies.
+
+    Raises UsageError if the SRV records name no members, or do not name this one.
+    """
     domain = given.get("discovery-srv", "")
     if not domain or _has_log(given):
         return dict(given)

@@ -1,8 +1,10 @@
-"""Stable storage as the driver uses it: the log and the database, each with a worker, one more for what a
-leader sends, and one that reads copies.
+"""A member's stable storage, as the node's driver uses it: asynchronous writes to the log and the database.
 
-The database must not know of an entry that the log could still lose. So whatever goes into it waits for what
-was asked of the log before.
+Each of the two has a worker thread. A third writes snapshots from the leader, and a fourth reads copies of
+the database.
+
+The database must not contain an entry that the log could still lose, so its writes wait for all earlier
+writes to the log.
 """
 
 from __future__ import annotations
@@ -30,7 +32,10 @@ _SYNC_BYTES = 4 << 20  # of what is received, at most written and not yet synced
 
 
 class StableStorage:
-    """Implements ports.Disk. `on_failure` is called once, and then nothing is written any more."""
+    """Writes a member's WAL, snapshots and database on worker threads. Implements `ports.Disk`.
+
+    If a write fails, `on_failure` is called once, and nothing more is written.
+    """
 
     def __init__(
         self,
@@ -104,7 +109,9 @@ class StableStorage:
         return ReceivedSnapshot(snapshot, self._received, self._files, self._database, self._receiver, then)
 
     async def close(self, hard_state: HardState | None, changes: Changes | None) -> None:
-        """Returns when everything asked for is done, and these are written if there are any."""
+        """Finishes all queued work, writes the final `hard_state` and `changes` if any, and closes the
+        files.
+        """
         await self._receiver.close()
         await self._copier.close()
         if hard_state is not None:
@@ -125,7 +132,10 @@ def _nothing() -> None:
 
 
 class Copy:
-    """Implements ports.DatabaseCopy. `let_go` is called once, when `worker` has read the last."""
+    """Reads a pinned state of the database file in chunks, on `worker`. Implements `ports.DatabaseCopy`.
+
+    After `release`, `let_go` is called once, when the worker has finished its last read.
+    """
 
     def __init__(self, pin: Pin, worker: Worker, let_go: Then) -> None:
         self.size = pin.size
@@ -153,8 +163,10 @@ class Copy:
 
 
 class ReceivedSnapshot:
-    """Implements ports.SnapshotSink: writes the file as it comes, and reads it when all of it is there.
-    `number` is its own: a leader may begin again before the first attempt has ended."""
+    """Writes a leader's snapshot to a file as it arrives, then loads it. Implements `ports.SnapshotSink`.
+
+    `number` makes the temporary file unique, since a leader may retry before its first attempt has ended.
+    """
 
     def __init__(
         self,
@@ -205,7 +217,11 @@ class ReceivedSnapshot:
         self._worker.submit(partial(self._attempt, self._remove), _nothing)
 
     def _attempt(self, work: Then) -> None:
-        """What is wrong with a snapshot is the sender's affair, and must not end this member."""
+        """Runs one step of receiving the snapshot. If it raises, records the problem and deletes the file.
+
+        A bad snapshot is the sender's problem and must not crash this member. After a failure, steps are
+        skipped.
+        """
         if self._problem is None:
             try:
                 work()

@@ -1,4 +1,4 @@
-"""The host that a member's process runs on: the system's clocks, files, threads, random bytes and sockets."""
+"""The real `Host` of a member's process: the system's clocks, files, threads, random bytes and sockets."""
 
 from __future__ import annotations
 
@@ -32,7 +32,10 @@ Work = Callable[[], None]
 
 
 def real_host() -> Host:
-    """Lets the process open as many files as the system allows it: each connection is one."""
+    """Returns the Host that uses the real operating system.
+
+    It also raises the limit on open files as far as allowed, since each connection needs one.
+    """
     import resource  # Windows lacks it, and must be able to import this module.
 
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -47,7 +50,7 @@ def real_host() -> Host:
 
 
 def notify_systemd() -> None:
-    """Reports that the member is ready, which a unit of Type=notify waits for. OSError."""
+    """Tells systemd that the member is ready, which a unit of Type=notify waits for. Raises OSError."""
     if address := os.environ.get("NOTIFY_SOCKET"):
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
             sender.setblocking(False)
@@ -75,7 +78,7 @@ def _full_sync(fd: int, /) -> None:
 
 
 class SystemFiles:
-    """Implements host.Files."""
+    """The operating system's real file operations. Implements `host.Files`."""
 
     close = staticmethod(os.close)
     if sys.platform != "win32":
@@ -117,8 +120,11 @@ class SystemFiles:
             os.ftruncate(fd, size)
 
     def lock(self, fd: int, /) -> None:
-        """A file gets both locks that etcd knows: that on its database, and that on its log (open file
-        description, Linux only)."""
+        """Takes an exclusive flock on a file or directory, without blocking.
+
+        On Linux a file also gets an open file description lock. etcd uses the first on its database, and the
+        second on its log.
+        """
         import fcntl  # Windows lacks it, and must be able to import this module.
 
         fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -129,7 +135,7 @@ class SystemFiles:
 
 
 class Thread:
-    """Implements host.Worker: a thread of its own."""
+    """Runs blocking jobs in order on a dedicated thread. Implements `host.Worker`."""
 
     def __init__(self, name: str, on_failure: Callable[[Exception], None]) -> None:
         self._loop = asyncio.get_running_loop()
@@ -157,8 +163,9 @@ class Thread:
 
 
 class PatientLookup:
-    """Implements host.lookup: a name that nobody knows yet is asked for again every second, for half a minute
-    in all."""
+    """Resolves host names for `Host.lookup`. Failed lookups are retried every second, for 30 seconds in
+    all.
+    """
 
     PATIENCE = 30.0
     RETRY = 1.0
@@ -187,5 +194,5 @@ class PatientLookup:
 
 
 def first_address(host: str) -> str:
-    """OSError where nobody knows the host."""
+    """Resolves `host` and returns its first IP address. Raises OSError if the name is unknown."""
     return str(socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)[0][4][0])

@@ -1,4 +1,4 @@
-"""TLS contexts out of certificate files, for listening and for dialing.
+"""Builds TLS contexts from certificate files, for listening and for dialing.
 
 Rules (etcd's transport package):
 
@@ -6,11 +6,11 @@ Rules (etcd's transport package):
 - A trusted CA, or client-cert-auth, makes client certificates necessary on a listener.
 - After the handshake a client's certificate must pass the revocation list (a file, read anew when it
   changes), and its common name or one of its hosts must be allowed where such lists were given.
-- A member with auto-TLS makes a self-signed certificate, keeps it in its data directory, and, dialing, trusts
-  whoever answers.
+- A member with auto-TLS makes a self-signed certificate, keeps it in its data directory, and accepts any
+  certificate when it dials.
 - On the peer port a certificate that names hosts must name the one it comes from (`AddressChecked`).
 
-certificates.py, which loads a large library, is imported where there is a certificate to look at.
+certificates.py, which loads a large library, is imported only when a certificate must be inspected.
 """
 
 from __future__ import annotations
@@ -67,7 +67,9 @@ _DER = 2  # ENCODING_DER of Python's _ssl
 
 
 class _Checked(ssl.SSLObject):
-    """A connection whose peer is looked at once the handshake is done."""
+    """A TLS connection that checks the peer's certificate against the CRL and allow-lists after the
+    handshake.
+    """
 
     def do_handshake(self) -> None:
         context = self.context
@@ -84,7 +86,10 @@ class _Checked(ssl.SSLObject):
 
 
 class FileContext(ssl.SSLContext):
-    """A context that follows its certificate files. Made by `server_context` and `client_context`."""
+    """A TLS context that reloads its certificate files when they change.
+
+    Created by `server_context` and `client_context`.
+    """
 
     sslobject_class = _Checked
     on_rejected: Callable[[str], None] | None = None
@@ -98,7 +103,11 @@ class FileContext(ssl.SSLContext):
     _allowed_hosts: tuple[str, ...] = ()
 
     def follow(self, cert_file: str, key_file: str) -> Self:
-        """UsageError when the files cannot be used now; later, a bad change is not taken over."""
+        """Loads a certificate and key, and arranges to reload them when the files change. Returns the
+        context.
+
+        Raises UsageError if the files are unusable now. A later change to unusable files is ignored.
+        """
         self._pair = (cert_file, key_file)
         try:
             self.load_cert_chain(cert_file, key_file)
@@ -108,14 +117,18 @@ class FileContext(ssl.SSLContext):
         return self
 
     def check(self, files: TlsFiles) -> Self:
-        """Whom to let in, beyond what the CA says."""
+        """Sets the revocation list and the allowed names and hosts for peers' certificates. Returns the
+        context.
+
+        These checks come in addition to the verification against the CA.
+        """
         self._crl_file = files.crl_file
         self._allowed_names = files.allowed_names
         self._allowed_hosts = files.allowed_hosts
         return self
 
     def wrap_bio(self, *args: Any, **kwargs: Any) -> ssl.SSLObject:
-        """Every new connection begins here."""
+        """Starts a new TLS connection, after reloading the certificate files if they have changed."""
         if self._pair[0]:
             stamp = file_stamp(self._pair)
             if stamp and stamp != self._stamp and (self.accepts is None or self.accepts(self._pair[0])):
@@ -127,7 +140,10 @@ class FileContext(ssl.SSLContext):
         return super().wrap_bio(*args, **kwargs)
 
     def check_peer(self, connection: ssl.SSLObject) -> None:
-        """ssl.SSLCertVerificationError ends the handshake."""
+        """Checks the peer's certificate against the revocation list and the allowed names and hosts.
+
+        Raises ssl.SSLCertVerificationError, which ends the handshake, if it fails.
+        """
         if not (self._crl_file or self._allowed_names or self._allowed_hosts):
             return
         raw = connection.getpeercert(binary_form=True)
@@ -150,7 +166,7 @@ def _shown_by(connection: Any) -> list[bytes]:
 
 
 def server_context(files: TlsFiles, settings: TlsSettings) -> FileContext:
-    """For a listener. UsageError when files are missing or unusable."""
+    """Returns the TLS context for a listener. Raises UsageError if files are missing or unusable."""
     context = FileContext(ssl.PROTOCOL_TLS_SERVER)
     _bounds(context, settings)
     context.follow(files.cert_file, files.key_file)
@@ -164,7 +180,7 @@ def server_context(files: TlsFiles, settings: TlsSettings) -> FileContext:
 
 
 def client_context(files: TlsFiles, settings: TlsSettings) -> FileContext:
-    """For dialing a port that has these settings, too."""
+    """Returns the TLS context for dialing a port whose listener is configured with the same settings."""
     context = FileContext(ssl.PROTOCOL_TLS_CLIENT)
     _bounds(context, settings)
     if files.auto and not files.trusted_ca_file:
@@ -207,7 +223,9 @@ def _trust(context: ssl.SSLContext, path: str) -> None:
 
 
 def file_stamp(paths: Sequence[str]) -> tuple[int, ...]:
-    """What changes when the files do; empty while one of them is missing."""
+    """Returns the files' modification times, inodes and sizes, to detect changes. Empty if a file is
+    missing.
+    """
     try:
         found = [os.stat(path) for path in paths]
     except OSError:
@@ -216,7 +234,10 @@ def file_stamp(paths: Sequence[str]) -> tuple[int, ...]:
 
 
 class Contexts:
-    """The TLS contexts of a member; None where a side has no TLS. UsageError for unusable files."""
+    """A member's TLS contexts for its client port, its peer port and dialing; each is None without TLS.
+
+    The constructor raises UsageError for unusable files.
+    """
 
     def __init__(self, config: Config, log: Logger) -> None:
         settings = config.tls
@@ -236,7 +257,7 @@ class Contexts:
 
 @contextmanager
 def provisional_certificates(config: Config) -> Iterator[None]:
-    """Removes what --auto-tls and --peer-auto-tls have made within it, if it ends with an error."""
+    """Deletes the files that --auto-tls and --peer-auto-tls created in the block, if the block raises."""
     paths: set[Path] = set()
     for side, files in (("client", config.tls.client), ("peer", config.tls.peer)):
         if files.auto:
@@ -263,11 +284,11 @@ def _prepared(files: TlsFiles, directory: Path, urls: Sequence[str], years: int)
 
 
 class AddressChecked:
-    """An HTTP handler in front of another: a client certificate that names hosts must name the client's.
+    """Wraps an HTTP handler, and rejects clients whose certificate names hosts but not the client's own.
 
-    One without the client's address is looked up, by `worker` because that may take long: a name of the
-    address must be in it, wildcards counting, or the address be one of its names'. Only what was found is
-    remembered: a name may become known later.
+    If the certificate lacks the client's IP address, DNS is queried on `worker`, because that may be slow.
+    Either a name of the address must be in the certificate (wildcards count), or one of the certificate's
+    names must resolve to the address. Only successes are cached, since a name may become known later.
     """
 
     def __init__(self, handler: HttpHandler, worker: Worker, names: Names | None = None) -> None:
@@ -309,7 +330,7 @@ MOST_PASSED = 1000
 
 
 class Names(NamedTuple):
-    """What is known of names and addresses."""
+    """A pair of DNS lookup functions: from an address to its names, and from a name to its addresses."""
 
     of_address: Callable[[str], list[str]]
     addresses: Callable[[str], list[str]]
@@ -325,7 +346,7 @@ class Names(NamedTuple):
 
 
 def names_of(address: str) -> list[str]:
-    """The names of an address, none when nobody knows it."""
+    """Returns the host names of an IP address by reverse lookup, or an empty list if the lookup fails."""
     try:
         name, aliases, _ = gethostbyaddr(address)
     except OSError:
@@ -334,7 +355,7 @@ def names_of(address: str) -> list[str]:
 
 
 def addresses_of(name: str) -> list[str]:
-    """The addresses of a host, none when nobody knows it."""
+    """Returns the IP addresses of a host name, or an empty list if the lookup fails."""
     try:
         return [str(found[4][0]) for found in getaddrinfo(name, None, type=SOCK_STREAM)]
     except OSError:

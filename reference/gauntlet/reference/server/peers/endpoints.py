@@ -1,8 +1,8 @@
-"""What this member answers on its peer port: the paths below /raft, /version and /members.
+"""The HTTP handlers of the peer port: the paths below /raft, /version and /members.
 
 Every request below /raft, probes aside, must come from a compatible member of this cluster (see identity.py).
 A message must also be from a member that has not been removed, and for this member. The status codes and
-bodies are etcd's (rafthttp and etcdhttp, 3.7): a member that dials acts upon them.
+bodies are etcd's (rafthttp and etcdhttp, 3.7): the requesting member depends on them.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ MOST_WAITING = 1 << 20
 
 
 class Receiver(Protocol):
-    """What the endpoints need of the transport."""
+    """The part of the peer transport that the peer port's HTTP handlers call."""
 
     def deliver(self, message: Message, size: int) -> None: ...
 
@@ -45,7 +45,7 @@ class Receiver(Protocol):
     def has_peer(self, member_id: int) -> bool: ...
 
     def attach(self, kind: str, member_id: int, responder: HttpResponder) -> None:
-        """Stream to the peer on this answer from now on."""
+        """Uses this HTTP response from now on as the outgoing stream of type `kind` to the peer."""
 
 
 class Endpoints:
@@ -91,7 +91,7 @@ class Endpoints:
         request.read_body(process, READ_LIMIT, too_large)
 
     def objection(self, message: Message) -> str | None:
-        """Why a message must not reach raft, or None."""
+        """Returns the reason why a peer's message must not be passed to raft, or None if it may be."""
         if self._cluster.is_removed(message.sender):
             return FROM_REMOVED
         if message.to != self._identity.member_id:
@@ -175,8 +175,10 @@ class Endpoints:
 
 
 class _Receiving:
-    """One snapshot on its way in, no faster than its sink takes it. It is answered once, by an error or by
-    the sink's verdict."""
+    """Receives one snapshot from a peer's HTTP request, no faster than the snapshot sink can write it.
+
+    The request gets a single response: an error, or the sink's result.
+    """
 
     def __init__(self, endpoints: Endpoints, request: HttpRequest, responder: HttpResponder) -> None:
         self._endpoints = endpoints

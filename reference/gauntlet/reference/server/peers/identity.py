@@ -1,4 +1,4 @@
-"""Who speaks to whom: the headers members send with every peer request, and the checks they must pass.
+"""The headers that identify a member in every peer request, and the checks they must pass.
 
 Rules (etcd's rafthttp, 3.7):
 
@@ -33,14 +33,14 @@ def parse_id(text: str) -> int | None:
 
 
 def parse_version(text: str) -> tuple[int, int] | None:
-    """Major and minor; None when it is not a version."""
+    """Returns the major and minor number of a version string, or None if `text` is not a version."""
     match = _VERSION.match(text)
     return (int(match[1]), int(match[2])) if match else None
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """What a member says of itself, and what it holds others to."""
+    """A member's ids, URLs and versions, which it sends to its peers and checks their requests against."""
 
     member_id: int
     cluster_id: int
@@ -49,7 +49,10 @@ class Identity:
     min_version: str
 
     def headers(self) -> dict[str, str]:
-        """For every request to a peer. The peer learns our URLs even if it does not know us yet."""
+        """Returns the identifying headers for every request to a peer.
+
+        They include this member's URLs, so that a peer that does not know it yet can reach it.
+        """
         return {
             "X-Server-From": format_id(self.member_id),
             "X-Server-Version": self.version,
@@ -74,6 +77,6 @@ class Identity:
 
 
 def speaks_streams(headers: Mapping[str, str]) -> bool:
-    """Whether the member that answered is new enough (2.1) for the streams."""
+    """Returns whether a peer's response headers show a version (2.1 or later) that supports raft streams."""
     version = parse_version(headers.get("x-server-version") or _OLDEST)
     return version is not None and version >= (2, 1)

@@ -1,4 +1,4 @@
-"""How connections between members are made, and when they are given up."""
+"""The settings of connections between members: TLS, local address and timeouts."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ from gauntlet.reference.server.settings import LEAST_TIMEOUT
 
 @dataclass(frozen=True, slots=True)
 class Links:
-    """`tls` is the context for dialing, `local_host` the address to dial from (empty: the system chooses).
+    """The settings of a member's connections to its peers.
 
-    A peer that says nothing for `read_timeout` seconds, heartbeats included, or takes nothing for
-    `write_timeout` is gone.
+    `tls` is the context for dialing, `local_host` the address to dial from (empty: the system chooses). A
+    connection is dropped if the peer sends nothing, not even a heartbeat, for `read_timeout` seconds, or
+    accepts no data for `write_timeout` seconds.
     """
 
     tls: ssl.SSLContext | None = None

@@ -1,4 +1,4 @@
-"""Requests we make of a peer beside the streams: messages while no stream is up, snapshots, probes.
+"""HTTP requests to a peer outside the streams: raft messages while no stream is up, snapshots and probes.
 
 Rules (etcd's rafthttp, 3.7):
 
@@ -6,8 +6,8 @@ Rules (etcd's rafthttp, 3.7):
   the address is another member's now. When the connection breaks the message may have been processed, so a
   proposal is not sent again.
 - At most `MAX_QUEUED` messages wait; when one more comes it is dropped and the peer reported unreachable.
-- A snapshot goes on a connection of its own, and raft hears how it ended.
-- `GET /raft/probing` every `PROBE_SECONDS` tells the round trip time.
+- A snapshot goes on a connection of its own, and its outcome is reported to raft.
+- `GET /raft/probing` every `PROBE_SECONDS` measures the round trip time.
 """
 
 from __future__ import annotations
@@ -39,7 +39,10 @@ PROBE_SECONDS = 4.0
 
 @dataclass(frozen=True, slots=True)
 class Reports:
-    """What raft is told. None of these is called from inside `PeerTransport.send`."""
+    """Callbacks that report a peer's events: it is unreachable, a snapshot ended, this member was removed.
+
+    None of them is called from inside `PeerTransport.send`.
+    """
 
     unreachable: Callable[[], None]
     snapshot: Callable[[bool], None]
@@ -47,7 +50,10 @@ class Reports:
 
 
 class Requests:
-    """Everything we POST to one peer. A task lives only while there is something to send."""
+    """Sends one peer the HTTP requests outside the streams: raft messages, snapshots and probes.
+
+    A sending task exists only while there is something to send.
+    """
 
     def __init__(
         self,
@@ -138,7 +144,7 @@ class Requests:
         sent = 0
 
         async def pieces() -> AsyncGenerator[bytes, None]:
-            """Made as they go out, so that there is never more than one of them in memory."""
+            """Yields the snapshot request's body in chunks, read on demand so that only one is in memory."""
             nonlocal sent
             read: asyncio.Queue[bytes | OSError] = asyncio.Queue()
             piece: bytes | OSError = snapshot_head(message)

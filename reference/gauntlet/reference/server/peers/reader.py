@@ -1,4 +1,4 @@
-"""The receiving end of a peer stream: we dial, and read the answer for as long as it lasts.
+"""The receiving end of a peer stream: this member dials, and reads the long-lived HTTP response.
 
 Rules (etcd's rafthttp, 3.7):
 
@@ -30,7 +30,11 @@ REFUSAL_LIMIT = 64 << 10
 
 
 class StreamReader:
-    """`deliver` gets the messages of one read; `removed` is called when the peer says that we are removed."""
+    """Dials a peer and reads one raft stream from it, reconnecting whenever the stream breaks.
+
+    `deliver` is called with the messages of each read, and `removed` when the peer reports that this member
+    has been removed.
+    """
 
     def __init__(
         self,
@@ -146,7 +150,7 @@ class _StreamEnded(Exception):
 
 
 class _Sink:
-    """The answer of one dial, as it arrives."""
+    """Consumes the HTTP response of one stream connection as it arrives: raft messages, or a refusal."""
 
     def __init__(self, reader: StreamReader, connection: HttpClientConnection) -> None:
         # The reason why the stream is over, as a result: nobody may be left to hear an exception.

@@ -1,4 +1,4 @@
-"""Which handler answers which path of the peer port, with the refusals that Go's mux and etcd give."""
+"""Routes the HTTP requests of the peer port by path, with the error responses of Go's mux and etcd."""
 
 from __future__ import annotations
 
@@ -16,14 +16,17 @@ def json_error(
 
 
 class Routes:
-    """An exact path wins over a prefix, a longer prefix over a shorter one."""
+    """The peer port's HTTP router. An exact path wins over a prefix, a longer prefix over a shorter one."""
 
     def __init__(self) -> None:
         self._exact: dict[str, tuple[str, HttpHandler]] = {}
         self._prefixes: list[tuple[str, str, HttpHandler]] = []
 
     def add(self, method: str, path: str, handler: HttpHandler) -> None:
-        """Answer `path`, or with a slash at its end everything below it. Other methods get 405."""
+        """Registers `handler` for `path`, or for everything below it if it ends in a slash.
+
+        Requests with another method than `method` get 405.
+        """
         if path.endswith("/"):
             self._prefixes = [p for p in self._prefixes if p[0] != path]
             self._prefixes.append((path, method, handler))

@@ -1,4 +1,4 @@
-"""What is known of the connection to a peer, and which of its URLs to use."""
+"""Tracks the state of the connection to a peer, and chooses which of the peer's URLs to use."""
 
 from __future__ import annotations
 
@@ -15,9 +15,11 @@ log = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class PeerStatus:
-    """Times are those of `clock`, in seconds; counts are bytes and messages since the peer was added.
+    """The state and the traffic counters of the connection to one peer.
 
-    `active_since` is infinite while the peer is not connected: "connected before t" is one comparison.
+    Times are those of `clock`, in seconds; counts are bytes and messages since the peer was added.
+    `active_since` is infinite while the peer is not connected, so that "connected before t" is one
+    comparison.
     """
 
     member_id: int
@@ -64,7 +66,11 @@ class PeerStatus:
             log.debug("peer %s is still inactive: %s", format_id(self.member_id), reason)
 
     def received(self, count: int) -> None:
-        """A request beside the streams can fail although they work. Only this makes up for that."""
+        """Records `count` bytes received from the peer, and marks it active if both message streams are up.
+
+        A failed request outside the streams marks the peer inactive although the streams work. Only this
+        method corrects that.
+        """
         self.received_bytes += count
         self.last_seen = self.clock()
         if not self.active and {"message in", "message out"} <= self.streams:
@@ -77,7 +83,7 @@ class PeerStatus:
 
 
 class UrlPicker:
-    """One of a peer's URLs, until it fails; then the next."""
+    """Chooses among a peer's URLs: it keeps using one until that fails, and then moves to the next."""
 
     def __init__(self, urls: Sequence[str]) -> None:
         self._urls = list(urls)

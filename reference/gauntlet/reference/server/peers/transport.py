@@ -2,12 +2,14 @@
 
 Rules (etcd's rafthttp, 3.7):
 
-- A MsgApp goes on the msgapp stream, everything else on the message stream; a stream that is not up is stood
-  in for by the message stream, and that by POST requests. A MsgSnap is a POST of its own, with the state.
+- A MsgApp goes on the msgapp stream, everything else on the message stream; if the msgapp stream is down the
+  message stream is used, and if that is down, POST requests. A MsgSnap is a POST of its own, with the state.
 - All messages of one `send` for one peer leave as one write per stream.
-- Sending never blocks and promises nothing. Raft hears of what is dropped, but never from inside `send`.
+- Sending never blocks and does not guarantee delivery. Drops are reported to raft, but never from inside
+  `send`.
 - A sender that is not in the cluster as we know it becomes a `remote`: it can be answered by POST, so that a
-  new member catches up before it is known everywhere. Its word that we have been removed counts for nothing.
+  new member catches up before it is known everywhere. If a remote reports that this member has been removed,
+  that is ignored.
 """
 
 from __future__ import annotations
@@ -42,12 +44,15 @@ MAX_REMOTES = 64
 
 
 class RaftHandler(Protocol):
-    """The node, as the transport sees it. Everything is called from the event loop, nothing may block."""
+    """The callbacks through which the peer transport passes messages and send results to the node.
+
+    All are called from the event loop, and none may block.
+    """
 
     def on_message(self, message: Message) -> None: ...
 
     def begin_snapshot(self, message: Message, snapshot: Snapshot) -> SnapshotSink:
-        """MsgSnap has arrived, and the state that belongs to it follows."""
+        """Handles the arrival of a MsgSnap. Returns the sink for the database bytes that follow it."""
 
     def report_unreachable(self, member_id: int) -> None: ...
 
@@ -55,7 +60,7 @@ class RaftHandler(Protocol):
 
 
 class Peer:
-    """One other member: two streams each way, and requests."""
+    """The connections to one other member: two streams in each direction, and individual HTTP requests."""
 
     def __init__(self, transport: PeerTransport, member_id: int, urls: Sequence[str]) -> None:
         self.member_id = member_id
@@ -131,10 +136,11 @@ class Peer:
 
 
 class PeerTransport:
-    """`connected_since` and the peers' status are in the monotonic time of `clock`.
+    """Sends and receives raft messages over the connections to all other members.
 
-    `links` says how others are dialed; the listener is not ours. `on_removed` is called, perhaps often, when
-    a peer says that this member has been removed from the cluster.
+    `links` configures the dialing; the caller owns the listener. `on_removed` is called, possibly many times,
+    when a peer reports that this member has been removed from the cluster. `connected_since` and the peers'
+    status use the monotonic time of `clock`.
     """
 
     def __init__(
@@ -168,12 +174,12 @@ class PeerTransport:
 
     @property
     def http_handler(self) -> HttpHandler:
-        """For the listener. More paths are added with `routes.add(method, path, handler)`."""
+        """The HTTP handler for the peer listener. Add more paths with `routes.add(method, path, handler)`."""
         return self.routes
 
     @property
     def received_snapshots(self) -> Mapping[str, SnapshotTally]:
-        """Since the start, by sender."""
+        """The counters of the snapshots received since startup, by the sender's id."""
         return self._endpoints.received_snapshots
 
     async def start(self) -> None:
@@ -217,7 +223,7 @@ class PeerTransport:
             peer.requests.send_snapshot(message, database)
 
     def add_peer(self, member_id: int, urls: Sequence[str]) -> None:
-        """Nothing happens when it is a peer already, or this member itself. ValueError for a bad URL."""
+        """Adds a peer, unless it is known already or is this member. Raises ValueError for a bad URL."""
         if member_id in self._peers or member_id == self.identity.member_id:
             return
         _check(urls)
@@ -242,8 +248,10 @@ class PeerTransport:
             self._retire(peer.stop())
 
     def replace(self, peers: Mapping[int, Sequence[str]]) -> None:
-        """Make these the peers: after a snapshot, the membership is what it says. Where it has URLs that
-        nobody can dial, the connection stays as it was, or there is none."""
+        """Replaces the set of peers with `peers`, such as the membership in a received snapshot.
+
+        A peer whose URLs are invalid keeps its old connection, or has none.
+        """
         for member_id in [known for known in self._peers if known not in peers]:
             self.remove_peer(member_id)
         for member_id, urls in peers.items():
@@ -256,7 +264,9 @@ class PeerTransport:
         return {member_id: peer.status for member_id, peer in self._peers.items()}
 
     def connected_since(self, member_id: int) -> float:
-        """When the connection became active; infinity while it is not."""
+        """Returns the monotonic time at which the connection to a peer became active, or infinity if it is
+        not.
+        """
         peer = self._peers.get(member_id)
         return math.inf if peer is None else peer.status.active_since
 

@@ -1,13 +1,14 @@
-"""The sending end of a peer stream: a GET of the peer's that we answer for as long as it lasts.
+"""The sending end of a peer stream: a long-lived response to the peer's GET request.
 
 Rules (etcd's rafthttp, 3.7):
 
 - The peer dials; the newest connection takes the place of the one before.
 - Every third of the read time-out a heartbeat goes out, so that a silent stream is a broken one.
-- While the peer takes less than is sent, at most `MAX_QUEUED` messages wait; more are dropped, and raft is
-  told that the peer is unreachable. A peer that takes nothing for the write time-out loses the connection.
+- While the peer reads more slowly than data is sent, at most `MAX_QUEUED` messages wait; more are dropped,
+  and raft is told that the peer is unreachable. A peer that reads nothing for the write time-out loses the
+  connection.
 
-Only what is encoded counts for the state of a msgappv2 stream, so messages wait as messages.
+Encoding advances the state of a msgappv2 stream, so queued messages are kept unencoded.
 """
 
 from __future__ import annotations
@@ -26,8 +27,10 @@ MAX_BACKLOG = 1 << 20
 
 
 class StreamWriter:
-    """`kind` is "message" or "msgapp"; `unreachable` is called when messages are lost. `timeout` in
-    seconds."""
+    """Writes raft messages to one outgoing stream to a peer. `kind` is "message" or "msgapp".
+
+    `unreachable` is called when messages are lost. `timeout` is the write timeout in seconds.
+    """
 
     def __init__(
         self,
@@ -54,7 +57,9 @@ class StreamWriter:
         return self._responder is not None
 
     def attach(self, responder: HttpResponder) -> None:
-        """Use this answer, whose head has been sent, from now on."""
+        """Makes this HTTP response, whose headers have been sent, the stream's connection in place of any
+        other.
+        """
         if self.working:  # the peer has lost a connection without a word, so perhaps all of them
             self._status.await_nothing()
         self.close()
@@ -68,7 +73,9 @@ class StreamWriter:
         self._status.activate()
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Write or queue; the stream must be working."""
+        """Writes messages to the stream, or queues them if the peer is slow. A connection must be
+        attached.
+        """
         responder = self._responder
         if responder is None:
             raise RuntimeError("no stream is attached")
@@ -83,7 +90,10 @@ class StreamWriter:
         self._write(responder, self._encoder.encode(messages))
 
     def tick(self) -> None:
-        """Every third of the read time-out: a heartbeat, and a look at whether the peer takes anything."""
+        """Sends a heartbeat, or drops the connection if the peer has read nothing for the write timeout.
+
+        Call it every third of the read timeout.
+        """
         responder = self._responder
         if responder is None:
             return
@@ -101,7 +111,7 @@ class StreamWriter:
             self._write(responder, self._encoder.heartbeat)
 
     def close(self) -> None:
-        """Let go of the stream. Messages still queued are lost."""
+        """Closes the stream's connection. Messages still queued are lost."""
         responder, self._responder = self._responder, None
         if responder is not None:
             self._status.streams.discard(f"{self.kind} out")
