@@ -60,8 +60,9 @@ class ReadIndexes:
         self._send(now)
 
     def answered(self, context: bytes, index: int) -> None:
-        """Records the leader's response to a ReadIndex request. Ignores it if the request is no longer
-        pending.
+        """Records the leader's response to a ReadIndex request.
+
+        Ignores it if the request is no longer pending.
         """
         if context not in self._ids:
             self.slow += 1

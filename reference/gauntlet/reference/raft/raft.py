@@ -14,8 +14,8 @@ Terms and roles (P 5.1)
   or a deposed leader and a member with a higher term could ignore each other for ever (E).
 
 Elections
-- One vote a term, to the first candidate whose log is at least as new; none in a term that has a leader (P
-  5.2, 5.4.1). The vote is on disk before it is sent, and the candidate's own counts no sooner (P 5.2).
+- One vote a term, to the first candidate whose log is at least as new; none in a term that has a leader
+  (P 5.2, 5.4.1). The vote is on disk before it is sent, and the candidate's own counts no sooner (P 5.2).
 - Learners vote too: they may have been promoted without knowing it yet (E).
 - Only a voter campaigns, and only when it has applied every committed membership change and snapshot: it
   would count the votes of a configuration that is no longer in force (E).
@@ -343,8 +343,9 @@ class Raft:
         return self.configuration.voters.vote_result(heard) is VoteResult.WON
 
     def send(self, message: Message) -> None:
-        """Queues a message for the next Ready. Responses to appends and vote requests wait for the disk
-        write.
+        """Queues a message for the next Ready.
+
+        Responses to appends and vote requests wait for the disk write.
         """
         kind = message.type
         if not message.sender:
@@ -547,8 +548,9 @@ class Raft:
         )
 
     def _forward(self, message: Message) -> None:
-        """Forwards a message to the leader. It sends a copy, since the transport may still own the
-        original.
+        """Forwards a message to the leader.
+
+        It sends a copy, since the transport may still own the original.
         """
         self.send(
             Message(

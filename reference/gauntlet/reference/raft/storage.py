@@ -112,8 +112,9 @@ class MemoryStorage:
         self._entries.extend(entries)
 
     def apply_snapshot(self, snapshot: Snapshot) -> None:
-        """Replaces the log with `snapshot`. Raises SnapshotOutOfDate unless it is newer than the stored
-        one.
+        """Replaces the log with `snapshot`.
+
+        Raises SnapshotOutOfDate unless it is newer than the stored one.
         """
         if self._snapshot.index and self._snapshot.index >= snapshot.index:
             raise SnapshotOutOfDate

@@ -146,8 +146,9 @@ def _flags(settings: dict[str, Value], path: str, warn: Callable[[str], None]) -
 
 
 def _settings(content: Value, parent: str = "") -> Iterator[tuple[str, Value]]:
-    """Yields the non-empty settings of a YAML map as (key, value). Keys are lower case, nested ones
-    dotted.
+    """Yields the non-empty settings of a YAML map as (key, value).
+
+    Keys are lower case, nested ones dotted.
     """
     if content is None:
         return

@@ -183,8 +183,9 @@ class MemberDatabase:
         self._measure()
 
     def pin(self) -> tuple[Pin, Callable[[], None]]:
-        """Pins the database's current state for reading from any thread. Returns the pin and a release
-        callback.
+        """Pins the database's current state for reading from any thread.
+
+        Returns the pin and a release callback.
         """
         file, database = self._opened()
         file.keep()
@@ -288,8 +289,9 @@ def read_meta(reader: Reader) -> dict[bytes, bytes]:
 
 
 def check_format(path: PurePath, read: Read) -> None:
-    """Raises NewerFormatError if a later release wrote the database. Reporting damage is left to later
-    reads.
+    """Raises NewerFormatError if a later release wrote the database.
+
+    Reporting damage is left to later reads.
     """
     format_of(path, read(0, HEAD_BYTES))
     with suppress(CorruptFileError):

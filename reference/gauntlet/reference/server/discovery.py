@@ -59,8 +59,9 @@ class Found:
 
 
 class Service(Protocol):
-    """A client of the etcd cluster that serves discovery. Its methods raise ServiceError if a request
-    fails.
+    """A client of the etcd cluster that serves discovery.
+
+    Its methods raise ServiceError if a request fails.
     """
 
     async def get(self, key: str, *, prefix: bool = False) -> tuple[list[Found], int]:

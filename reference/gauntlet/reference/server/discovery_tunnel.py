@@ -39,8 +39,9 @@ class Tunnel:
 
     @classmethod
     async def open(cls, settings: Discovery, endpoint: str, unix: bool) -> Tunnel:
-        """Starts a tunnel to `endpoint`: host:port, or a socket path. Raises UsageError for unusable TLS
-        files.
+        """Starts a tunnel to `endpoint`: host:port, or a socket path.
+
+        Raises UsageError for unusable TLS files.
         """
         tunnel = cls(endpoint, unix, client_context(settings), settings.dial_timeout)
         tunnel._server = await asyncio.start_unix_server(tunnel._accept, tunnel._path)

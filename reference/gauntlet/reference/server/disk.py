@@ -304,8 +304,9 @@ class FileDisk:
         return sorted(filter(snapfile.parse_snapshot_name, names), reverse=True)
 
     def _replay(self, replay: wal.Replay, position: int, format_1: bool) -> wal.SegmentReader:
-        """Feeds `replay` the records of the segments from `position` on. Returns the reader, at the log's
-        end.
+        """Feeds `replay` the records of the segments from `position` on.
+
+        Returns the reader, at the log's end.
         """
         crc = 0
         segments = self._segments[position:]

@@ -63,8 +63,9 @@ class Collector:
         self._longest_log = max(self._longest_log, growth)
 
     def look(self, stored: int, busy: bool) -> None:
-        """Runs a garbage collection if one is due. Call it every INTERVAL, with the store's count of
-        revisions.
+        """Runs a garbage collection if one is due.
+
+        Call it every INTERVAL, with the store's count of revisions.
         """
         now = self._clock()
         grown = stored >= self._set_aside + GROWTH

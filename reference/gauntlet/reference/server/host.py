@@ -67,8 +67,9 @@ class Files(Protocol):
     def fsync(self, fd: int, /) -> None: ...
 
     def lock(self, fd: int, /) -> None:
-        """Takes an exclusive lock on the file or directory. Raises BlockingIOError if it is already
-        locked.
+        """Takes an exclusive lock on the file or directory.
+
+        Raises BlockingIOError if it is already locked.
         """
 
     # By path.

@@ -17,8 +17,9 @@ RESERVED_FILES = 150
 
 
 def secure_twin(url: str) -> str:
-    """Returns `url` with the TLS form of its scheme. A member with both client URLs serves them on one
-    socket.
+    """Returns `url` with the TLS form of its scheme.
+
+    A member with both client URLs serves them on one socket.
     """
     return url.replace("://", "s://", 1)
 

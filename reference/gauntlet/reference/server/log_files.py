@@ -59,8 +59,9 @@ class Output(io.TextIOBase):
 
 
 def standard(stream: TextIO) -> TextIO | Output:
-    """Wraps stderr or stdout in an Output, which a stalled reader cannot block. Returns an in-memory stream
-    as is.
+    """Wraps stderr or stdout in an Output, which a stalled reader cannot block.
+
+    Returns an in-memory stream as is.
     """
     try:
         return Output(os.dup(stream.fileno()))
@@ -74,8 +75,9 @@ def appending(path: str | Path) -> int:
 
 
 class RotatingFile(Output):
-    """A log file that is rotated at a size limit. If a new file cannot be created, the old one keeps
-    growing.
+    """A log file that is rotated at a size limit.
+
+    If a new file cannot be created, the old one keeps growing.
     """
 
     def __init__(self, fd: int, path: str, rotation: LogRotation) -> None:

@@ -189,8 +189,9 @@ class FlagValues:
         return tuple(part.strip() for part in self.text(name).split(",") if part.strip())
 
     def allowed(self, name: str) -> tuple[str, ...]:
-        """Returns the certificate names that the allow-list flag `name` admits. Empty means no
-        restriction.
+        """Returns the certificate names that the allow-list flag `name` admits.
+
+        Empty means no restriction.
         """
         text = self._given.get(name)
         if text is None:

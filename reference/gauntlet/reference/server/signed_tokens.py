@@ -29,8 +29,9 @@ _KINDS: dict[str, tuple[type[Any], type[Any]]] = {
 
 
 def signed_tokens(options: Mapping[str, str], wall: Callable[[], float]) -> SignedTokens:
-    """Returns the JWT token provider for the options of `--auth-token jwt,...`. Raises UsageError for bad
-    ones.
+    """Returns the JWT token provider for the options of `--auth-token jwt,...`.
+
+    Raises UsageError for bad ones.
     """
     method = options.get("sign-method", "")
     try:

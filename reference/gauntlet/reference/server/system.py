@@ -163,8 +163,9 @@ class Thread:
 
 
 class PatientLookup:
-    """Resolves host names for `Host.lookup`. Failed lookups are retried every second, for 30 seconds in
-    all.
+    """Resolves host names for `Host.lookup`.
+
+    Failed lookups are retried every second, for 30 seconds in all.
     """
 
     PATIENCE = 30.0

@@ -223,8 +223,9 @@ def _trust(context: ssl.SSLContext, path: str) -> None:
 
 
 def file_stamp(paths: Sequence[str]) -> tuple[int, ...]:
-    """Returns the files' modification times, inodes and sizes, to detect changes. Empty if a file is
-    missing.
+    """Returns the files' modification times, inodes and sizes, to detect changes.
+
+    Empty if a file is missing.
     """
     try:
         found = [os.stat(path) for path in paths]

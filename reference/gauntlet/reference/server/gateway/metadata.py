@@ -81,8 +81,9 @@ def call_metadata(headers: Mapping[str, str], peer: str) -> dict[str, str]:
 
 
 def timeout(headers: Mapping[str, str]) -> float | None:
-    """Returns the Grpc-Timeout header in seconds, or None for no timeout. Raises RpcError if it is
-    invalid.
+    """Returns the Grpc-Timeout header in seconds, or None for no timeout.
+
+    Raises RpcError if it is invalid.
     """
     text = headers.get("grpc-timeout")
     if not text:

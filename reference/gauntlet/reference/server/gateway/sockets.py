@@ -159,8 +159,9 @@ class SocketCall:
         return 0 if self.closed else self.socket.backlog
 
     def start(self, status: int, headers: HeaderItems = (), content_length: int | None = None) -> None:
-        """Marks the response as started. A WebSocket carries no HTTP status; the messages convey any
-        error.
+        """Marks the response as started.
+
+        A WebSocket carries no HTTP status; the messages convey any error.
         """
         self.started = True
 

@@ -93,8 +93,9 @@ class Calls:
         return table
 
     def settle(self) -> None:
-        """Adds the buffered durations of unary calls to the counters and histograms. Call it before a
-        scrape.
+        """Adds the buffered durations of unary calls to the counters and histograms.
+
+        Call it before a scrape.
         """
         for counter in self._unary:
             counter.settle()

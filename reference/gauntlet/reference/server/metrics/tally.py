@@ -82,8 +82,9 @@ class SnapshotTally:
 
 
 class DiskTally:
-    """The metrics of WAL, snapshot and database writes, in seconds and bytes. The disk threads update
-    them.
+    """The metrics of WAL, snapshot and database writes, in seconds and bytes.
+
+    The disk threads update them.
     """
 
     def __init__(self) -> None:

@@ -73,8 +73,9 @@ class StreamWriter:
         self._status.activate()
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Writes messages to the stream, or queues them if the peer is slow. A connection must be
-        attached.
+        """Writes messages to the stream, or queues them if the peer is slow.
+
+        A connection must be attached.
         """
         responder = self._responder
         if responder is None:
