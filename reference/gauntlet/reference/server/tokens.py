@@ -1,4 +1,4 @@
-"""--auth-token: `simple`, or `jwt,sign-method=...,pub-key=...,priv-key=...,ttl=...`."""
+"""Parses --auth-token, which is `simple` or `jwt,sign-method=...,pub-key=...,priv-key=...,ttl=...`."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from gauntlet.reference.server.flags import UsageError
 
 
 def make_tokens(option: str, simple_ttl: float, wall: Callable[[], float]) -> TokenProvider:
-    """The provider that --auth-token asks for. `simple_ttl` in seconds, `wall` since 1970.
+    """Returns the token provider that the value of --auth-token selects. Raises UsageError if it is invalid.
 
-    UsageError says what is wrong.
+    `simple_ttl` is in seconds, and `wall` returns the seconds since 1970.
     """
     kind, *pairs = option.split(",")
     options: dict[str, str] = {}

@@ -1,6 +1,6 @@
-"""What a member does by itself now and then: compacting, comparing hashes, raising the alarm.
+"""A member's periodic background tasks: auto-compaction, comparing hashes, and raising the CORRUPT alarm.
 
-The rules are in compactors.py and corruption.py; here are the timers and the proposals.
+The rules are in compactors.py and corruption.py; this module has the timers and the proposals.
 """
 
 from __future__ import annotations
@@ -31,14 +31,20 @@ T = TypeVar("T")
 
 
 async def answer_of(ask: Callable[[Callable[[T], None]], object]) -> T:
-    """What `ask` tells its callback; nobody has to wait for it any more when it does."""
+    """Calls `ask` with a callback, and returns the value that the callback receives.
+
+    The value is dropped if the wait has been cancelled by then.
+    """
     answer: asyncio.Future[T] = asyncio.get_running_loop().create_future()
     ask(lambda told: None if answer.done() else answer.set_result(told))
     return await answer
 
 
 class Upkeep:
-    """Made on the member's loop; `start` once it serves."""
+    """Runs a member's auto-compaction and corruption checks.
+
+    Create it on the member's event loop, and call `start` once the member serves requests.
+    """
 
     def __init__(
         self, config: Config, log: Logger, node: Node, tls: ssl.SSLContext | None, turns: Turns
@@ -52,7 +58,10 @@ class Upkeep:
         self._checked_revision = 0
 
     async def initial_check(self, restarted: bool) -> None:
-        """CorruptDataError: the peers store something else, this member must not serve."""
+        """Compares this member's KV hash with its peers' after a restart, if that check is enabled.
+
+        Raises CorruptDataError if the hashes differ. The member must then not serve.
+        """
         if not (self._settings.initial_check and restarted):
             return
         log, node = self._log, self._node
@@ -124,7 +133,7 @@ class Upkeep:
     # Corruption.
 
     async def check_present(self) -> None:
-        """One round of the periodic check."""
+        """Runs one round of the periodic corruption check, which compares the members' current KV hashes."""
         node = self._node
         before = await in_turns(self._turns, node.machine.store.hash_kv(0))
         peers = await ask_peers(node, before.hash_revision, self._tls)
@@ -140,7 +149,7 @@ class Upkeep:
         self._log.info("finished peer corruption check", number_of_peers_checked=asked)
 
     async def check_compactions(self) -> None:
-        """One round of the comparison of what compactions left."""
+        """Runs one round of the check that compares the members' hashes from recent compactions."""
         node, log = self._node, self._log
         newest_first = sorted(node.machine.store.hashes.all(), key=lambda each: -each.revision)
         for own in newest_first:
@@ -167,7 +176,7 @@ class Upkeep:
         self._tasks.append(asyncio.get_running_loop().create_task(work))
 
     async def _every(self, interval: float, check: Callable[[], Awaitable[None]]) -> None:
-        """Only a leader checks."""
+        """Calls `check` every `interval` seconds, but only while this member is the leader."""
         while True:
             await asyncio.sleep(interval)
             if self._node.is_primary:

@@ -1,8 +1,8 @@
-"""Whether two lists of peer URLs mean the same addresses, whatever names they use.
+"""Decides whether two lists of peer URLs denote the same addresses, even under different host names.
 
-Rules (etcd's netutil): URLs are compared in order of their text, IP addresses in their shortest form. Where
-they differ, names are looked up, each for its first address, and compared again; `localhost` is never looked
-up.
+Rules (etcd's netutil): URLs are sorted and compared as text, with IP addresses in their shortest form. If
+they differ, each host name is resolved to its first address and they are compared again. `localhost` is never
+resolved.
 """
 
 from __future__ import annotations
@@ -13,7 +13,9 @@ from urllib.parse import SplitResult, urlsplit
 
 
 class UrlComparison:
-    """`lookup` is host.lookup; it is asked once for each name."""
+    """Compares lists of peer URLs. `lookup` (host.lookup) resolves host names, and is called once for
+    each.
+    """
 
     def __init__(self, lookup: Callable[[str], str]) -> None:
         self._lookup = lookup
@@ -23,7 +25,9 @@ class UrlComparison:
         return self.difference(one, other) is None
 
     def difference(self, one: Sequence[str], other: Sequence[str]) -> str | None:
-        """Why they are not the same, or None."""
+        """Returns a message that says how the two URL lists differ, or None if they denote the same
+        addresses.
+        """
         if len(one) != len(other):
             return f"{len(one)} URLs are not {len(other)}"
         parts = [[urlsplit(url) for url in sorted(urls)] for urls in (one, other)]

@@ -1,11 +1,13 @@
-"""The version the whole cluster speaks: the leader decides it from what every member says it runs.
+"""The cluster version, which the leader derives from the versions that the members report.
 
-Rules (etcd's version monitor): as soon as it leads, and every few seconds after, the leader asks every member
-for its version over the peer port. When all have answered, the lowest, without its patch number, becomes the
-cluster version if it is higher than the one in force. While somebody does not answer, a cluster that has no
-version yet gets MINIMUM, the lowest there is; one that has keeps it. While a downgrade is enabled the version
-is lowered to its target instead, as long as every member still runs the version above; once all of them run
-the target, the downgrade is called off. The latter is looked at every --downgrade-check-time.
+Rules (etcd's version monitor): on election, and every few seconds afterwards, the leader asks every member
+for its version over the peer port. If all respond, the lowest version, without its patch number, becomes the
+cluster version, provided that it is higher than the current one. While a member does not respond, a cluster
+without a version gets MINIMUM, the lowest possible, and a cluster with a version keeps it.
+
+While a downgrade is enabled, the cluster version is lowered to the downgrade's target instead, as long as
+every member still runs the version above. Once all members run the target, the downgrade is cancelled. That
+condition is checked every --downgrade-check-time.
 """
 
 from __future__ import annotations
@@ -30,8 +32,11 @@ Version = tuple[int, int]
 
 
 class VersionMonitor:
-    """`own` is this member's version; `downgrade_check` the seconds between two looks at whether a downgrade
-    is over, 0 for never."""
+    """Polls the members' versions while this member leads, sets the cluster version and ends downgrades.
+
+    `own` is this member's version. `downgrade_check` is the number of seconds between checks of whether a
+    downgrade has finished, or 0 for never.
+    """
 
     def __init__(
         self,
@@ -50,7 +55,9 @@ class VersionMonitor:
         node.on_primary = self.tick
 
     def tick(self) -> None:
-        """To be called now and then; starts a round when one is due."""
+        """Starts a poll of the members' versions if this member leads and a poll is due. Call it
+        regularly.
+        """
         node = self._node
         if not node.is_primary:
             self._next = 0.0
@@ -97,7 +104,10 @@ class VersionMonitor:
 
 
 def decide(current: str | None, running: list[Version] | None, downgrade: Downgrade) -> str | None:
-    """The cluster version to be set now, or None. `running` is what the members run, None while unknown."""
+    """Returns the cluster version to set, or None if it should stay as it is.
+
+    `running` has the versions that the members run, or is None if they are not all known.
+    """
     if current is None:
         return MINIMUM if running is None else text(min(running))
     if running is None:
@@ -111,14 +121,16 @@ def decide(current: str | None, running: list[Version] | None, downgrade: Downgr
 
 
 def downgraded(running: list[Version] | None, downgrade: Downgrade) -> bool:
-    """Whether a downgrade has reached its end: everybody runs the target."""
+    """Returns whether a downgrade is enabled and every member runs its target version."""
     if not downgrade.enabled or running is None:
         return False
     return all(version == parse(downgrade.target_version) for version in running)
 
 
 def parse(version: str) -> Version:
-    """Major and minor of `3.7.4`; ValueError for anything else."""
+    """Returns the major and minor number of a version such as `3.7.4`. Raises ValueError if it is
+    malformed.
+    """
     major, minor = version.split(".")[:2]
     return int(major), int(minor)
 

@@ -1,1 +1,4 @@
-"""What each RPC means: checks, the proposal or the read, the answer. No gRPC types, no sockets."""
+"""The node's RPC handlers, which validate a request, propose it or read the store, and build the response.
+
+They use no gRPC types and no sockets.
+"""

@@ -1,15 +1,14 @@
-"""Auth: users, roles, permissions, and the token that follows from a password.
+"""The Auth service: users, roles, permissions, and exchanging a password for a token.
 
 Rules (etcd 3.7):
+- Every request goes through the Raft log, even a query. Permission is checked when the entry is applied.
+- A password is hashed before it is proposed, and verified before a token is requested. Both happen outside
+  the event loop. The password appears in no Raft entry and in no log line.
+- Each connection has one password hashed or verified at a time, and none after its client has left.
+- If the auth store changes while a password is being verified, the password is verified again.
 
-- Everything goes through the log, questions too; who may do it is judged when the entry is applied.
-- A password is hashed before it is proposed and compared before a token is asked for, outside the event loop
-  both times. It is in no entry and in no log line.
-- Of a connection one password at a time is hashed or compared, and none for who has gone.
-- A password that was checked against an auth store which changed meanwhile is checked again.
-
-Unlike etcd: a name that is too long for a key of the database is refused. It would end every member of etcd
-in the cluster, and etcd's tools could not copy the file.
+Unlike etcd, the service rejects a name that is too long for a database key. Such a name would crash every
+etcd member in the cluster, and etcd's tools could not copy the database file.
 """
 
 from __future__ import annotations
@@ -56,15 +55,18 @@ def _check_name(name: str) -> None:
 
 
 class Passwords(Protocol):
-    """bcrypt, in another thread; the callbacks come back on the loop. Both take 50 ms and more.
-    If `call` is cancelled before its turn, nothing is computed: the result is an error, or False."""
+    """Hashes and verifies passwords with bcrypt in another thread. Callbacks run on the event loop.
+
+    Both operations take 50 ms or more. If `call` is cancelled before the work starts, nothing is computed,
+    and the result is an error (`hash`) or False (`compare`).
+    """
 
     def hash(self, password: str, then: Hashed, call: Context | None = None) -> None: ...
 
     def compare(self, password: str, hashed: bytes, then: Compared, call: Context | None = None) -> None: ...
 
     def token_prefix(self) -> str:
-        """Sixteen random letters that nobody can guess."""
+        """Returns sixteen unguessable random letters, with which a simple auth token begins."""
 
 
 class AuthService(Service):
@@ -73,7 +75,7 @@ class AuthService(Service):
         self._passwords = passwords
 
     def handlers(self) -> dict[str, UnaryHandler]:
-        """By the name of the method."""
+        """Returns the handlers of the Auth service, keyed by RPC method name."""
         found: dict[str, UnaryHandler] = {name: self._plain(field) for name, field in _PLAIN.items()}
         found["Authenticate"] = self.authenticate
         found["RoleAdd"] = self.role_add

@@ -1,4 +1,4 @@
-"""What every service shares: response headers, the leader check, and the way a proposal answers a call."""
+"""Code that all gRPC services share: response headers, the leader check, and replying to proposals."""
 
 from __future__ import annotations
 
@@ -34,7 +34,9 @@ _HEADER_PREFIXES = [b"\x0a" + encode(length) for length in range(128)]
 
 
 class Service:
-    """Base of the services: they speak to one node and stamp its identity on their answers."""
+    """The base class of the gRPC services. Each uses one node, and puts that node's IDs in response
+    headers.
+    """
 
     def __init__(self, node: Node, guard: Guard) -> None:
         self.node = node
@@ -47,7 +49,9 @@ class Service:
         self._encoded_revision = self._encoded_term = -1
 
     def fill(self, header: pb.ResponseHeader) -> None:
-        """Stamps member, cluster and term; the revision only where the operation has not set one."""
+        """Sets the member ID, cluster ID and term in `header`, and the current revision if it has none
+        yet.
+        """
         node = self.node
         header.cluster_id = node.config.cluster_id
         header.member_id = node.config.member_id
@@ -56,7 +60,7 @@ class Service:
             header.revision = node.machine.store.current_revision
 
     def bare_header(self) -> pb.ResponseHeader:
-        """A header without a revision, as answers have that are not about the store."""
+        """Returns a header without a revision, for responses that are not about the key-value store."""
         node = self.node
         return pb.ResponseHeader(
             cluster_id=node.config.cluster_id, member_id=node.config.member_id, raft_term=node.term
@@ -68,7 +72,10 @@ class Service:
         return header
 
     def only_a_header(self, revision: int) -> bytes:
-        """A whole response that has nothing else: all kinds have the header in field 1."""
+        """Returns an encoded response that contains only a header.
+
+        The bytes are valid for every response type, because all have the header in field 1.
+        """
         term = self.node.raft.raft.term
         if term != self._encoded_term:
             self._term_field = b"\x20" + encode(term)
@@ -80,8 +87,9 @@ class Service:
         return self._encoded
 
     def propose(self, context: Context, name: str, request: Any, reply: Reply) -> None:
-        """Takes `request` through the log, as the field `name` of an entry, and answers the call with what
-        applying it gave."""
+        """Proposes `request` as the field `name` of a Raft entry, and replies with the result of applying
+        it.
+        """
 
         def answer(result: Applied) -> None:
             if result.error is not None:
@@ -109,9 +117,11 @@ class Service:
         return response
 
     def when_linearizable(self, context: Context, serve: Callable[[], None], reply: Reply) -> None:
-        """Calls `serve` once the member has caught up with what the leader had committed when asked. Reads
-        are released by the hundred: each waits for time in a turn, and for its client to take the answers
-        before it."""
+        """Calls `serve` once this member has applied all that the leader had committed when the read arrived.
+
+        Hundreds of reads can become ready at once, so each also waits for time in a turn of the event loop,
+        and for its client to consume the earlier responses.
+        """
 
         def answer() -> None:
             if context.cancelled:
@@ -134,17 +144,23 @@ class Service:
         self.node.read(_while_wanted(context, release) if context.request_bytes > LARGE_REQUEST else release)
 
     def run(self, context: Context, steps: Generator[None, None, Answer], reply: Reply) -> None:
-        """Answers with what the steps come to, which may take several turns, and much memory: those of a
-        connection are taken one after the other. For a client that has left none are taken."""
+        """Runs the generator `steps` to its end, and replies with its return value.
+
+        This may take several turns of the event loop and much memory, so the generators of one connection run
+        one after the other. No further steps are run once the client has left.
+        """
         context.in_line(lambda: self.run_now(context, steps, reply))
 
     def run_now(self, context: Context, steps: Generator[None, None, Answer], reply: Reply) -> None:
-        """The same for a call that has been in line."""
+        """Runs the generator `steps` and replies with its return value, without queueing.
+
+        Unlike `run`, this is for a call that has already waited in its connection's queue.
+        """
         self.turns.run(_answering(context, steps, reply))
 
 
 def _while_wanted(context: Context, done: Done) -> Done:
-    """`done`, which is let go of with all that it holds as soon as the call is cancelled."""
+    """Wraps the callback `done` so that cancelling the call drops it, and frees all that it references."""
     wanted = [done]
     context.on_cancel(wanted.clear)
     return lambda error: wanted.pop()(error) if wanted else None
@@ -169,9 +185,11 @@ def _answering(context: Context, steps: Generator[None, None, Answer], reply: Re
 
 
 def leader_checked(node: Node, handler: UnaryHandler) -> UnaryHandler:
-    """`handler` behind what etcd asks of every call: what a learner does not answer is refused (all but its
-    status and serializable ranges), so is a client version that is no text, and a call that asks for a leader
-    (metadata `hasleader: true`) while there is none."""
+    """Wraps `handler` in the checks that etcd makes on every unary call.
+
+    A learner rejects everything except Status and serializable ranges. Also rejected are a client API version
+    that is not UTF-8, and a call that requires a leader (metadata `hasleader: true`) while there is none.
+    """
 
     def checked(context: Context, request: Any, reply: Reply) -> None:
         metadata = context.metadata
@@ -194,13 +212,19 @@ def _learner_answers(request: Any) -> bool:
 
 
 def is_text(value: str) -> bool:
-    """Whether metadata was UTF-8; bytes that are not arrive as lone surrogates, which nobody can write."""
+    """Returns whether a metadata value was valid UTF-8.
+
+    Invalid bytes arrive as lone surrogates, which cannot be encoded again.
+    """
     return value.isascii() or not any("\ud800" <= character <= "\udfff" for character in value)
 
 
 def checked_stream(node: Node, handler: StreamHandler, *, learners: bool = False) -> StreamHandler:
-    """`handler` behind the same checks. A stream that asks for a leader also ends when there has been none
-    for too long. `learners`: whether a learner offers it."""
+    """Wraps a stream handler in etcd's checks for a learner, the client API version and a required leader.
+
+    A stream that requires a leader also ends when there has been none for too long. `learners` says whether a
+    learner serves this kind of stream.
+    """
 
     def checked(stream: ServerStream) -> StreamReceiver:
         if node.learner and not learners:
@@ -217,7 +241,9 @@ def checked_stream(node: Node, handler: StreamHandler, *, learners: bool = False
 
 
 class _WithLeader:
-    """Stands between a service and its stream until there is no leader."""
+    """A proxy between a service and its stream, which ends the stream with NO_LEADER if the leader is
+    lost.
+    """
 
     def __init__(self, node: Node, stream: ServerStream, handler: StreamHandler) -> None:
         self._node = node
@@ -257,14 +283,17 @@ class _WithLeader:
 
 
 class Quota:
-    """Refuses what would take the store over its quota, and raises the alarm that refuses it everywhere."""
+    """Rejects requests that would exceed the storage quota, and raises the cluster-wide NOSPACE alarm."""
 
     def __init__(self, node: Node, quota_bytes: int) -> None:
         self._node = node
         self._quota = quota_bytes
 
     def admits(self, cost: int, reply: Reply) -> bool:
-        """Whether `cost` bytes more have room; if not, the call is answered once the alarm is up."""
+        """Returns whether `cost` more bytes fit within the quota.
+
+        If they do not, it raises the NOSPACE alarm and then replies with NO_SPACE.
+        """
         node = self._node
         if not cost or node.machine.backend.file_size() + cost < self._quota:
             return True

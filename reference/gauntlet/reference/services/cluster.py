@@ -1,13 +1,13 @@
-"""Cluster: who the members are, and changing it.
+"""The Cluster service, which lists, adds, removes, updates and promotes members.
 
 Rules (etcd 3.7):
-
-- Changing is root's. The change goes through the log as a configuration change; the answer is the members
-  after it. There is no time-out: without a leader, or without a quorum, the caller's patience decides.
-- With strict reconfiguration (the default) a change that could cost the cluster its quorum is refused before
-  it is proposed: too few members started (an added voter counts as not started), or this member has not been
-  connected to enough of them for five seconds. Removing one that is not connected is always safe.
-- A learner is promoted by the leader, who alone knows how far it has come; others pass the request on.
+- Only root may change the membership. The change goes through the log as a configuration change, and the
+  response lists the members after it. There is no timeout: without a leader or a quorum, the call waits until
+  the client gives up.
+- With strict reconfiguration (the default), a change that could cost the cluster its quorum is rejected
+  before it is proposed: too few members have started (an added voter counts as not started), or this member
+  has not been connected to enough of them for five seconds. Removing a disconnected member is always safe.
+- Only the leader knows a learner's progress, so other members forward a promotion to the leader.
 """
 
 from __future__ import annotations
@@ -43,7 +43,9 @@ Promoted = Callable[[Sequence[Member] | RpcError], None]
 
 
 class LeaderMembers(Protocol):
-    """Asks the leader, through its peer URLs, until it answers or the request times out."""
+    """Forwards a member promotion to the leader's peer URLs, until the leader responds or the request times
+    out.
+    """
 
     def promote(self, member_id: int, token: str | None, then: Promoted) -> None: ...
 
@@ -59,7 +61,10 @@ def to_message(member: Member) -> pb.Member:
 
 
 class ClusterService(Service):
-    """`strict` is --strict-reconfig-check; `wall` gives seconds since 1970."""
+    """The handlers of etcd's Cluster (membership) API.
+
+    `strict` is --strict-reconfig-check, and `wall` returns the seconds since 1970.
+    """
 
     def __init__(
         self, node: Node, guard: Guard, leader: LeaderMembers, strict: bool, wall: Callable[[], float]
@@ -139,7 +144,10 @@ class ClusterService(Service):
         self.promote(context, request.ID, promoted)
 
     def promote(self, context: Context, member_id: int, then: Promoted) -> None:
-        """Promotes here if this member leads, else through the leader."""
+        """Promotes a learner, and calls `then` with the new member list or an error.
+
+        If this member is not the leader, it forwards the request to the leader.
+        """
 
         def decided(result: Sequence[Member] | RpcError) -> None:
             why = _INTERNAL_WORDS.get(result, result.message) if isinstance(result, RpcError) else ""
@@ -201,7 +209,7 @@ class ClusterService(Service):
         return None
 
     def _connected(self, voters: Sequence[Member]) -> int:
-        """How many of them are this member, or have been connected to it for long enough."""
+        """Returns how many of `voters` are this member, or have been connected to it for HEALTHY_SECONDS."""
         node = self.node
         since = node.now() - HEALTHY_SECONDS
         own = node.config.member_id

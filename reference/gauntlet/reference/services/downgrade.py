@@ -1,8 +1,8 @@
-"""Downgrade: preparing a cluster to be run by the version before its own.
+"""The Downgrade RPC, which prepares a cluster to be run by the previous minor version.
 
-Rules (etcd 3.7, package version): the only target is one minor version below the cluster's. Enabling is an
-entry in the log; the leader then lowers the cluster version, and calls the downgrade off by itself when every
-member runs the target. Cancelling always succeeds, also where there is nothing to cancel.
+Rules (etcd 3.7, package version): the only valid target is one minor version below the cluster's. Enabling is
+an entry in the log. The leader then lowers the cluster version, and cancels the downgrade by itself when
+every member runs the target. Cancelling always succeeds, even if there is nothing to cancel.
 """
 
 from __future__ import annotations
@@ -24,7 +24,9 @@ Version = tuple[int, int]
 
 
 def parse_target(text: str) -> Version | None:
-    """Major and minor of `3.6.0` or `3.6`; None for anything else."""
+    """Returns the major and minor number of a version such as `3.6.0` or `3.6`, or None if it is
+    malformed.
+    """
     match = _VERSION.fullmatch(text) or _VERSION.fullmatch(f"{text}.0")
     return None if match is None else (int(match[1]), int(match[2]))
 

@@ -1,4 +1,7 @@
-"""Election: candidates for a name, one of whom leads; observers who hear of each. See recipes.py for how."""
+"""The Election service: candidates campaign for a name, one leads, and observers see each leader.
+
+recipes.py describes how it is built on keys, leases and watches.
+"""
 
 from __future__ import annotations
 
@@ -76,7 +79,10 @@ class ElectionService:
 
 
 def proclaim(steps: Steps, key: bytes, revision: int, value: bytes, lease: int, then: Proclaimed) -> None:
-    """Puts a new value under the leader's key, if it is still that leader's."""
+    """Puts a new value under the election leader's key, if that key still has the create revision `revision`.
+
+    Otherwise the call fails with NOT_LEADER.
+    """
 
     def done(response: pb.TxnResponse) -> None:
         if response.succeeded:
@@ -90,13 +96,15 @@ def proclaim(steps: Steps, key: bytes, revision: int, value: bytes, lease: int, 
 
 
 def resign(steps: Steps, key: bytes, revision: int, then: Callable[[pb.TxnResponse], None]) -> None:
-    """Deletes the leader's key, if it is still that leader's; otherwise there is nothing to do."""
+    """Deletes the election leader's key if it still has the create revision `revision`, and else does
+    nothing.
+    """
     success = [pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=key))]
     steps.txn(pb.TxnRequest(compare=[created_at(key, revision)], success=success), then)
 
 
 class Campaign:
-    """One call of Campaign: puts its key with the value, and waits until it is the oldest."""
+    """One Campaign call, which puts the candidate's key and waits until it is the election's oldest key."""
 
     def __init__(
         self,
@@ -176,9 +184,9 @@ class Campaign:
 
 
 class Observer:
-    """One call of Observe: the leader of the moment, each new value it proclaims, then the next leader.
+    """One Observe stream, which sends the current leader, each value that it proclaims, then the next leader.
 
-    It ends without an error whatever ends it, as upstream's does.
+    As in etcd, the stream always ends without an error, whatever the cause.
     """
 
     def __init__(self, service: ElectionService, stream: ServerStream) -> None:

@@ -1,14 +1,13 @@
-"""Authorization: who is calling, and whether the call may go on to the node.
+"""Authorization: identifies the caller, and decides whether the call may reach the node.
 
 Rules (etcd 3.7, AuthInfoFromCtx and its callers):
-
-- A caller is known by a token in the metadata (`token`, else `authorization`, with or without `Bearer `), or
-  where none is given and client certificates are checked, by the common name of the certificate. A call that
-  came through the JSON gateway shows the gateway's certificate, which says nothing of the caller.
-- A simple token names a log index; it is judged once this member has applied that far.
-- A proposal carries the caller's name and auth revision; it is judged when it is applied. A local read is
-  judged here, right before it is answered.
-- While authentication is off nobody is asked: `store.enabled` is all that a call pays for.
+- A caller is identified by a token in the metadata (`token`, else `authorization`, with or without
+  `Bearer `). If there is no token and client certificates are verified, the certificate's common name is
+  used. A call through the JSON gateway has the gateway's certificate, which does not identify the caller.
+- A simple token contains a log index, and is validated once this member has applied that index.
+- A proposal carries the caller's name and auth revision, and is authorized when it is applied. A local read
+  is authorized here, right before it is served.
+- While authentication is off, nothing is checked: a call only costs a test of `store.enabled`.
 """
 
 from __future__ import annotations
@@ -44,8 +43,11 @@ Check = Callable[[AuthInfo | None], object]
 
 
 class Guard:
-    """`certificates`: whether clients' certificates are checked, so that their names count. `turns`: the time
-    that all requests share."""
+    """Identifies the callers of RPCs and checks their permissions.
+
+    `certificates` says whether client certificates are verified, so that their common names identify users.
+    `turns` divides the event loop's time among all requests.
+    """
 
     def __init__(self, node: Node, certificates: bool = False, turns: Turns | None = None) -> None:
         self.turns = turns or Turns()
@@ -55,7 +57,10 @@ class Guard:
         self._certificates = certificates
 
     def identify(self, context: Context, known: Known, refuse: Refuse) -> None:
-        """Calls `known` with the caller, None for one who shows nothing, or `refuse`."""
+        """Calls `known` with the caller's identity, or `refuse` if the caller's token is invalid.
+
+        The identity is None if the call has no credentials, or if authentication is off.
+        """
         store = self.store
         if not store.enabled:
             known(None)
@@ -85,7 +90,7 @@ class Guard:
             context.on_cancel(self._node.when_index_applied(index, judge))
 
     def propose(self, context: Context, name: str, request: Any, answer: OnApplied) -> None:
-        """`Node.propose` in the caller's name."""
+        """Identifies the caller, and passes the request to `Node.propose` with that identity."""
         if not self.store.enabled:
             self._node.propose(name, request, answer, NOBODY, context)
             return
@@ -96,7 +101,9 @@ class Guard:
         self.identify(context, known, lambda error: answer(Applied(error=error)))
 
     def allow(self, context: Context, check: Check, serve: Callable[[], None], refuse: Refuse) -> None:
-        """Calls `serve` if `check` has nothing against the caller."""
+        """Calls `serve` if `check` accepts the caller or authentication is off, and else `refuse` with the
+        error.
+        """
         if not self.store.enabled:
             serve()
             return
@@ -119,7 +126,9 @@ class Guard:
         serve: Callable[[], None],
         refuse: Refuse,
     ) -> None:
-        """`allow` for a read of the store: the caller's permissions must be those of right now."""
+        """Authorizes a read of the store like `allow`, and also requires the caller's auth revision to be
+        current.
+        """
 
         def current(info: AuthInfo | None) -> None:
             caller = info or NOBODY
@@ -130,7 +139,9 @@ class Guard:
         self.allow(context, current, serve, refuse)
 
     def require_user(self, context: Context, serve: Callable[[], None], refuse: Refuse) -> None:
-        """Calls `serve` if the caller is anybody at all."""
+        """Calls `serve` if the caller is any authenticated user or authentication is off, and else
+        `refuse`.
+        """
         self.allow(context, check_known, serve, refuse)
 
     def require_root(self, context: Context, serve: Callable[[], None], refuse: Refuse) -> None:
@@ -138,7 +149,10 @@ class Guard:
         self.allow(context, self.store.check_admin, serve, refuse)
 
     def attempt(self, work: Callable[[], object], reply: Reply) -> None:
-        """Does some of a call from a callback, where nobody else would answer for what is raised."""
+        """Calls `work`, and replies with an error if it raises.
+
+        This is for the parts of an RPC that run in a callback, where nothing else would catch the exception.
+        """
         try:
             work()
         except RpcError as error:
@@ -156,7 +170,10 @@ class Guard:
         return self._behind(self.require_user, handler)
 
     def stream_for_root(self, handler: StreamHandler) -> StreamHandler:
-        """Only for streams of one request: it is handed on once the caller is known."""
+        """Wraps a stream handler so that only root may use it.
+
+        The stream must have a single request, which is passed on once the caller is authorized.
+        """
 
         def guarded(stream: ServerStream) -> StreamReceiver:
             if not self.store.enabled:
@@ -191,14 +208,16 @@ class Guard:
 
 
 def check_known(caller: AuthInfo | None) -> AuthInfo:
-    """The caller; USER_EMPTY for one who has shown nothing."""
+    """Returns `caller`. Raises USER_EMPTY if it is None, which means that the call had no credentials."""
     if caller is None:
         raise errors.USER_EMPTY.fresh()
     return caller
 
 
 class _GuardedStream:
-    """A stream of one request whose service is asked only when the caller has been let in."""
+    """The receiver of a single-request stream, which calls the handler only once the caller is verified as
+    root.
+    """
 
     def __init__(self, guard: Guard, stream: ServerStream, handler: StreamHandler) -> None:
         self._guard = guard

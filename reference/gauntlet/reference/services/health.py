@@ -1,4 +1,6 @@
-"""grpc.health.v1: this server serves, as a whole; it knows no service by name."""
+"""The grpc.health.v1 service. It reports the server as a whole as SERVING, and any named service as
+unknown.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,7 @@ class HealthService:
 
 
 class HealthWatch:
-    """Says the status once, and stays open: it does not change while the server answers at all."""
+    """A health Watch stream, which sends the status once and stays open, because the status never changes."""
 
     def __init__(self, stream: ServerStream) -> None:
         self._stream = stream

@@ -51,7 +51,10 @@ class KvService(Service):
         )
 
     def _serve_range(self, context: Context, request: pb.RangeRequest, reply: Reply) -> None:
-        """The pairs go out as they are stored; only the header is encoded anew."""
+        """Reads a range from the local store and replies with it.
+
+        The key-value pairs are sent in their stored encoding; only the header is newly encoded.
+        """
         store = self.node.machine.store
         if request.range_end and long_reads.is_long(store, request):
             self.run(context, self._long_range(request), reply)

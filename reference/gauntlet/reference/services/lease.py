@@ -1,7 +1,7 @@
-"""Leases: granting and revoking go through the log; keeping alive and looking up are the leader's.
+"""The Lease service. Grants and revocations go through the log; the leader serves keep-alives and look-ups.
 
 A follower passes keep-alives and look-ups to the leader over the peer port, as etcd does. The header of a
-keep-alive is taken before the renewal, so that its revision never overtakes the lease's revocation.
+keep-alive is taken before the renewal, so that its revision is never later than the lease's revocation.
 """
 
 from __future__ import annotations
@@ -31,7 +31,9 @@ LookedUp = Callable[[pb.LeaseTimeToLiveResponse | RpcError], None]
 
 
 class LeaderLeases(Protocol):
-    """Asks the leader, through its peer URLs, until it answers or the request times out."""
+    """Forwards lease requests to the leader's peer URLs, until the leader responds or the request times
+    out.
+    """
 
     def renew(self, lease_id: int, then: Renewed) -> None: ...
 
@@ -56,7 +58,9 @@ class LeaseService(Service):
         self.guard.require_user(context, lambda: self.propose(context, "lease_revoke", request, reply), reply)
 
     def leases(self, context: Context, request: pb.LeaseLeasesRequest, reply: Reply) -> None:
-        """Who may not read a key of every lease may not see any."""
+        """Replies with the IDs of all leases. The call is denied unless the caller may read every lease's
+        keys.
+        """
         lessor = self.node.machine.lessor
 
         def listed() -> Steps[pb.LeaseLeasesResponse]:
@@ -114,8 +118,11 @@ class LeaseService(Service):
             self.guard.require_user(context, serve, reply)
 
     def _tell_keys(self, context: Context, response: pb.LeaseTimeToLiveResponse, reply: Reply) -> None:
-        """To who may read them. They are the leader's, and newer than those that this member had checked;
-        etcd tells them unchecked."""
+        """Replies with `response` if the caller may read all the keys in it, and else with an error.
+
+        The keys come from the leader, and may be newer than those that this member checked before. etcd
+        returns them unchecked.
+        """
 
         def checked(caller: AuthInfo | None) -> Steps[pb.LeaseTimeToLiveResponse]:
             for number, key in enumerate(response.keys, 1):
@@ -127,7 +134,10 @@ class LeaseService(Service):
         self.guard.identify(context, lambda caller: self.run_now(context, checked(caller), reply), reply)
 
     def local_time_to_live(self, request: pb.LeaseTimeToLiveRequest, then: LookedUp) -> None:
-        """The leader's own answer, once it has applied everything committed. NOT_LEADER."""
+        """Looks up a lease's TTL on this member, once all committed entries are applied.
+
+        `then` gets the response or an error, which is NOT_LEADER if this member is not the leader.
+        """
 
         def look(error: RpcError | None) -> None:
             if error is not None:
@@ -174,7 +184,10 @@ class LeaseService(Service):
             return None
 
     def renew(self, context: Context, lease_id: int, then: Renewed) -> None:
-        """Renews here if this member leads, else through the leader; for who may write the lease's keys."""
+        """Renews a lease, through the leader if necessary, and calls `then` with the TTL or an error.
+
+        The caller needs permission to write the lease's keys.
+        """
         if not self.guard.store.enabled:
             self._renew(lease_id, then)
             return
@@ -197,7 +210,12 @@ class LeaseService(Service):
         self.local_renew(lease_id, renewed)
 
     def local_renew(self, lease_id: int, then: Renewed) -> None:
-        """Renews in this member's lessor. A lease not there yet may be in an entry not applied yet."""
+        """Renews a lease in this member's lessor, and calls `then` with the TTL or an error such as
+        NOT_LEADER.
+
+        An unknown lease may be in an entry that is not applied yet, so the renewal first waits for such
+        entries.
+        """
         self.node.ensure_leadership(partial(self._renew_if_leading, lease_id, then))
 
     def _renew_if_leading(self, lease_id: int, then: Renewed, leading: bool) -> None:
@@ -236,10 +254,11 @@ class LeaseService(Service):
 
 
 class KeepAliveStream:
-    """One stream of keep-alives: requests are answered one after the other, in their order.
+    """One LeaseKeepAlive stream, whose requests are answered one at a time, in order.
 
-    A renewal may be answered at once or later, so `_renew` is a loop that an answer from inside only lets go
-    on: thousands of leases that waited for a slow disk are renewed without one call inside the other.
+    A renewal may complete at once or later. `_renew` is therefore a loop, and a renewal that completes inside
+    it only lets the loop continue. Thousands of leases that waited for a slow disk are thus renewed without
+    recursion.
     """
 
     def __init__(self, service: LeaseService, stream: ServerStream) -> None:
@@ -271,7 +290,7 @@ class KeepAliveStream:
         self._ended = True
 
     def _renew(self) -> None:
-        """Renews what is queued, until one has to wait."""
+        """Renews the queued leases in order, until a renewal has to wait."""
         if self._running:
             return
         self._running = True

@@ -1,4 +1,7 @@
-"""Lock: a name that one at a time owns, for as long as its key lives. See recipes.py for how."""
+"""The Lock service. A named lock has one owner at a time, who holds it as long as the owner's key exists.
+
+recipes.py describes how it is built on keys, leases and watches.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,9 @@ class LockService:
 
 
 class Locking:
-    """One call of Lock: puts its key, waits for its turn, and makes sure that the key is still there."""
+    """One Lock call, which puts its key, waits until all older keys are deleted, and checks that its key
+    remains.
+    """
 
     def __init__(
         self, service: LockService, context: Context, request: v3lockpb.LockRequest, reply: Reply
@@ -88,7 +93,9 @@ class Locking:
         self._clean_up()
 
     def _clean_up(self) -> None:
-        """Gives up the place in the queue."""
+        """Deletes this call's key if the call is still waiting for the lock, which gives up its place in the
+        queue.
+        """
         if self._waiting:
             self._waiting = False
             steps = self._steps.afterwards()
