@@ -1,4 +1,7 @@
-"""Long work in steps: a generator that yields wherever others may come between, and returns the result."""
+"""Helpers for long computations that are split into steps.
+
+Such a computation is a generator that yields wherever other work may run, and returns its result.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ SORTED_AT_ONCE = 4000
 
 
 def finished(steps: Steps[T]) -> T:
-    """What they come to, in one go."""
+    """Runs the generator `steps` to its end without pausing, and returns its return value."""
     while True:
         try:
             next(steps)
@@ -25,7 +28,9 @@ def finished(steps: Steps[T]) -> T:
 def in_order(
     items: Collection[T], key: Callable[[T], Any] = lambda item: item, *, reverse: bool = False
 ) -> Steps[Iterable[T]]:
-    """`sorted`. Of many items some of the work is left for those who take them."""
+    """Sorts `items` like `sorted`, but in steps. With many items, the result is a lazy merge of sorted
+    runs.
+    """
     if len(items) <= SORTED_AT_ONCE:
         return sorted(items, key=key, reverse=reverse)
     unsorted = list(items)

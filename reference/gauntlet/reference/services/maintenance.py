@@ -1,4 +1,4 @@
-"""Maintenance: alarms, status, hashes, the backend as a stream, handing leadership over."""
+"""The Maintenance service: alarms, status, hashes, defragmentation, snapshots and leadership transfer."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ SNAPSHOT_BACKLOG = 256 * 1024
 
 
 class MaintenanceService(Service):
-    """`version` is what Status reports; `quota` the backend quota in bytes."""
+    """The handlers of etcd's Maintenance API.
+
+    `version` is the version that Status reports, and `quota` is the backend quota in bytes.
+    """
 
     def __init__(self, node: Node, guard: Guard, version: str, quota: int) -> None:
         super().__init__(node, guard)
@@ -32,7 +35,7 @@ class MaintenanceService(Service):
         self._defragmenting: list[Reply] = []
 
     def alarm(self, context: Context, request: pb.AlarmRequest, reply: Reply) -> None:
-        """Looking is for every user, changing for root."""
+        """Handles the Alarm RPC. Any user may list alarms, but only root may activate or deactivate them."""
         require = (
             self.guard.require_user if request.action == pb.AlarmRequest.GET else self.guard.require_root
         )
@@ -88,7 +91,10 @@ class MaintenanceService(Service):
         )
 
     def defragment(self, context: Context, request: pb.DefragmentRequest, reply: Reply) -> None:
-        """Others are served meanwhile. All calls that come during one run share the next."""
+        """Defragments the database, while other requests continue to be served.
+
+        All calls that arrive during one defragmentation share the next one.
+        """
         self._defragmenting.append(reply)
         if len(self._defragmenting) == 1:
             self._defragment()
@@ -124,7 +130,11 @@ class MaintenanceService(Service):
         return SnapshotStream(self, stream)
 
     def begin_copy(self, copy: SnapshotStream, peer: str) -> None:
-        """Of one connection, one after the other: each holds the whole store as it was."""
+        """Starts a snapshot stream, or queues it behind the earlier snapshot streams of the connection
+        `peer`.
+
+        A connection's streams run one at a time, because each holds a point-in-time copy of the whole store.
+        """
         waiting = self._copying.setdefault(peer, {})
         waiting[copy] = None
         if len(waiting) == 1 or not peer:

@@ -1,20 +1,19 @@
-"""RangeStream: a range as a stream of messages, each about as big as a request may be.
+"""The RangeStream RPC, which returns a range as a stream of messages, each about the maximum request size.
 
 Rules (new in etcd 3.7):
-
-- Sort orders other than ascending by key, and bounds on revisions, are refused: they would need the whole
-  answer first.
-- All messages show one revision: the one asked for, or that of the store when the first was read. One that
-  is compacted away meanwhile ends the stream with COMPACTED.
-- The first message holds up to ten pairs. The number doubles after a message below half of the size aimed
-  at (the largest request), and halves after one above twice of it.
-- Only the last message has a header, whose revision is that of the store at the first, and `more` and
-  `count`, which are what a plain range would have said.
-- Who calls is asked once, before the first message.
-- Nothing is read ahead: the next chunk is read once the client has taken enough of what was sent. A chunk
-  may have many pairs: they are read in steps.
-- A sort target without an order is taken, as upstream's tests demand, and answered in one message. (Upstream
-  sorts each chunk by itself, and may skip and repeat keys.)
+- Sort orders other than ascending by key, and revision filters, are rejected: they would need the whole
+  result first.
+- All messages show one revision: the requested one, or the store's revision when the first message was read.
+  If that revision is compacted meanwhile, the stream ends with COMPACTED.
+- The first message holds up to ten pairs. The number doubles after a message below half of the target size
+  (the maximum request size), and halves after a message above twice that size.
+- Only the last message has a header, with the store's revision at the first message. It also has `more` and
+  `count`, with the values that a plain range would return.
+- The caller is authorized once, before the first message.
+- Nothing is read ahead: the next chunk is read once the client has consumed enough of what was sent. A chunk
+  may have many pairs, so it is read in steps.
+- A sort target without an order is accepted, as upstream's tests demand, and answered in one message.
+  (Upstream sorts each chunk by itself, and may skip and repeat keys.)
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ _NO_FILTERS = RpcError(Code.UNIMPLEMENTED, "RangeStream does not support revisio
 
 
 def check_range_stream(request: pb.RangeRequest) -> None:
-    """Raises the error that refuses a request which cannot be streamed."""
+    """Raises an RpcError if the range request is invalid or cannot be streamed."""
     checks.check_range(request)
     if request.sort_order and not operations.in_key_order(request):
         raise _NO_SORTING.fresh()
@@ -44,7 +43,10 @@ def check_range_stream(request: pb.RangeRequest) -> None:
 
 
 def next_chunk(pairs: int, size: int, target: int) -> int:
-    """How many pairs to read after a chunk of `pairs` pairs took `size` bytes, with `target` the aim."""
+    """Returns how many key-value pairs the next chunk should have, to approach a size of `target` bytes.
+
+    The previous chunk had `pairs` pairs and took `size` bytes.
+    """
     if size < target // 2:
         return pairs * 2
     if size > target * 2:
@@ -53,9 +55,9 @@ def next_chunk(pairs: int, size: int, target: int) -> int:
 
 
 class RangeStream:
-    """One call: the receiver of its request, and the sender of what that asks for.
+    """One RangeStream call, which receives the request and sends the range in chunks.
 
-    `chunk_bytes` is the size a message is meant to have.
+    `chunk_bytes` is the target size of a message.
     """
 
     def __init__(self, service: Service, stream: ServerStream, chunk_bytes: int) -> None:
@@ -117,7 +119,7 @@ class RangeStream:
             self._service.turns.run(self._send_more())
 
     def _send_more(self) -> Steps[None]:
-        """As much as the client takes for now."""
+        """Sends chunks until the stream ends or the client's backlog is full."""
         try:
             while not self._ended and self._stream.backlog < BACKLOG:
                 yield from self._send_next()

@@ -1,14 +1,13 @@
-"""What locks and elections are made of: one call that takes several steps against the store.
+"""The building blocks of the Lock and Election services, whose calls each make several KV requests.
 
 Rules (etcd 3.7, client/v3/concurrency, which upstream's server runs inside itself):
-
-- Who takes part has a key `<name>/<lease in hex>` under a lease; the key with the lowest create revision is
-  first. A caller that gives no lease gets one of 60 s.
-- Each waits for the youngest key that is older than its own to be deleted, then looks again; so a deletion
-  wakes one waiter.
-- The steps are ordinary requests in the caller's name. So is the clean-up after a cancelled call, which etcd
-  does in nobody's name, and so not at all while authentication is on (its issue 13330).
-- Errors lose their code on the way: all are Unknown.
+- Each participant has a key `<name>/<lease in hex>` attached to a lease. The key with the lowest create
+  revision is first. A caller that gives no lease gets one of 60 s.
+- Each participant waits for the deletion of the newest key that is older than its own, and then checks again.
+  A deletion therefore wakes one waiter.
+- The steps are ordinary requests with the caller's identity. So is the clean-up after a cancelled call. etcd
+  sends that without an identity, so there it fails while authentication is on (its issue 13330).
+- All errors are returned with the gRPC code Unknown.
 """
 
 from __future__ import annotations
@@ -33,12 +32,12 @@ Failed = Callable[[RpcError], None]
 
 
 def plain(error: RpcError) -> RpcError:
-    """The error as it leaves the server."""
+    """Returns `error` with the gRPC code Unknown, as the Lock and Election services report every error."""
     return RpcError(errors.Code.UNKNOWN, error.message, error.definite)
 
 
 def oldest(prefix: bytes) -> pb.RangeRequest:
-    """The key below `prefix` that was created first."""
+    """Returns a range request for the key under `prefix` that has the lowest create revision."""
     return pb.RangeRequest(
         key=prefix,
         range_end=prefix_end(prefix),
@@ -49,12 +48,15 @@ def oldest(prefix: bytes) -> pb.RangeRequest:
 
 
 def created_at(key: bytes, revision: int) -> pb.Compare:
-    """Holds while `key` is the one created at `revision`; 0: while there is no such key."""
+    """Returns a txn comparison that holds if `key` has the create revision `revision`, or for 0 is absent."""
     return pb.Compare(key=key, target=pb.Compare.CREATE, result=pb.Compare.EQUAL, create_revision=revision)
 
 
 class Steps:
-    """The requests of one call, made in the name of `context`. After `failed` nothing more happens."""
+    """Makes the KV, lease and watch requests of one Lock or Election call, as the caller in `context`.
+
+    The first error is passed to `failed`, and no callback runs after that.
+    """
 
     def __init__(self, kv: KvService, leases: LeaseService, context: Context, failed: Failed) -> None:
         self._kv = kv
@@ -65,7 +67,10 @@ class Steps:
         self.over = False
 
     def afterwards(self) -> Steps:
-        """For requests in the same name that outlive the call. Their errors are ignored."""
+        """Returns a new `Steps` with the same caller, for clean-up requests that outlive the call.
+
+        Errors of these requests are ignored.
+        """
         call = self._context
         context = Context(call.metadata, call.peer, None, call.transport_info)
         return Steps(self._kv, self._leases, context, lambda error: None)
@@ -76,7 +81,7 @@ class Steps:
             self._failed(plain(error))
 
     def end(self) -> None:
-        """Forgets what is under way."""
+        """Stops any watch, and ignores the responses to requests that are still pending."""
         self.over = True
         self.stop_watching()
 
@@ -86,7 +91,7 @@ class Steps:
             self._kv.node.machine.watches.cancel(watcher)
 
     def session(self, lease: int, then: Callable[[int], None]) -> None:
-        """Gives `lease`, or a new one for 0."""
+        """Calls `then` with the ID `lease`, or with the ID of a newly granted lease if `lease` is 0."""
         if lease:
             then(lease)
         else:
@@ -110,9 +115,10 @@ class Steps:
         revision: int,
         then: Callable[[int, Events], bool],
     ) -> None:
-        """Calls `then` with the store's revision and changes from `revision` on, until `stop_watching`.
+        """Watches a key range from `revision` on, until `stop_watching` is called.
 
-        What it returns False for comes again later.
+        `then` is called with the store's revision and the events. If it returns False, the same events are
+        delivered again later.
         """
 
         def sink(watcher: Watcher, now: int, events: Events) -> bool:

@@ -1,12 +1,15 @@
-"""Watch: many watchers on one stream, each told of its keys' changes in order.
+"""The Watch service: a stream carries many watchers, and each receives its keys' changes in order.
 
-Rules (etcd's watch server): a watcher's events never come before the message that announces it. A progress
-answer has the watch id -1, speaks for all watchers of the stream, and is left out unless every one of them
-has been given everything up to its revision. Regular progress notes are sent per watcher, only to those that
-had no event since the last one. A response larger than a request may be is sent in fragments if the watcher
-asked for that. A watcher that a compaction has ended keeps its id until the client cancels it, and the cancel
-is answered as any other. A stream whose client reads too slowly gets nothing more until it has caught up; its
-watchers wait without holding up anybody else.
+Rules (etcd's watch server):
+- A watcher's events never come before its `created` response.
+- The response to a progress request has the watch ID -1 and covers all watchers of the stream. It is omitted
+  unless each of them has received all events up to its revision.
+- Periodic progress notifications are sent per watcher, only to those without an event since the last one.
+- A response above the maximum request size is sent in fragments if the watcher asked for that.
+- A watcher that a compaction has ended keeps its ID until the client cancels it, and that cancel request is
+  answered like any other.
+- A stream whose client reads too slowly gets nothing more until it has caught up. Its watchers wait without
+  delaying other streams.
 """
 
 from __future__ import annotations
@@ -44,7 +47,7 @@ DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream"
 
 @dataclass(slots=True)
 class Watch:
-    """A watcher as its stream knows it."""
+    """A stream's record of one watcher: its encoded ID, its options, and whether it has had recent events."""
 
     watcher: Watcher
     encoded_id: bytes  # as a field of a response
@@ -58,7 +61,11 @@ class Watch:
 
 
 class WatchService(Service):
-    """`progress_interval` in seconds; `max_response` in bytes, above which fragments are cut."""
+    """The handlers of etcd's Watch API.
+
+    `progress_interval` is the number of seconds between progress notifications. `max_response` is the size in
+    bytes above which a response is split into fragments.
+    """
 
     def __init__(self, node: Node, guard: Guard, progress_interval: float, max_response: int) -> None:
         super().__init__(node, guard)
@@ -75,14 +82,14 @@ class WatchService(Service):
         self._streams.pop(stream, None)
 
     def tick(self) -> None:
-        """Sends the regular progress notes that are due."""
+        """Sends the periodic progress notifications that are due on any watch stream."""
         now = self.node.now()
         for stream in list(self._streams):
             stream.progress_due(now)
 
 
 class WatchStream:
-    """One client stream; the receiver of its requests and the sink of its watchers."""
+    """One client's Watch stream, which handles the client's requests and sends its watchers' events."""
 
     def __init__(self, service: WatchService, stream: ServerStream) -> None:
         self._ended = False
@@ -110,7 +117,7 @@ class WatchStream:
             self._progress(ALL_WATCHERS, live)
 
     def on_half_close(self) -> None:
-        """A client that has nothing more to ask still wants its events."""
+        """Does nothing: a client that has closed its sending side still receives its events."""
 
     def on_cancel(self) -> None:
         self._ended = True
@@ -119,7 +126,10 @@ class WatchStream:
         self._service.turns.run(self._cancel_all(watches))
 
     def _cancel_all(self, watches: dict[int, Watch]) -> Steps[None]:
-        """A stream may have a million; until its turn a watcher delivers to nobody."""
+        """Cancels all watchers of a closed stream in batches, because there may be a million.
+
+        The events of watchers that are not cancelled yet are discarded.
+        """
         for number, watch in enumerate(watches.values(), 1):
             self._node.machine.watches.cancel(watch.watcher)
             if number % CANCELLED_AT_ONCE == 0:
@@ -239,7 +249,9 @@ class WatchStream:
 
 
 def fragments(response: pb.WatchResponse, limit: int) -> Iterable[pb.WatchResponse]:
-    """The events of `response` over several responses, each below `limit` bytes if one event allows it."""
+    """Splits the events of `response` into fragments below `limit` bytes each, unless one event alone is
+    larger.
+    """
     events = response.events
     head = pb.WatchResponse(header=response.header, watch_id=response.watch_id, fragment=True)
     size = empty = head.ByteSize()

@@ -1,4 +1,6 @@
-"""A copy of a member's data directory under a new cluster id, so that it cannot disturb the old cluster."""
+"""Copies a member's data directory under a new cluster ID, so that the copy cannot disturb the old
+cluster.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,10 @@ _PATIENCE = 1.0  # seconds
 
 
 def backup(data_dir: str, wal_dir: str, backup_dir: str, backup_wal_dir: str) -> None:
-    """The directories of the logs are empty strings where they lie in the data directories."""
+    """Copies the database, newest snapshot and WAL of a member into `backup_dir`, under a new cluster ID.
+
+    `wal_dir` and `backup_wal_dir` are empty strings if the WAL is inside the respective data directory.
+    """
     for folder in map(Path, filter(None, (backup_dir, backup_wal_dir))):
         if folder.exists() and any(folder.iterdir()):
             raise UtlError(f"{folder} is not empty")

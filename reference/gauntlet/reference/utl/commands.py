@@ -1,4 +1,4 @@
-"""The commands of `gauntlet utl`, but for those that print much: see dump_database.py and dump_log.py."""
+"""The commands of `gauntlet utl`, except the dump commands, which are in dump_database.py and dump_log.py."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ _VERSIONS = ((3, 5), (3, 6), (3, 7))
 
 
 def run(command: Callable[[], None]) -> int:
-    """The exit code; what went wrong is said on stderr."""
+    """Runs `command` and returns the process's exit code. Expected errors are printed on stderr."""
     try:
         command()
     except UtlError as error:
@@ -68,7 +68,7 @@ def _fail(error: object, code: int) -> int:
 
 
 def status(path: Path, write_out: str, patience: float) -> None:
-    """Hash, revision, keys, size and version of a snapshot or a database."""
+    """Prints the hash, revision, key count, size and storage version of a snapshot or database file."""
     _check_format(write_out)
     total, newest, size, version = 0, 0, 0, ""
     keys: set[bytes] = set()
@@ -97,7 +97,9 @@ def status(path: Path, write_out: str, patience: float) -> None:
 
 
 def hash_kv(path: Path, at: int, write_out: str, patience: float) -> None:
-    """The hash of all changes up to a revision, as members compare it."""
+    """Prints the KV hash of a database file up to the revision `at`, which is the hash that members
+    compare.
+    """
     _check_format(write_out)
     with open_database(path, patience) as file:
         reader = Reader(file.read)
@@ -139,7 +141,7 @@ def defragment(data_dir: Path, patience: float) -> None:
 
 
 def migrate(data_dir: Path, target: str, force: bool, patience: float) -> None:
-    """Makes a data directory one that another minor version of etcd starts on."""
+    """Converts a data directory so that the etcd minor version `target` can start on it."""
     wanted = _minor_version(target)
     path = database_of(data_dir)
     if (directory := unmigrated_directory(path, patience)) is not None:
@@ -170,7 +172,7 @@ def migrate(data_dir: Path, target: str, force: bool, patience: float) -> None:
 
 
 def _convert_directory(data_dir: Path) -> None:
-    """From format 1 to format 2, as the member does when it starts."""
+    """Converts a data directory from the node's storage format 1 to format 2, as a member does at startup."""
     if not read_log(data_dir / "member" / "wal").newest_mark:
         raise UtlError(f"{data_dir} has a log, but no snapshot or database yet: start its member once")
     files, clock = SystemFiles(), time.monotonic
@@ -244,7 +246,9 @@ def _show(
 
 
 def rewrite(path: Path, page_bytes: int, contents: Mapping[str, Iterable[Pair]], patience: float) -> None:
-    """Makes a new database file, which must not be there yet."""
+    """Writes a new database file at `path` with the buckets in `contents`. Raises UtlError if `path`
+    exists.
+    """
     if path.exists():
         raise UtlError(f"{path} exists")
     making = path.with_name(f"{path.name}.part")

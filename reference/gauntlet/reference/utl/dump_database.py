@@ -26,7 +26,7 @@ def list_buckets(path: Path, patience: float) -> None:
 
 
 def dump_bucket(path: Path, name: str, limit: int, decode: bool, patience: float) -> None:
-    """Its pairs, the last one first."""
+    """Prints the last `limit` key-value pairs of the bucket `name` (all for 0), in reverse order."""
     describe = _DECODERS.get(name, _plain) if decode else _plain
     with open_database(database_of(path), patience) as file:
         reader = Reader(file.read)
@@ -39,7 +39,7 @@ def dump_bucket(path: Path, name: str, limit: int, decode: bool, patience: float
 
 
 def scan_keys(path: Path, start: int, patience: float) -> None:
-    """The changes from a revision on, in order."""
+    """Prints the changes in the database's key bucket from the revision `start` on, in order."""
     with open_database(database_of(path), patience) as file:
         reader = Reader(file.read)
         for pair in reader.pairs(buckets.KEY):
@@ -49,7 +49,9 @@ def scan_keys(path: Path, start: int, patience: float) -> None:
 
 
 def hash_database(path: Path, patience: float) -> None:
-    """Of all buckets, but for what differs between members that agree."""
+    """Prints a hash of all buckets of a database, leaving out data that may differ between consistent
+    members.
+    """
     with open_database(database_of(path), patience) as file:
         reader = Reader(file.read)
         kept = {name: Bucket(reader.pairs(name)) for name in reader.buckets}

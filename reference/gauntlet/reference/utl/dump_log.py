@@ -44,7 +44,7 @@ def dump_log(
     end_index: int | None,
     entry_type: str,
 ) -> None:
-    """What raft was told: the entries behind the newest snapshot, or those from an index on."""
+    """Prints a member's Raft log entries: those after the newest snapshot, or those from `start_index` on."""
     if start_snap and start_index is not None:
         raise UtlError("start-snap and start-index flags cannot be used together.")
     wanted = entry_type.split(",")
@@ -76,7 +76,10 @@ def dump_log(
 
 
 def _show_snapshot(directory: Path, name: str) -> int:
-    """The index from which the log goes on."""
+    """Prints the metadata of the snapshot file `name`, or of the newest intact one if `name` is empty.
+
+    Returns the snapshot's index, after which the log continues, or 0 if there is no snapshot.
+    """
     names = [name] if name else sorted(filter(snapfile.parse_snapshot_name, _names(directory)), reverse=True)
     for each in names:
         try:
@@ -131,7 +134,7 @@ def _describe(entry: Entry) -> str:
 
 
 def dump_records(directory: Path, start_index: int | None) -> None:
-    """Every record as it lies in the files, also those that later ones replace."""
+    """Prints every WAL record in file order, including entries that later records overwrite."""
     start = start_index or 0
     show: dict[int, Callable[[bytes], str]] = {
         wal.RecordType.METADATA: _metadata,

@@ -1,4 +1,4 @@
-"""A database file on this machine's disk, under the lock that etcd and its tools take on it."""
+"""Opens a local database file under the file lock that etcd and its tools take on it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _FILES = SystemFiles()
 
 
 class UtlError(Exception):
-    """What a command cannot do, in one line. `code` is the exit code."""
+    """The failure of a `gauntlet utl` command, with a one-line message. `code` is the exit code."""
 
     def __init__(self, message: str, code: int = 1) -> None:
         super().__init__(message)
@@ -27,15 +27,17 @@ class UtlError(Exception):
 
 
 def database_of(path: Path) -> Path:
-    """The database of a data directory, or the file itself."""
+    """Returns the path of the database file if `path` is a data directory, and else `path` itself."""
     return path / "member" / "snap" / "db" if path.is_dir() else path
 
 
 class DatabaseFile:
-    """A context that lets go of the file."""
+    """An open and locked database file. As a context manager, it closes and unlocks the file on exit."""
 
     def __init__(self, path: Path, patience: float, *, write: bool = False, create: bool = False) -> None:
-        """UtlError where somebody else has it for `patience` seconds; 0 waits for ever."""
+        """Opens and locks the file. Raises UtlError if it stays locked for `patience` seconds; 0 waits
+        forever.
+        """
         import fcntl  # Windows lacks it, and must be able to import this module.
 
         flags = os.O_RDWR if write else os.O_RDONLY
@@ -59,14 +61,19 @@ class DatabaseFile:
 
     @property
     def size(self) -> int:
-        """In bytes."""
+        """The size of the file in bytes."""
         return os.fstat(self._fd).st_size
 
     def read(self, offset: int, length: int) -> bytes:
         return os.pread(self._fd, length, offset)
 
     def change(self, reader: Reader, batch: Mapping[str, Changes]) -> None:
-        """Also for whoever falls back on the older meta page. reader: what has read the file."""
+        """Commits the changes in `batch` to the file and syncs it. `reader` is the Reader that has read the
+        file.
+
+        An empty second commit follows, so that a program that falls back on the older meta page sees them
+        too.
+        """
         database = Database(self.read, whole=reader)
         for commit in map(database.commit, (batch, {})):
             for writes in (commit.pages, [commit.meta]):
@@ -74,13 +81,16 @@ class DatabaseFile:
                 _FILES.fdatasync(self._fd)
 
     def fill(self, page_bytes: int, buckets: Mapping[str, Iterable[Pair]]) -> None:
-        """Makes an empty file a database with these buckets, and syncs it."""
+        """Writes a database with the given buckets into the empty file, and syncs it."""
         fill(_FILES, self._fd, page_bytes, buckets)
         _FILES.fsync(self._fd)
 
 
 def whole(path: Path, file: DatabaseFile) -> Reader:
-    """The file, read to the last leaf. UtlError names what is damaged, and what can be done."""
+    """Reads every leaf page of a database to verify it, and returns the Reader.
+
+    Raises a UtlError that lists any damage and says how to salvage the file.
+    """
     reader = Reader(file.read)
     for name in reader.buckets:
         for _ in reader.leaves(name):
@@ -90,7 +100,7 @@ def whole(path: Path, file: DatabaseFile) -> Reader:
 
 
 def complain(path: Path, reader: Reader) -> None:
-    """UtlError if there is damage."""
+    """Raises a UtlError that lists the damage that `reader` has found in the database, if there is any."""
     if reader.damage:
         found = "\n".join(map(str, reader.damage))
         raise UtlError(

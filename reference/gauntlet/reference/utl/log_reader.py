@@ -1,4 +1,4 @@
-"""Reads a member's log and changes nothing, as far as it can be read."""
+"""Reads as much of a member's WAL as is readable, without modifying it."""
 
 from __future__ import annotations
 
@@ -17,8 +17,11 @@ from gauntlet.reference.utl.file import UtlError
 
 @dataclass(slots=True)
 class Log:
-    """`entries` in order, each in the place of earlier ones with its index; `marks`: the index and term of
-    each snapshot that the log names. `problem` says why reading ended early."""
+    """The contents of a member's WAL.
+
+    `entries` are in order; a later entry replaces an earlier one with the same index. `marks` has the index
+    and term of each snapshot that the WAL records. `problem` says why reading ended early, if it did.
+    """
 
     metadata: wal.Metadata = field(default_factory=wal.Metadata)
     hard_state: HardState = field(default_factory=HardState)
@@ -36,8 +39,11 @@ class Log:
 
 
 def records(directory: Path, strict: bool = False) -> Iterator[wal.Record]:
-    """Every record of every file; a last write that was torn is none. UtlError where nothing can be read
-    behind a damaged place. strict: also for a torn or cut-off end, which may hide lost records."""
+    """Yields every record of every WAL file in `directory`, ignoring a torn last write.
+
+    Raises UtlError at damage that makes the rest unreadable. With `strict`, it also raises for a torn or
+    truncated end, which may hide lost records.
+    """
     names = sorted(path.name for path in directory.iterdir() if wal.parse_segment_name(path.name))
     if not names:
         raise UtlError(f"{directory}: no log")
@@ -79,9 +85,11 @@ def read_log(directory: Path, strict: bool = False) -> Log:
 
 
 def read_member(data_dir: str, wal_dir: str, strict: bool = False) -> tuple[Snapshot | None, Log]:
-    """The newest snapshot of a data directory, and its log with only the entries after that. UtlError.
+    """Returns the newest snapshot of a data directory (or None), and its WAL with only the entries after
+    that.
 
-    The last entries may have been acknowledged although the log does not call them committed yet.
+    Raises UtlError if either is damaged. The last entries may have been acknowledged although the WAL does
+    not mark them as committed yet.
     """
     log = read_log(Path(wal_directory(data_dir, wal_dir)), strict)
     if log.problem:

@@ -55,7 +55,10 @@ def restore(
     mark_compacted: bool,
     patience: float,
 ) -> None:
-    """Nothing is made when the snapshot is not whole, or the flags make no member."""
+    """Creates a new member's data directory from a snapshot file, like `etcdutl snapshot restore`.
+
+    Nothing is created if the snapshot is damaged, or if the flags do not describe a valid member.
+    """
     if bump_revision < 0:
         raise UtlError(f"--bump-revision must not be negative: {bump_revision}", BAD_ARGUMENTS)
     if mark_compacted != (bump_revision > 0):
@@ -91,7 +94,10 @@ def restore(
 
 
 def _newest_revision(snapshot: Path, source: DatabaseFile) -> int:
-    """UtlError for a database that is damaged or was never used; a warning for one without keys."""
+    """Returns the highest revision in a snapshot's database, and prints a warning if it has no keys.
+
+    Raises UtlError if the database is damaged or was never used.
+    """
     reader = whole(snapshot, source)
     if is_blank(reader) or buckets.KEY not in reader.buckets:
         raise UtlError(
@@ -105,7 +111,10 @@ def _newest_revision(snapshot: Path, source: DatabaseFile) -> int:
 
 
 def _members(name: str, described: str, token: str, advertised: Sequence[str]) -> list[Member]:
-    """The members of the new cluster by id. ClusterConfigError, UtlError."""
+    """Returns the members of the --initial-cluster value `described`, ordered by ID.
+
+    Raises ClusterConfigError or UtlError if the flags are invalid or contradict each other.
+    """
     urls = parse_initial_cluster(described)
     if name not in urls:
         raise UtlError(f'couldn\'t find local name "{name}" in the initial cluster configuration')
@@ -119,7 +128,7 @@ def _members(name: str, described: str, token: str, advertised: Sequence[str]) -
 
 
 def _check_digest(snapshot: Path) -> None:
-    """Compares the SHA-256 at the end of a saved snapshot."""
+    """Verifies the SHA-256 at the end of a saved snapshot. Raises UtlError if it is missing or wrong."""
     size = snapshot.stat().st_size if snapshot.exists() else 0  # format 1 has no member/snap/db
     if size % _SECTOR != _DIGEST:
         raise UtlError("snapshot missing hash but --skip-hash-check=false")
@@ -135,8 +144,10 @@ def _check_digest(snapshot: Path) -> None:
 def _write_database(
     source: DatabaseFile, path: Path, members: list[Member], bumped: int, patience: float
 ) -> tuple[Cluster, ConfState]:
-    """Copies the database, and puts the new members in the place of the old ones. `bumped`: the revision
-    from which it goes on, 0 for its own."""
+    """Copies the database to `path`, replaces its members with `members`, and returns the new membership.
+
+    `bumped` is the revision from which the restored store continues, or 0 to keep the snapshot's revision.
+    """
     size = source.size - _DIGEST if source.size % _SECTOR == _DIGEST else source.size
     with path.open("xb") as copy:
         for offset in range(0, size, _CHUNK):

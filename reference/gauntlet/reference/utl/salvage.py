@@ -1,13 +1,11 @@
-"""What can be saved of a damaged database, as a new file.
+"""Recovers the readable contents of a damaged database into a new file.
 
-1. Each commit leaves a page that says where all buckets are. The last ones stay for a while, so the file
-   holds some earlier states too, a few moments apart. Of the newest ones that is taken in which least is
-   damaged.
-2. Leaves that nobody reaches, because a page above them is damaged, are still in the file. They fill the gap
-   as far as they can. Among them may be old copies: of keys that were deleted and compacted, some may come
-   back.
-3. The consistent index is kept. So a member that is given the file takes up its log from there, which brings
-   back what an earlier state lacks, but nothing that is missing from the middle.
+1. Each commit writes a root page that locates all buckets. Recent root pages stay for a while, so the file
+   also holds some earlier states, a few moments apart. The least damaged of the newest states is used.
+2. Leaf pages that are unreachable, because a page above them is damaged, are still in the file. They fill the
+   gaps as far as possible. Some may be stale copies, so keys that were deleted and compacted may come back.
+3. The consistent index is kept, so a member that is given the file replays its log from there. That restores
+   what an earlier state lacks, but nothing that is missing from the middle.
 """
 
 from __future__ import annotations
@@ -50,7 +48,7 @@ class State:
 
 
 def salvage(path: Path, target: Path, patience: float) -> None:
-    """Writes `target`, and says what is not in it."""
+    """Writes the readable contents of the damaged database `path` to `target`, and prints what was lost."""
     if path.exists() and file_format(path) == 1:
         _salvage_dump(path, target, patience)
         return
@@ -82,7 +80,9 @@ def salvage(path: Path, target: Path, patience: float) -> None:
 
 
 def _salvage_dump(path: Path, target: Path, patience: float) -> None:
-    """Format 1 holds one state. The frames of it that are intact are saved."""
+    """Salvages a file in the node's storage format 1, which holds only one state, by saving its intact
+    frames.
+    """
     contents, damage = store_dump.recover(path.read_bytes())
     if not any(contents.values()):
         raise UtlError(f"{path}: {'; '.join(damage)}: nothing can be saved")
@@ -108,7 +108,10 @@ def _range(damage: Damage) -> str:
 
 
 def _fill(state: State, read: Read, size: int, page_bytes: int) -> int:
-    """Puts what unreachable leaves have into the gaps; returns how many pairs."""
+    """Fills damaged ranges of the key bucket in `state` from unreachable leaf pages.
+
+    Returns the number of key-value pairs that were recovered.
+    """
     filled = 0
     gaps = [damage for damage in state.damage if damage.bucket == buckets.KEY]
     for _, pairs, flags in _leaves(read, size, page_bytes) if gaps else ():
@@ -127,7 +130,7 @@ def _is_change(key: bytes) -> bool:
 
 
 def _roots(read: Read, size: int, page_bytes: int) -> Iterator[tuple[int, int]]:
-    """(consistent index, page) of every page that holds etcd's buckets."""
+    """Yields (consistent index, page number) for every root page in the file, which lists etcd's buckets."""
     for page, pairs, flags in _leaves(read, size, page_bytes):
         if flags == BUCKET:
             meta = dict(pairs).get(buckets.META.encode(), b"")
@@ -139,7 +142,7 @@ def _roots(read: Read, size: int, page_bytes: int) -> Iterator[tuple[int, int]]:
 
 
 def _leaves(read: Read, size: int, page_bytes: int) -> Iterator[tuple[int, list[Pair], int]]:
-    """Every page that is a leaf, whether anybody reaches it or not, with its pairs and their flags."""
+    """Yields (page number, key-value pairs, flags) for every leaf page in the file, reachable or not."""
     end = size // page_bytes
     for page in range(2, end):
         number, kind, _, more = HEADER.unpack(read(page * page_bytes, HEADER.size))
@@ -151,7 +154,9 @@ def _leaves(read: Read, size: int, page_bytes: int) -> Iterator[tuple[int, list[
 
 
 def _page_bytes(read: Read, size: int) -> int:
-    """The size at which most pages know their own number."""
+    """Guesses a database's page size: the size at which the most page headers have the correct page
+    number.
+    """
 
     def fitting(page_bytes: int) -> int:
         numbers = range(2, min(size // page_bytes, 200))

@@ -1,4 +1,4 @@
-"""Opens what a command reads as a database of format 2, and changes nothing.
+"""Opens the input of a `gauntlet utl` command as a database in storage format 2, without modifying it.
 
 Format 1 is converted into a temporary file. A data directory of format 1 has no database, so its
 `member/snap/db` stands for the newest snapshot with the log applied to it.
@@ -28,7 +28,10 @@ from gauntlet.reference.utl.log_reader import Log, read_member
 
 
 def open_database(path: Path, patience: float) -> DatabaseFile:
-    """UtlError, CorruptFileError, NewerFormatError."""
+    """Opens a database or snapshot for reading. Storage format 1 is first converted into a temporary file.
+
+    Raises UtlError, CorruptFileError or NewerFormatError.
+    """
     data_dir = unmigrated_directory(path, patience)
     if data_dir is not None:
         with DatabaseFile(data_dir, patience):  # a running member locks the directory
@@ -41,14 +44,17 @@ def open_database(path: Path, patience: float) -> DatabaseFile:
 
 
 def file_format(path: Path) -> int:
-    """NewerFormatError."""
+    """Returns the storage format version of a file. Raises NewerFormatError if the format is too new."""
     with path.open("rb") as file:
         return format_of(path, file.read(HEAD_BYTES))
 
 
 def unmigrated_directory(path: Path, patience: float, wal_dir: str = "") -> Path | None:
-    """The data directory, if `path` is the place of its database and the state is only in `.snap` files of
-    format 1 and the log. NewerFormatError."""
+    """Returns the data directory whose `member/snap/db` is `path`, if it is still in storage format 1.
+
+    Such a directory has its state only in `.snap` files and the log. Returns None in any other case, and
+    raises NewerFormatError if a file's format is too new.
+    """
     path = path.resolve()
     if path.parts[-3:] != ("member", "snap", "db"):
         return None
@@ -71,13 +77,19 @@ def unmigrated_directory(path: Path, patience: float, wal_dir: str = "") -> Path
 
 
 def is_blank(reader: Reader) -> bool:
-    """Whether no member has applied anything to the database. That of a cluster without keys has members."""
+    """Returns whether the database is unused, meaning that no entry was ever applied to it.
+
+    The database of a cluster without keys is not blank, because it lists the members.
+    """
     used = any(any(reader.pairs(name)) for name in (KEY, MEMBERS) if name in reader.buckets)
     return not (used or any(read_meta(reader).get(CONSISTENT_INDEX, b"")) or reader.damage)
 
 
 def store_at(snapshot: Snapshot | None) -> MemoryBackend:
-    """The store that the log of an unmigrated directory continues from."""
+    """Returns the store contained in a snapshot of storage format 1, or an empty store for None.
+
+    The log of an unmigrated data directory continues from this state.
+    """
     if snapshot is None:
         return MemoryBackend()
     if not holds_store(snapshot):
@@ -97,7 +109,10 @@ def _read_directory(data_dir: Path) -> tuple[Snapshot | None, Log]:
 
 
 def _replay(snapshot: Snapshot | None, log: Log) -> MemoryBackend:
-    """The state that the member reaches with default flags."""
+    """Applies the committed entries of `log` to `snapshot`, as a member with default flags would.
+
+    Returns the resulting store.
+    """
     store = Store(store_at(snapshot))
     machine = StateMachine(store, cluster_id=0, min_lease_ttl=2, quota_bytes=UNLIMITED_QUOTA)
     for entry in log.entries:
@@ -119,7 +134,7 @@ def _replay(snapshot: Snapshot | None, log: Log) -> MemoryBackend:
 
 
 def _temporary(backend: MemoryBackend) -> DatabaseFile:
-    """A file without a name, which disappears when it is closed."""
+    """Writes `backend` to an anonymous temporary database file, which disappears when it is closed."""
     with NamedTemporaryFile(prefix="gauntlet-utl-") as named:
         file = DatabaseFile(Path(named.name), 0, write=True)
     file.fill(PAGE_BYTES, backend.pairs())

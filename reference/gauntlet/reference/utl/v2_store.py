@@ -1,8 +1,8 @@
-"""The v2 keys in a data directory of etcd 3.4: its newest snapshot, and the log after it.
+"""Reads the v2 keys from an etcd 3.4 data directory, by loading its newest snapshot and replaying the log.
 
-etcd's one tree has the members below /0, the keys below /1 and the users below /2. All of them take indexes,
-on which comparisons and the names of in-order keys depend, so all are replayed. Keys and values can be any
-bytes; during the replay they are Latin-1.
+etcd's single v2 tree has the members below /0, the keys below /1 and the users below /2. Changes to all three
+consume indexes, on which comparisons and the names of in-order keys depend, so all are replayed. Keys and
+values can be any bytes; during the replay they are Latin-1.
 """
 
 from __future__ import annotations
@@ -37,8 +37,11 @@ _RECURSIVE, _TIME, _REFRESH = 12, 15, 17
 
 
 def read_keys(data_dir: str, wal_dir: str) -> list[TreeNode]:
-    """Files and directories, hidden ones too, in the form of v2/tree.py. Bytes that are not UTF-8 are
-    escaped as surrogates. OSError; ValueError for damaged files."""
+    """Returns all v2 keys and directories in an etcd 3.4 data directory, hidden ones too, as v2/tree.py
+    nodes.
+
+    Bytes that are not UTF-8 are escaped as surrogates. Raises OSError, or ValueError for damaged files.
+    """
     try:
         snapshot, log = read_member(data_dir, wal_dir)
     except UtlError as error:
