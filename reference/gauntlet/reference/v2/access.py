@@ -1,15 +1,15 @@
-"""Who may do what over v2. A request must pass both authentications, each only while it is on.
+"""Authorization of v2 requests. A request must pass both v3's and v2's auth, each only while it is enabled.
 
 Rules:
-
-- A caller is named by HTTP basic authentication or, without that header and with --client-cert-auth, by the
-  common name of its certificate. With X-Forwarded-For the certificate is a proxy's, and names nobody.
-- v3: v2's data is v3 data. The caller must be a v3 user who may read all of layout.PREFIX, and for a change
-  also write it. (etcd 3.4 let anybody in over v2, even to remove members.)
+- A caller is identified by HTTP basic authentication or, without that header and with --client-cert-auth, by
+  the common name of its certificate. With X-Forwarded-For, the certificate is a proxy's and is ignored.
+- v3: v2's data is stored as v3 data. The caller must be a v3 user who may read all of layout.PREFIX, and for
+  a change also write it. (etcd 3.4 let anybody in over v2, even to remove members.)
 - v2 (etcd 3.4, v2auth): a role lists keys, and prefixes that end in `*`; only prefixes allow a recursive
   request. A caller without a name has the role `guest`. The role `root` may do everything.
-- v3 clients can write v2's password hashes, and a hash says what it costs to check: up to days of a thread
-  that v3's logins need too. One that costs more than both --bcrypt-cost and _AFFORDABLE_COST matches nothing.
+- v3 clients can write v2's password hashes, and a hash sets its own bcrypt cost. Checking one could take days
+  of a thread that v3's logins need too. So a hash whose cost exceeds both --bcrypt-cost and _AFFORDABLE_COST
+  matches no password.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ _AFFORDABLE_COST = 12
 
 
 def basic_credentials(request: HttpRequest) -> tuple[str, str] | None:
-    """Name and password, None without the header. UnauthorizedError for one that cannot be read."""
+    """Returns the name and password from HTTP basic authentication, or None without an Authorization header.
+
+    Raises UnauthorizedError if the header is malformed.
+    """
     header = request.headers.get("authorization")
     if not header:
         return None
@@ -49,19 +52,25 @@ def basic_credentials(request: HttpRequest) -> tuple[str, str] | None:
 
 
 class Access:
-    """Every refusal is an UnauthorizedError, but for that of a full PasswordQueue."""
+    """Authenticates and authorizes v2 requests.
+
+    A denial raises UnauthorizedError. The exception is a full PasswordQueue, which raises its own error.
+    """
 
     def __init__(
         self, machine: StateMachine, passwords: PasswordQueue, certificates: bool, cost: int
     ) -> None:
-        """`cost`: that of the hashes which this member makes."""
+        """`cost` is the bcrypt cost with which this member hashes passwords."""
         self._max_cost = max(cost, _AFFORDABLE_COST)
         self._machine = machine
         self._passwords = passwords
         self._certificates = certificates
 
     async def v3_user(self, exchange: Exchange) -> str:
-        """The caller's name in v3, empty while v3's authentication is off."""
+        """Authenticates the caller as a v3 user with access to v2's data, and returns the user's name.
+
+        Returns "" while v3's authentication is off. Raises UnauthorizedError if access is denied.
+        """
         auth = self._machine.auth
         if not auth.enabled:
             return ""

@@ -1,7 +1,7 @@
-"""--enable-v2: the handler of everything below /v2/, and the tasks behind it.
+"""The HTTP handler of all paths below /v2/ (--enable-v2), and its background tasks.
 
-Each request is a task that ends with its connection. Whatever it raises, for example because a v3 client has
-written over v2's data, fails that request alone.
+Each request is a task that ends with its connection. Any exception that it raises, for example because a v3
+client has overwritten v2's data, fails that request alone.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ _RETRY_SECONDS = 1.0
 
 
 class V2Api:
-    """Made on the member's loop. `wall` gives seconds since 1970."""
+    """The HTTP handler of the v2 API, which routes requests and runs the API's background tasks.
+
+    Create it on the member's event loop. `wall` returns the seconds since 1970.
+    """
 
     def __init__(
         self,

@@ -1,8 +1,8 @@
-"""/v2/auth: v2's own users and roles, and its switch. They have nothing to do with those of v3.
+"""/v2/auth: v2's users and roles, and enabling v2's authentication. All are independent of v3's auth.
 
-Rules (etcd 3.4, v2auth): a PUT with `grant` or `revoke` changes what exists, and any other creates, or sets a
-password. The user `root` always has the role `root`, which is built in. Switching on needs that user, and
-creates the role `guest` with every permission unless it exists.
+Rules (etcd 3.4, v2auth): a PUT with `grant` or `revoke` changes an existing user or role, and any other PUT
+creates one or sets a password. The user `root` always has the built-in role `root`. Enabling authentication
+needs that user, and creates the role `guest` with every permission unless it exists.
 """
 
 from __future__ import annotations
@@ -31,7 +31,9 @@ _EVERYTHING = {"kv": {"read": ["/*"], "write": ["/*"]}}
 
 
 class Auth:
-    """Every refusal is an HttpError."""
+    """The handlers of /v2/auth/enable, /v2/auth/users and /v2/auth/roles. They reject by raising
+    HttpError.
+    """
 
     def __init__(
         self, machine: StateMachine, writer: Writer, access: Access, passwords: PasswordQueue
@@ -77,7 +79,10 @@ class Auth:
             await exchange.answer_in_pieces(_with_roles(draft, b"{", names, b"}\n"))
 
     async def _admit(self, exchange: Exchange, rest: str) -> tuple[str, str]:
-        """The v3 user who calls, and the name in the path."""
+        """Checks a request's path, method and root permission.
+
+        Returns the caller's v3 user name, and the user or role name in the path.
+        """
         name = rest.strip("/")
         if "/" in name:
             raise HttpError(400, "Invalid path")
@@ -124,7 +129,7 @@ def _switch(on: bool, draft: Draft) -> Outcome:
 
 
 def _show_users(draft: Draft, name: str) -> Iterator[bytes]:
-    """One user, or without a name all."""
+    """Yields the JSON of the v2 user `name` in pieces, or that of all users if `name` is empty."""
     if name:
         user = draft.get(USERS + name.encode())
         if user is None:
@@ -208,7 +213,11 @@ def _role_names(draft: Draft) -> Steps[list[str]]:
 
 
 def _with_roles(draft: Draft, head: bytes, names: list[str] | None, tail: bytes) -> Iterator[bytes]:
-    """A JSON object whose last field lists those of the roles that exist, if any do."""
+    """Yields a JSON object in pieces: `head`, a `roles` field with the existing roles among `names`, and
+    `tail`.
+
+    The field is omitted if none of the roles exists.
+    """
     yield head
     before = b'"roles":[' if head == b"{" else b',"roles":['
     for name in names or ():

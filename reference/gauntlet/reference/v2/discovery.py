@@ -1,12 +1,11 @@
-"""--discovery: the first members of a cluster, out of a directory that any server with the v2 API keeps.
+"""v2 discovery (--discovery): finds a cluster's initial members in a directory on any server with the v2 API.
 
 Rules (etcd 3.4, v2discovery):
-
-- Whoever makes the cluster writes its size to `URL/_config/size`. Each member creates `URL/ID` with the value
-  `NAME=PEER_URL,...` and waits until as many are there. The first by created index are the cluster.
-- The URL is the cluster's token: the ids of members and cluster follow from it.
-- A member that finds its id there already stops: it may have voted in an earlier life.
-- A service that does not answer is asked again after a pause that doubles, from two seconds to 256.
+- The cluster's creator writes its size to `URL/_config/size`. Each member creates `URL/ID` with the value
+  `NAME=PEER_URL,...`, and waits until that many have registered. The first by created index form the cluster.
+- The URL is the cluster's token: the member IDs and the cluster ID are derived from it.
+- A member that finds its ID already registered stops, because it may have voted before it was restarted.
+- A request that gets no response is retried after a pause that doubles, from two seconds to 256.
 """
 
 from __future__ import annotations
@@ -31,7 +30,11 @@ _FORM = {"Content-Type": "application/x-www-form-urlencoded"}
 
 @dataclass(frozen=True, slots=True)
 class _Roster:
-    """`members`: the values of the first `size` by id, as of `index`."""
+    """The registrations in the discovery directory as of the v2 index `index`.
+
+    `size` is the cluster's size. `members` maps the IDs of the first `size` members to their registered
+    values.
+    """
 
     size: int
     members: dict[str, str]
@@ -43,7 +46,9 @@ class _Roster:
 
 
 class Directory:
-    """The discovery URL of a configuration. DiscoveryError where it cannot make a cluster."""
+    """A client of the configured discovery URL. Its methods raise DiscoveryError if no cluster can be
+    formed.
+    """
 
     def __init__(self, config: Config, log: Logger) -> None:
         self._config = config
@@ -51,7 +56,11 @@ class Directory:
         self._origin = Origin.parse(config.v2.discovery)
 
     async def join(self) -> dict[str, list[str]]:
-        """Registers this member; the peer URLs of all, by name. ClusterFullError if it comes too late."""
+        """Registers this member, waits until the cluster is complete, and returns all peer URLs by member
+        name.
+
+        Raises ClusterFullError if the cluster is complete without this member.
+        """
         config = self._config
         urls = config.initial_cluster[config.name]
         own = f"{member_id(urls, config.initial_cluster_token):x}"
@@ -69,7 +78,10 @@ class Directory:
         return _cluster(roster)
 
     async def cluster(self) -> dict[str, list[str]]:
-        """The same without registering, for a proxy."""
+        """Waits until the cluster is complete, and returns all peer URLs by member name.
+
+        It does not register, so it suits a proxy.
+        """
         return _cluster(await self._full_roster())
 
     async def _full_roster(self) -> _Roster:

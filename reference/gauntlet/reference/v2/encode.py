@@ -1,4 +1,4 @@
-"""Nodes, events and times as etcd 3.4 writes them, with its order of fields."""
+"""Formats v2 nodes, events and times for JSON responses as etcd 3.4 does, with the same order of fields."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _FIELDS = ("key", "value", "dir", "expiration", "ttl", "nodes", "modifiedIndex",
 
 
 def time_text(time: int) -> str:
-    """Nanoseconds since 1970 in RFC 3339."""
+    """Formats a time, given in nanoseconds since 1970, as RFC 3339 text."""
     seconds, rest = divmod(time, SECOND)
     fraction = f".{rest:09}".rstrip("0").rstrip(".")
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%S}{fraction}Z"
@@ -31,7 +31,10 @@ def shown_event(event: Event) -> Event:
 
 
 def listing(draft: Draft, node: TreeNode, now: int, recursive: bool) -> Iterator[bytes]:
-    """A node with its children, sorted and without the hidden ones, in pieces. Some pieces are empty."""
+    """Yields the JSON of a v2 node and its children in pieces, some of which are empty.
+
+    The children are sorted, and hidden ones are left out.
+    """
     tail = b""
     for child in draft.scan(children_prefix(node["key"])) if "dir" in node else ():
         if child is None or child["key"].startswith("_", len(node["key"]) + 1):

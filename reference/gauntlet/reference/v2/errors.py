@@ -1,4 +1,6 @@
-"""The two forms of a v2 error: numbered below /v2/keys, and a status with a message everywhere else."""
+"""Errors of the v2 API. Those of /v2/keys have an error code; all others have an HTTP status and a
+message.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +8,7 @@ from enum import Enum
 
 
 class Code(Enum):
-    """The error code, the HTTP status and the message."""
+    """The kinds of /v2/keys error. Each value holds the error code, the HTTP status and the message."""
 
     NOT_FOUND = 100, 404, "Key not found"
     COMPARE_FAILED = 101, 412, "Compare failed"
@@ -28,7 +30,10 @@ class Code(Enum):
 
 
 class KeysError(Exception):
-    """`index` is the store's when the request failed, 0 if it never got there."""
+    """The error of a /v2/keys request.
+
+    `index` is the v2 store's index when the request failed, or 0 if the request never reached the store.
+    """
 
     def __init__(self, code: Code, cause: str, index: int = 0) -> None:
         super().__init__(f"{code.value[2]} ({cause})")
@@ -47,4 +52,4 @@ class UnauthorizedError(HttpError):
 
 
 class MethodError(Exception):
-    """The path does not take this method. The arguments are those that it takes."""
+    """Raised when a path does not allow the request's HTTP method. The arguments are the allowed methods."""

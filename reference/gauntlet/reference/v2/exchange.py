@@ -24,7 +24,7 @@ _BAD_JSON = "Invalid JSON in request body."
 
 @dataclass(slots=True)
 class Exchange:
-    """`headers` go out with whatever is answered."""
+    """One v2 HTTP request with its body, and methods to respond. `headers` are added to the response."""
 
     request: HttpRequest
     responder: HttpResponder
@@ -46,7 +46,7 @@ class Exchange:
             raise MethodError(*methods)
 
     def json(self) -> dict[str, Any]:
-        """The body as an object. HttpError."""
+        """Parses the request body as a JSON object. Raises HttpError 400 if it is anything else."""
         try:
             value = json.loads(self.body)
             json.dumps(value, ensure_ascii=False).encode()  # half of a surrogate pair cannot be stored
@@ -63,7 +63,10 @@ class Exchange:
         self.responder.start(200, {"Content-Type": JSON, **self.headers})
 
     async def write(self, data: bytes) -> None:
-        """Returns when there is room for more. TimeoutError if the client takes nothing."""
+        """Writes part of the response body, and waits while the client's backlog is too large.
+
+        Raises TimeoutError if the backlog does not drain within STALL_SECONDS.
+        """
         self.responder.write(data)
         if self.responder.backlog > MAX_BACKLOG:
             if self._drained is None:
@@ -74,7 +77,7 @@ class Exchange:
                 await self._drained.wait()
 
     async def answer_in_pieces(self, pieces: Iterator[bytes]) -> None:
-        """An answer of any size, made no faster than the client takes it."""
+        """Sends `pieces` as a response of any size, generating them no faster than the client reads."""
         chunk = await in_turns(self.turns, _chunk(pieces))
         if len(chunk) < CHUNK_BYTES:
             self.responder.send(200, chunk, JSON, self.headers)
@@ -97,8 +100,11 @@ def _chunk(pieces: Iterator[bytes]) -> Steps[bytes]:
 
 
 def field_of(body: dict[str, Any] | None, name: str, kind: type) -> Any:
-    """A field of a JSON object, in any case of letters as Go takes it, or None. A list holds strings.
-    HttpError for another kind."""
+    """Returns the field `name` of a JSON object, matched case-insensitively as in Go, or None if it is
+    absent.
+
+    Raises HttpError if the value is not of the type `kind`, or is a list of anything but strings.
+    """
     value = next((value for key, value in (body or {}).items() if key.lower() == name.lower()), None)
     items = value if isinstance(value, list) else ()
     if not (value is None or isinstance(value, kind)) or not all(isinstance(item, str) for item in items):

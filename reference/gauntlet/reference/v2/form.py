@@ -1,4 +1,4 @@
-"""The fields of a request for keys, read and refused as etcd 3.4 does. Every refusal is a KeysError."""
+"""Parses and validates the form fields of a /v2/keys request as etcd 3.4 does. Bad input raises KeysError."""
 
 from __future__ import annotations
 
@@ -21,7 +21,11 @@ _PIECE = re.compile(rb"(?:[^%]{1,64}|%.{0,2}){1,1000}", re.DOTALL)  # never ends
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """`switches`: the names of those that are true. Of `change` a read uses the path and `recursive`."""
+    """The parsed parameters of a /v2/keys request.
+
+    `switches` has the names of the boolean parameters that are true. A read uses only the path and
+    `recursive` of `change`.
+    """
 
     change: Change
     switches: frozenset[str]
@@ -29,7 +33,10 @@ class Form:
 
 
 def decode(text: bytes) -> Steps[dict[str, str]]:
-    """The first value of each known field. Bytes that are not UTF-8 become U+FFFD."""
+    """Decodes a URL-encoded form in steps, and returns the first value of each known field.
+
+    Bytes that are not UTF-8 become U+FFFD.
+    """
     fields: dict[str, str] = {}
     for field in re.finditer(rb"[^&]+", text):
         if b";" in field[0]:
@@ -54,7 +61,9 @@ def _unescape(text: bytes) -> Steps[str]:
 
 
 def read_form(method: str, path: str, fields: dict[str, str], now: int) -> Form:
-    """`now` in nanoseconds since 1970."""
+    """Validates the fields of a /v2/keys request and returns them as a Form. `now` is in nanoseconds since
+    1970.
+    """
     if len(path.encode()) > MAX_KEY_BYTES or path.count("/") > MAX_DEPTH:
         raise KeysError(Code.BAD_FIELD, f"a key has at most {MAX_KEY_BYTES} bytes and {MAX_DEPTH} levels")
     prev_index, wait_index = (_number(fields, name, Code.BAD_INDEX) for name in ("prevIndex", "waitIndex"))

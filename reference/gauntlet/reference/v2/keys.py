@@ -1,7 +1,8 @@
 """/v2/keys: reads, changes and watches, and the expiry of keys.
 
-A read is of this member's copy, and linearizable only with `quorum=true`. Keys expire by the wall clock, as
-in etcd 3.4. The leader looks twice a second; the others step in later, in case it runs without --enable-v2.
+A read is served from this member's own store, and is linearizable only with `quorum=true`. Keys expire by the
+wall clock, as in etcd 3.4. The leader checks for expired keys twice a second. Followers expire keys after a
+delay, in case the leader runs without --enable-v2.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ class Keys:
         self._expire_from = EXPIRY
 
     async def serve(self, exchange: Exchange, key: str) -> None:
-        """KeysError."""
+        """Handles a /v2/keys request for `key`: a read, a change or a watch. Raises KeysError if it fails."""
         exchange.allow("HEAD", "GET", "PUT", "POST", "DELETE")
         method = exchange.request.method
         text = exchange.request.target.partition("?")[2].encode("latin-1", "replace")
@@ -108,8 +109,10 @@ class Keys:
         exchange.responder.end()
 
     async def expire_due(self) -> None:
-        """Expires a batch of keys, or waits a while if none is due. Each batch begins after the last, so
-        entries that cannot be removed do not hold up those behind them."""
+        """Removes a batch of expired keys, or sleeps briefly if none is due.
+
+        Each batch starts after the previous one, so entries that cannot be removed do not block later ones.
+        """
         node = self._node
         until = expiry_key(self._now() - (0 if node.is_leader else FOLLOWER_DELAY * SECOND))
         due = node.machine.store.index.live_keys(self._expire_from, until, BATCH) if node.leader else []

@@ -1,4 +1,4 @@
-"""How v2's state lies in the v3 store. Everything is below PREFIX, and every value is JSON:
+"""The layout of v2's state in the v3 store. All keys are below PREFIX, and every value is JSON:
 
     index               the v2 index. Every change writes it, so its mod revision guards them all.
     keys/a/b//c         the node /a/b/c. The children of /a/b are the prefix `keys/a/b//`, and all its
@@ -8,7 +8,7 @@
     auth, users/NAME, roles/NAME
     waiting/MEMBER      members that wait for their turn to write (writer.py)
 
-Only present values count, so compactions, snapshots and restarts lose nothing.
+Only current values are used, so compactions, snapshots and restarts lose nothing.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ _OPERATION_BYTES = 24  # around a key and its value in a txn, at most
 
 
 def descendants_prefix(path: str) -> bytes:
-    """Here and everywhere a path has no slash at its end, so the root is the empty path."""
+    """Returns the v3 key prefix under which all descendants of the v2 directory `path` are stored.
+
+    As everywhere in this package, a path has no trailing slash, so the root is the empty path.
+    """
     return KEYS + path.encode() + b"/"
 
 
@@ -48,7 +51,7 @@ def node_key(path: str) -> bytes:
 
 
 def expiry_key(expires: int, path: str = "") -> bytes:
-    """`expires` in nanoseconds since 1970."""
+    """Returns the v3 key that lists the v2 node `path` in the expiry queue. `expires` is in ns since 1970."""
     return EXPIRY + b"%020d" % expires + path.encode()
 
 
@@ -57,9 +60,9 @@ def event_key(index: int) -> bytes:
 
 
 class Draft:
-    """One revision of the store, and changes on top of it that nobody else sees yet.
+    """A view of one revision of the v3 store, with uncommitted changes on top that only this object sees.
 
-    Compactions free nothing of that revision for as long as this lives.
+    Compactions free nothing of that revision for as long as the draft exists.
     """
 
     def __init__(self, store: Store) -> None:
@@ -69,11 +72,15 @@ class Draft:
         """A prefix that is deleted whole. It is the last change: reads do not heed it."""
 
     def stored(self, key: bytes) -> mvccpb.KeyValue:
-        """The pair without the changes; an empty one if there is none."""
+        """Returns the stored pair of `key`, ignoring the draft's changes, or an empty pair if the key is
+        absent.
+        """
         return next(iter(self._past.range(key, b"").kvs), None) or mvccpb.KeyValue()
 
     def get(self, key: bytes) -> Any:
-        """None if there is no such key."""
+        """Returns the JSON-decoded value of `key`, including the draft's changes, or None if the key is
+        absent.
+        """
         value = self.changes[key] if key in self.changes else self.stored(key).value
         return json.loads(value) if value else None
 
@@ -82,14 +89,20 @@ class Draft:
         return int(self.get(INDEX) or EMPTY_INDEX)
 
     def scan(self, prefix: bytes) -> Iterator[Any]:
-        """The stored values in key order, and None now and then, where a long scan can pause."""
+        """Yields the decoded stored values under `prefix` in key order, and None wherever a long scan can
+        pause.
+        """
         for start, end in self._past.store.index.parts(prefix, prefix_end(prefix), _READ_AT_ONCE):
             for pair in self._past.range(start, end).encoded:
                 yield json.loads(mvccpb.KeyValue.FromString(pair).value)
             yield None
 
     def has_any(self, prefix: bytes) -> bool:
-        """Looks at the newest revision: if that differs from this one, the draft will not commit anyway."""
+        """Returns whether any key exists under `prefix`, taking the draft's changes into account.
+
+        It reads the store's newest revision: if that differs from the draft's, the draft will not commit
+        anyway.
+        """
         changes = self.changes
         stored = self._past.store.index.live_keys(prefix, prefix_end(prefix), len(changes) + 1)
         return any(key not in changes for key in stored) or any(
@@ -108,12 +121,12 @@ class Draft:
 
     @property
     def size(self) -> int:
-        """About how many bytes the operations take."""
+        """The approximate size in bytes of the draft's changes as txn operations."""
         pairs = sum(_OPERATION_BYTES + len(key) + len(value or b"") for key, value in self.changes.items())
         return pairs + 2 * len(self.cleared)
 
     def operations(self) -> Iterator[pb.RequestOp]:
-        """The changes for a txn. No key is in two of them."""
+        """Yields the draft's changes as txn operations. No key appears in two of them."""
         if self.cleared:
             whole = pb.DeleteRangeRequest(key=self.cleared, range_end=prefix_end(self.cleared))
             yield pb.RequestOp(request_delete_range=whole)

@@ -20,7 +20,10 @@ from gauntlet.reference.v2.exchange import JSON, Exchange, field_of
 
 
 class Members:
-    """Refusals are HttpErrors, failures of the log RpcErrors."""
+    """The handlers of /v2/members and /v2/machines.
+
+    They raise HttpError for a rejected request, and RpcError for a change that fails in the Raft log.
+    """
 
     def __init__(self, api: Api, access: Access) -> None:
         self._api = api

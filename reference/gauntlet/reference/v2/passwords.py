@@ -1,7 +1,7 @@
-"""v2's share of the threads that run bcrypt.
+"""Limits the v2 API's use of the threads that run bcrypt.
 
-Every v2 request may carry a password, and v3's logins need the same threads. So v2 gives them one job at a
-time. At most MAX_WAITING requests wait for that, and one whose client has gone costs nothing.
+Every v2 request may carry a password, and v3's logins need the same threads. So v2 submits one job at a time.
+At most MAX_WAITING requests wait for their turn, and one whose client has left costs nothing.
 """
 
 from __future__ import annotations
@@ -24,7 +24,9 @@ T = TypeVar("T")
 
 
 class PasswordQueue:
-    """HttpError 503 when it is full."""
+    """Runs v2's bcrypt jobs one at a time, and caches correct passwords. Raises HttpError 503 when it is
+    full.
+    """
 
     def __init__(self, passwords: Passwords) -> None:
         self._passwords = passwords
@@ -61,7 +63,10 @@ class PasswordQueue:
             self._waiting -= 1
 
     async def _run(self, job: Callable[[Callable[[T], None]], object]) -> T:
-        """The turn ends with the job, even if its request ends earlier."""
+        """Runs a bcrypt job and returns its result.
+
+        The queue's lock is released only when the job ends, even if the request is cancelled earlier.
+        """
         running = asyncio.create_task(answer_of(job))
         answer = asyncio.shield(running)
         running.add_done_callback(lambda _: self._turn.release())

@@ -1,10 +1,9 @@
-"""--proxy on|readonly: a process that is no member, and passes HTTP requests on to the members.
+"""The v2 proxy (--proxy on|readonly): a process that is not a member and forwards HTTP requests to members.
 
 Rules (etcd 3.4, httpproxy):
-
 - It learns the client URLs from the peer URLs of --initial-cluster or --discovery, and again every refresh
-  interval. It keeps the peer URLs in DATA_DIR/proxy/cluster, which counts for more than the flags.
-- Endpoints are tried in an order that is drawn at each refresh. One that fails is left out for a while.
+  interval. It saves the peer URLs in DATA_DIR/proxy/cluster, which takes precedence over the flags.
+- Endpoints are tried in an order that is shuffled at each refresh. One that fails is skipped for a while.
 - `readonly` answers 501 to everything but GET.
 - Unlike etcd it never sends a change to a second member when the first may have carried it out.
 """
@@ -46,7 +45,7 @@ _NOT_PASSED = {
 
 class Proxy:
     def __init__(self, config: Config, log: Logger, host: Host) -> None:
-        """UsageError for TLS files that cannot be used."""
+        """Sets up the proxy and loads its TLS files. Raises UsageError if they cannot be used."""
         self._config = config
         self._settings = config.v2
         self._log = log
@@ -61,7 +60,7 @@ class Proxy:
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def run(self) -> NoReturn:
-        """Serves until the process ends. UsageError, DiscoveryError and OSError keep it from starting."""
+        """Serves until the process ends. Raises UsageError, DiscoveryError or OSError if it cannot start."""
         config, web = self._config, self._config.web
         sockets = {url: self._host.open_socket(url) for url in config.listen_client_urls}
         peers = await self._refresh(await self._first_peers())
@@ -88,7 +87,9 @@ class Proxy:
         return sorted(url for urls in cluster.values() for url in urls)
 
     async def _refresh(self, peers: list[str]) -> list[str]:
-        """Returns the peer URLs to ask next time."""
+        """Updates the proxy's endpoints with the member list from `peers`, and returns the peer URLs to ask
+        next.
+        """
         cluster = await first_answer(peers, JOIN_TIMEOUT, self._tls.dial)
         if cluster is None:
             self._log.warn("failed to get cluster from remote peers", peer_urls=peers)
@@ -183,7 +184,7 @@ class Proxy:
 
 
 class _Answer:
-    """Passes a member's answer on as it comes, no faster than the client takes it."""
+    """Streams a member's HTTP response to the proxy's client, no faster than the client reads it."""
 
     def __init__(self, connection: HttpClientConnection, responder: HttpResponder) -> None:
         self._connection = connection
@@ -194,7 +195,10 @@ class _Answer:
         responder.on_drain(connection.resume_reading)
 
     async def wait(self, silence: float | None) -> None:
-        """HttpClientError if it breaks off, or nothing comes for `silence` seconds."""
+        """Waits until the member's response has ended.
+
+        Raises HttpClientError if it breaks off, or if nothing arrives for `silence` seconds.
+        """
         while not self._ended:
             if self._error:
                 raise self._error

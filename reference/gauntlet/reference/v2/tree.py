@@ -32,7 +32,9 @@ SECOND = 10**9
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A PUT, POST or DELETE. Zero and the empty text mean "not given"."""
+    """A v2 write request (PUT, POST or DELETE) with its parameters. Zero and "" mean that one was not
+    given.
+    """
 
     method: str
     path: str
@@ -56,7 +58,7 @@ class Change:
 
 
 def lineage(path: str) -> Iterator[str]:
-    """/a, /a/b and /a/b/c for /a/b/c."""
+    """Yields the ancestors of `path` from the top, and then `path` itself: /a, /a/b and /a/b/c for /a/b/c."""
     end = 0
     while (end := path.find("/", end + 1)) > 0:
         yield path[:end]
@@ -65,7 +67,11 @@ def lineage(path: str) -> Iterator[str]:
 
 
 class Tree:
-    """Reads a draft, or makes one change to it. A KeysError leaves the draft as it was."""
+    """The v2 key tree on top of a `Draft` of the store. It looks up nodes, or applies one change to the
+    draft.
+
+    A KeysError leaves the draft unchanged.
+    """
 
     def __init__(self, draft: Draft, now: int) -> None:
         self._draft = draft
@@ -96,8 +102,10 @@ class Tree:
         return self._delete(change, old) if change.method == "DELETE" else self._update(change, old)
 
     def expire(self, key: bytes) -> None:
-        """Ends the node that a key of the expiry queue stands for, unless it has gone or changed since,
-        or a v3 client has written something else in its place."""
+        """Removes the entry `key` from the expiry queue, and expires the v2 node that it refers to.
+
+        The node is left alone if it has been deleted or changed since, or if a v3 client has overwritten it.
+        """
         path = key[len(layout.expiry_key(0)) :].decode(errors="replace")
         with suppress(ValueError, TypeError, LookupError, ArithmeticError, RecursionError):  # no such node
             node = self._draft.get(layout.node_key(path))
@@ -106,7 +114,7 @@ class Tree:
         self._draft.delete(key)
 
     def store(self, node: TreeNode, old: TreeNode | None = None) -> None:
-        """Writes a node in the place of `old`, without an event."""
+        """Writes a node to the draft, replacing `old` if given, without recording an event."""
         if old:
             self._forget(old)
         self._draft.put(layout.node_key(node["key"]), node)
@@ -169,7 +177,7 @@ class Tree:
             self._draft.delete(layout.expiry_key(node["expires"], node["key"]))
 
     def _node(self, path: str, value: str | None, expires: int) -> TreeNode:
-        """A new file, or without a value a new directory."""
+        """Returns a new v2 file node at the next index, or a directory node if `value` is None."""
         node: TreeNode = {"key": path, "modifiedIndex": self.index + 1, "createdIndex": self.index + 1}
         node |= {"dir": True} if value is None else {"value": value}
         return node | {"expires": expires} if expires else node

@@ -1,12 +1,12 @@
-"""`wait=true`: who is told of which event.
+"""v2 watches (`wait=true`): delivers each event to the watchers that it concerns.
 
 Rules (etcd 3.4, v2store):
-
-- A watcher hears of its key, of the removal of a directory above it and, if recursive, of all below it.
-- Of keys that are hidden below its own it hears only when it asks for the past. It never hears of a refresh.
+- A watcher receives the events of its key, the removal of a directory above it and, if it is recursive, the
+  events of all keys below it.
+- It receives events of hidden keys below its own only when it asks for past events, and never a refresh.
 - It gets one event, or with `stream` all of them, in order.
 - A stream never skips an event. It is ended when its client does not keep up, or when the event has left the
-  window before this member saw it, as after a snapshot. The client then asks again with its index.
+  history window before this member saw it, as after a snapshot. The client then asks again with its index.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from sortedcontainers import SortedDict
 
 
 class _Summary(NamedTuple):
-    """What decides who is told of an event."""
+    """The fields of a v2 event that decide which watchers receive it. `number` is the event's index."""
 
     number: int
     path: str
@@ -40,7 +40,10 @@ class _Summary(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Watch:
-    """`since`: the first index that it wants. `allowed`: whether its client may still read."""
+    """One client's v2 watch request.
+
+    `since` is the first event index that it wants. `allowed` returns whether its client may still read.
+    """
 
     exchange: Exchange
     path: str
@@ -72,7 +75,9 @@ class Watches:
         self._created = 0  # the create revision of the index key
 
     async def serve(self, watch: Watch) -> None:
-        """Returns when the watch is over."""
+        """Sends matching events to the watch's client, past ones first, and returns when the watch has
+        ended.
+        """
         while watch.since <= self._told:
             line = await in_turns(self._turns, self._from_history(watch))
             if line is None or not watch.allowed():
@@ -93,7 +98,10 @@ class Watches:
                 del self._by_path[watch.path]
 
     def _from_history(self, watch: Watch) -> Steps[bytes | None]:
-        """The next event for a watch that is behind: empty if there is none, None if it may be lost."""
+        """Returns the next past event for a watch that is behind, as a JSON line, and advances the watch.
+
+        Returns b"" if no past event matches, and None if the event may have been lost.
+        """
         yield
         if watch.since <= max(self._lost, self._told - EVENT_WINDOW):
             return None
@@ -105,7 +113,7 @@ class Watches:
         return _line(event) if event else None
 
     async def follow(self) -> None:
-        """Tells watchers what is new, and waits until there is more."""
+        """Delivers new events to the watchers, and then waits for the next change of the v2 index."""
         seen = await in_turns(self._turns, self._catch_up())
         if Draft(self._machine.store).stored(INDEX).mod_revision == seen:
             await next_change(self._machine.watches, INDEX)
@@ -162,7 +170,9 @@ class Watches:
 
 
 def _stored(draft: Draft, index: int) -> Event | None:
-    """None if it has left the window, or a v3 client has written over it."""
+    """Returns the v2 event with this index, or None if it has left the history or a v3 client overwrote
+    it.
+    """
     try:
         event: Event = draft.get(event_key(index))
         node = event["node"]
