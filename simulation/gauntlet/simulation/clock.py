@@ -8,10 +8,10 @@ from gauntlet.simulation.world import EPOCH, SECOND, World
 
 
 class MachineClock:
-    """`monotonic` and `wall` are in seconds, as a process on the machine reads them."""
+    """The monotonic and wall clocks of one simulated machine, in seconds, as a process on it reads them."""
 
     def __init__(self, world: World, rate: float = 1.0) -> None:
-        """`rate`: seconds this clock counts in a second of the world."""
+        """`rate` is how many seconds this clock advances per second of simulated time."""
         self._world = world
         self._since = world.now  # from this moment on the clock has run at its present rate
         self._shown = 0.0  # what it showed then
@@ -28,8 +28,12 @@ class MachineClock:
         return round(self._epoch * 1000) * 1_000_000 + monotonic_ns
 
     def moment(self, shown: float) -> int:
-        """When the monotonic clock shows so much; now, if it did already. Not a rounding earlier: who looks
-        at the clock then and finds it short of the time would wait for the same moment again, without end."""
+        """Returns the simulated time in ns at which the monotonic clock reaches `shown`, or now if it already
+        has.
+
+        The result is never rounded down: a caller that woke too early would wait for the same moment again,
+        forever.
+        """
         after = math.ceil((shown - self._shown) / self._step)
         while self._shown + after * self._step < shown:
             after += 1

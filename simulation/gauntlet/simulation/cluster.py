@@ -1,8 +1,8 @@
-"""Members on machines of their own, and the links between them and their clients.
+"""A simulated cluster: one machine per member, and the network links between members and from clients.
 
-Member number N has the address 10.0.0.N, where it serves clients on 2379 and peers on 2380. Clients that are
-to feel the faults of its client link dial port 12379 instead. The links between members take the members' own
-addresses, and have ports of their own (20000 and up) for probes.
+Member number N has the address 10.0.0.N, where it serves clients on 2379 and peers on 2380. Clients that
+should be affected by faults on its client link dial port 12379 instead. The links between members use the
+members' own addresses, and have ports of their own (20000 and up) for probes.
 """
 
 from __future__ import annotations
@@ -45,9 +45,12 @@ class Cluster:
         spares: int = 0,
         only_our_node: bool = True,
     ) -> None:
-        """`flags` and `environment` of a member come after the cluster's own, and win. `spares`: further
-        machines, on which members run once they have been added. Without `only_our_node`, `install` says what
-        each member runs."""
+        """Creates the machines, processes and links of a simulated cluster, without starting any member.
+
+        `flags` and `environment` return a member's extra settings, which override the cluster's own. `spares`
+        is the number of further machines, for members that are added later. If `only_our_node` is false,
+        `install` chooses the program that each member runs.
+        """
         self.world = world
         self.options = options
         self.network = Network(world, options.conditions)
@@ -100,7 +103,10 @@ class Cluster:
         return self._parsed(name)
 
     def install(self, name: str, new_life: Callable[[Process], Life]) -> None:
-        """From its next start on the member runs this. UsageError if our node does not take its flags."""
+        """Makes the member `name` run the program that `new_life` creates, from its next start on.
+
+        Raises UsageError if that program is Gauntlet's node and rejects the member's flags.
+        """
         self._runs_node[name] = new_life is NodeLife
         self.processes[name].new_life, self.processes[name].config = new_life, self._parsed(name)
 
@@ -135,14 +141,16 @@ class Cluster:
             self.processes[name].start()
 
     def join(self, name: str, cluster: str) -> None:
-        """A spare begins, on an empty disk. cluster: all members, its own URL too, as --initial-cluster has
-        it."""
+        """Starts the spare member `name` on an empty disk, to join the existing cluster.
+
+        `cluster` lists all members, including the new one, in the format of --initial-cluster.
+        """
         process = self.processes[name]
         process.begin_anew(self._config(name, process.machine.host, cluster, "existing"))
         process.start()
 
     def tell(self, story: Story) -> None:
-        """Everything that changes from now on."""
+        """Makes the network and all processes report their events to `story` from now on."""
         self.network.tell = story.event
         for process in self.processes.values():
             process.story = story
@@ -154,7 +162,9 @@ class Cluster:
 
 
 class Relay(logging.Handler):
-    """Takes what the node logs in Python's way to the log of the member that runs."""
+    """A logging handler that forwards the node's Python log records to the log of the member that is
+    executing.
+    """
 
     def __init__(self, processes: Iterable[Process]) -> None:
         super().__init__()

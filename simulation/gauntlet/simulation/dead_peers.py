@@ -1,8 +1,8 @@
-"""When Linux finds out that the other end of a connection has lost its power.
+"""The TCP timers by which Linux detects that the other end of a connection has lost power.
 
-Data that is not acknowledged is sent again, ever more slowly. On an idle connection only keep-alive probes
-are sent, if they are on. The first packet that reaches the machine once it is back gets a reset. If none
-does, the connection times out.
+Unacknowledged data is retransmitted at growing intervals. On an idle connection only keep-alive probes are
+sent, if they are on. The first packet that reaches the machine once it is back gets a reset. If none does,
+the connection times out.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ RETRANSMISSIONS: Final = tuple(accumulate([_TAIL_LOSS_PROBE, *_BACKOFF]))
 
 @dataclass(slots=True)
 class KeepAlive:
-    """A socket's options, with Linux's defaults. Times in seconds."""
+    """A socket's TCP keep-alive options, with Linux's defaults. Times are in seconds."""
 
     on: int = 0
     idle: int = 7200
@@ -31,5 +31,8 @@ class KeepAlive:
 
     @property
     def probes(self) -> list[int]:
-        """In ns after the last packet came. The last is the time-out."""
+        """The times of the keep-alive probes, in ns after the last packet was received.
+
+        The last entry is when the connection times out. The list is empty if keep-alive is off.
+        """
         return [(self.idle + sent * self.interval) * SECOND for sent in range(self.count + 1) if self.on]

@@ -1,21 +1,20 @@
-"""A machine's file system, which keeps for certain only what was synced.
+"""The simulated file system of one machine, in which only synced data is certain to survive a power loss.
 
 Rules:
-
-1. Reading shows what was written. A loss of power keeps what was synced, and of the rest of a file what
-   harness/targets/machine/unsynced_file.py says. Changes of directories are lost or kept in any combination,
-   each of them whole.
-2. `fsync` and `fdatasync` of a file keep its content and size, `fsync` of a directory its names. Neither
-   keeps the other: a file that was synced is gone with a directory that was not.
+1. Reads return what was written. A power loss keeps what was synced; harness/targets/machine/unsynced_file.py
+   decides about the rest of a file. Directory changes are lost or kept in any combination, each of them
+   atomically.
+2. `fsync` and `fdatasync` of a file make its content and size durable, and `fsync` of a directory its
+   entries. Neither implies the other: a synced file can vanish because its directory was not synced.
 3. A process that dies loses its open files and locks, and nothing else.
-4. Every change is an effect: a process can be made to die before any of them (`effects_left`), or before a
-   sync (`syncs_left`), when there is most to lose. A disk can refuse them (`failing`).
-5. Most syncs are of one short write, which is kept or lost as a whole. So the count of syncs can wait for
-   something rarer (`trigger`).
-6. On a `journaled` file system, as on ext4, changes of directories become safe in order. etcd relies on that:
-   it does not sync every directory in which it makes a file.
-7. A sync that fails once (`fail_sync`) does to the changes of that one file what a loss of power does, and no
-   later sync makes up for it: Linux marks pages as clean when it cannot write them.
+4. Every change counts as an "effect". A process can be made to die before any effect (`effects_left`), or
+   before a sync (`syncs_left`), when there is most to lose. A disk can make changes fail (`failing`).
+5. Most syncs are of one short write, which is kept or lost as a whole. So the countdown of syncs can be made
+   to wait for a rarer event (`trigger`).
+6. On a `journaled` file system, as on ext4, directory changes become durable in order. etcd relies on that:
+   it does not sync every directory in which it creates a file.
+7. A sync that fails once (`fail_sync`) treats the changes of that one file as a power loss does, and no later
+   sync makes up for it: Linux marks pages as clean when it cannot write them.
 """
 
 from __future__ import annotations
@@ -41,7 +40,9 @@ def _error(number: int, path: PurePath | None = None) -> OSError:
 
 
 class Trigger(Enum):
-    """What has to happen before syncs count towards a loss of power."""
+    """A rare file system event that must occur before the countdown of syncs to a simulated power loss
+    starts.
+    """
 
     LONG_WRITE = auto()  # one that can tear; the power fails at its own sync
     RENAME = auto()
@@ -56,7 +57,7 @@ class Directory:
         self.unsynced: dict[int, dict[str, File | Directory | None]] = {}  # by their order
 
     def change(self, names: dict[str, File | Directory | None]) -> None:
-        """Makes, replaces and (None) removes names in one step."""
+        """Atomically creates or replaces the given directory entries, and removes those that map to None."""
         _apply(self.names, names)
         self.unsynced[next(self._order)] = names
 
@@ -71,7 +72,12 @@ class Directory:
                 yield from node.walk()
 
     def lose_power(self, random: Random, fates: Counter[str], last: int | None = None) -> None:
-        """last: the last change that is kept, where they are kept in order."""
+        """Simulates a power loss in this directory tree: each unsynced change is kept or lost, and counted in
+        `fates`.
+
+        On a journaled file system, `last` is the sequence number of the last directory change that is kept.
+        With None, each is decided at random.
+        """
         for order, names in self.unsynced.items():
             either = ("name lost", "name kept")
             fate = random.choice(either) if last is None else either[order <= last]
@@ -110,7 +116,7 @@ def _directory_of(names: dict[str, File | Directory]) -> Directory:
 
 
 class FileSystem:
-    """Of one machine; a process sees it through `ProcessFiles`."""
+    """The simulated file system of one machine. A process accesses it through `ProcessFiles`."""
 
     def __init__(self, random: Random, note: Callable[[bytes], None]) -> None:
         self.root = Directory()
@@ -152,12 +158,12 @@ class FileSystem:
         self.root = node
 
     def sync_names(self) -> None:
-        """Commits the journal."""
+        """Makes all directory changes durable, as a commit of the file system's journal does."""
         for directory in self.root.walk():
             directory.sync()
 
     def flip_bit(self) -> str:
-        """Turns over one bit of what is stored, and says where; empty when nothing is."""
+        """Flips one random bit in a random file and returns where, or "" if no file has data."""
         files = [(path, file) for path, file in self.files() if file.data]
         if not files:
             return ""
@@ -168,7 +174,9 @@ class FileSystem:
         return f"{path}, byte {at}, bit {bit:#04x}"
 
     def flip_back(self) -> None:
-        """As if it had never been: the file has its name again too, should somebody have put it aside."""
+        """Undoes the last `flip_bit`. If the damaged file has been renamed since, it also gets its old name
+        again.
+        """
         flipped, self._flipped = self._flipped, None
         if flipped is not None:
             path, file, at, bit = flipped
@@ -183,7 +191,7 @@ class FileSystem:
                 directory.sync()
 
     def files(self) -> list[tuple[str, File]]:
-        """Every file by its path."""
+        """Returns (path, file) for every file in the file system."""
         found: list[tuple[str, File]] = []
 
         def walk(directory: Directory, path: str) -> None:
@@ -198,7 +206,10 @@ class FileSystem:
 
 
 class ProcessFiles:
-    """The node's port `Files` for one life of a process. `on_death` is called when it dies of an effect."""
+    """The node's `Files` interface on a simulated file system, for one process from its start to its exit.
+
+    `on_death` is called when the process is made to die at a file operation.
+    """
 
     def __init__(self, system: FileSystem, on_death: Callable[[], None]) -> None:
         self._system = system
@@ -251,7 +262,7 @@ class ProcessFiles:
         return len(data)
 
     def written(self, fd: int, /) -> int:
-        """Up to where the file has data; behind that it is a hole."""
+        """Returns the offset up to which the file has data. The rest of the file is a hole."""
         return len(self._file(fd).data)
 
     def ftruncate(self, fd: int, size: int, /) -> None:
@@ -268,12 +279,17 @@ class ProcessFiles:
         self.fsync(fd)
 
     def changes(self, fd: int, /) -> int | None:
-        """Returns how many a file has had so far; None for a directory."""
+        """Returns how many changes the open file `fd` has had so far, or None if it is a directory."""
         node = self._node(fd)
         return node.changes if isinstance(node, File) else None
 
     def fsync(self, fd: int, /, changes: int | None = None) -> None:
-        """changes: those that the file had when the sync began, if that took time. Later ones stay unsafe."""
+        """Makes the changes to a file or directory durable, unless a planned crash or disk error strikes
+        first.
+
+        For a sync that took time, `changes` is the file's change count when it began. Later changes stay
+        unsynced.
+        """
         system, node = self._system, self._open.get(fd)
         if system.syncs_left is not None:
             if system.trigger is Trigger.LONG_WRITE and isinstance(node, File) and node.can_tear:
@@ -290,7 +306,10 @@ class ProcessFiles:
             self._node(fd).sync()
 
     def fail_sync(self, fd: int, /) -> None:
-        """The names of a directory stay as they are, not yet safe."""
+        """Simulates a failed sync, which treats a file's unsynced changes as a power loss does.
+
+        The entries of a directory stay as they are, still unsynced.
+        """
         self._effect(b"failed sync")
         if isinstance(node := self._open.get(fd), File):
             self._system.lose_unsynced(node)

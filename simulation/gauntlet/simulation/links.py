@@ -1,5 +1,8 @@
-"""The links of a simulated cluster, as faults know them (targets/links.py): the same rules about who holds
-what, over a network that needs no Toxiproxy."""
+"""The `Links` interface (targets/links.py), through which faults disturb the network, for a simulated
+cluster.
+
+The rules about which fault holds which link are the same, but no Toxiproxy is needed.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,9 @@ KNOWN = ("latency", "bandwidth", "timeout", "slicer")
 
 
 class NetworkControl:
-    """What `Links` calls of a Toxiproxy server, done to the network at once."""
+    """A substitute for the Toxiproxy client that `Links` uses, which changes the simulated network
+    immediately.
+    """
 
     def __init__(self, network: Network) -> None:
         self._network = network
@@ -63,7 +68,7 @@ class NetworkControl:
         return {name: _state(link) for name, link in self._links.items()}
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Does nothing, because there is no connection to close."""
 
 
 def _state(link: LinkState) -> ProxyState:

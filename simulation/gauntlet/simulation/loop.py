@@ -1,16 +1,15 @@
-"""The event loop of one life of a process, in virtual time.
+"""The asyncio event loop of one simulated process, from its start to its exit, in virtual time.
 
 Rules:
-
-- A process that is killed is a loop that never runs again: nothing in it needs to be told.
-- A process that is paused is a loop that does not run now. What happens to it meanwhile waits.
-- A turn runs all that is ready, and what that makes ready, and takes no time.
-- A process with more than CALLBACKS a virtual second is a storm: it would never come to an end, and no time
-  would pass. It is ended, and that is a finding.
-- An exception that is no `Exception`, apart from Killed and CancelledError, comes from outside the process,
-  as pytest-timeout's does. It leaves the loop.
-- What a dead process leaves behind is kept as long as the world: were it collected, coroutines would run
-  their `finally`, as no killed process does.
+- Killing a process means that its loop never runs again. Nothing in it needs to be notified.
+- Pausing a process means that its loop does not run for now. Its events wait until it is resumed.
+- A turn of the loop runs all ready callbacks, and those that they schedule, and takes no virtual time.
+- More than CALLBACKS callbacks in a virtual second count as a "storm": the process would never finish, and no
+  time would pass. The process is ended, and that is a finding.
+- An exception that is not an `Exception`, apart from Killed and CancelledError, comes from outside the
+  process, as pytest-timeout's does. It propagates out of the loop.
+- A dead process's objects are kept until the simulation ends. If they were garbage-collected, coroutines
+  would run their `finally` blocks, which a killed process never does.
 """
 
 from __future__ import annotations
@@ -37,7 +36,10 @@ UNHEARD = 1.0  # seconds
 
 
 class Killed(BaseException):
-    """Raised where a process dies in the middle of something. A task may catch it; `Loop.dying` tells."""
+    """Raised at the point where a simulated process dies in the middle of an operation.
+
+    A task may catch it, so `Loop.dying` is what reliably shows the death.
+    """
 
 
 _OF_A_PROCESS = (Exception, Killed, asyncio.CancelledError)
@@ -72,8 +74,11 @@ class Handle:
 
 
 class Loop(asyncio.AbstractEventLoop):
-    """`on_error` is told of exceptions that nobody handled, `on_storm` that the process makes one, `on_death`
-    that it was `dying`."""
+    """The asyncio event loop of one simulated process, in virtual time.
+
+    `on_error` is called for unhandled exceptions, `on_storm` when the process runs too many callbacks in a
+    virtual second, and `on_death` after a callback during which `dying` was set.
+    """
 
     def __init__(
         self,
@@ -114,7 +119,9 @@ class Loop(asyncio.AbstractEventLoop):
         self._wake()
 
     def bury(self) -> None:
-        """Ends the coroutines of a dead process, which nobody hears."""
+        """Closes the coroutines of a dead process, ignoring any exceptions that their clean-up code
+        raises.
+        """
         outside = events._get_running_loop()
         events._set_running_loop(self)
         for task in self._tasks:
@@ -221,7 +228,11 @@ class Loop(asyncio.AbstractEventLoop):
             self.call_later(UNHEARD, self._report_if_unheard, weakref.ref(task))
 
     def _report_if_unheard(self, failed: weakref.ref[asyncio.Task[Any]]) -> None:
-        """asyncio tells of a failure when the task is freed, and so never while somebody keeps it."""
+        """Calls `on_error` if the exception of the failed task has still not been retrieved.
+
+        asyncio reports such a failure only when the task is freed, and so never while a reference to it
+        remains.
+        """
         if (task := failed()) is not None and task._log_traceback:
             self._on_error("a task failed, and was never awaited", task.exception())
 
@@ -243,7 +254,9 @@ class Loop(asyncio.AbstractEventLoop):
     async def create_server(  # type: ignore[override]
         self, protocol_factory: Callable[[], asyncio.Protocol], *, sock: Any, ssl: None = None, **_: Any
     ) -> Any:
-        """`sock` is one of Machine.open_socket."""
+        """Listens on the simulated network at the address of `sock`, which comes from
+        `Machine.open_socket`.
+        """
         return self._machine.network.listen(self, self._machine, sock.getsockname(), protocol_factory)
 
     async def create_connection(  # type: ignore[override]

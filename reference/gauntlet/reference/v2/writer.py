@@ -1,15 +1,14 @@
-"""Takes v2's changes through the log as ordinary v3 txns, which any etcd can apply.
+"""Commits v2's changes through the Raft log as ordinary v3 txns, which any etcd can apply.
 
 Rules:
-
-- A member works out what the waiting requests do to its own copy of the store, and proposes the result on
-  condition that the index key has not changed. If it has, the member works them out again.
-- A refusal such as "compare failed" is told only once that condition has held, so it is linearizable too.
-- A txn whose outcome is unknown is never repeated: its requests are told the error.
-- The leader hears of every commit first, and would win every race. So a txn that loses leaves a key below
-  `waiting/`, and members let those go first who have waited longer. One that does not use its turn within
-  half an election time-out loses it.
-- A txn is proposed in the name of one v3 user, and is judged as that user's when it is applied.
+- A member computes the effect of the waiting requests on its own copy of the store, and proposes the result
+  on condition that the index key has not changed. If it has, the member computes the effect again.
+- An error such as "compare failed" is returned only once that condition has held, so it is linearizable too.
+- A txn whose outcome is unknown is never repeated: its requests get the error.
+- The leader learns of every commit first, and would win every race. So a txn that loses leaves a key below
+  `waiting/`, and members give way to those that have waited longer. A member that does not use its turn
+  within half an election timeout loses it.
+- A txn is proposed as one v3 user, and is authorized as that user when it is applied.
 """
 
 from __future__ import annotations
@@ -63,8 +62,12 @@ class Writer:
         self._queued = asyncio.Event()
 
     async def commit(self, user: str, edit: Callable[[Draft], T]) -> T:
-        """What `edit` returns or raises, once its changes are applied. It may be called several times.
-        `user` is of v3, empty while v3's authentication is off. RpcError where the log fails."""
+        """Calls `edit` on a draft of the store, commits its changes, and then returns or raises what `edit`
+        did.
+
+        After a conflict, `edit` is called again. `user` is the caller's v3 user name, empty while v3's
+        authentication is off. Raises RpcError if the proposal fails or times out.
+        """
         answer: asyncio.Future[T] = asyncio.get_running_loop().create_future()
         self._queue.append(_Request(edit, user, answer))
         self._queued.set()
@@ -75,7 +78,7 @@ class Writer:
             raise errors.TIMEOUT.fresh() from None
 
     async def write_next(self) -> None:
-        """Waits for requests, and makes one attempt at a batch of them."""
+        """Waits for queued v2 writes, and makes one attempt to commit a batch of them as a single txn."""
         while not self._queue:
             self._queued.clear()
             await self._queued.wait()
@@ -97,14 +100,19 @@ class Writer:
                 request.answer.set_result(outcome)
 
     def _tickets(self) -> dict[bytes, int]:
-        """Who waits, and since which revision."""
+        """Returns the `waiting/` keys of the members that wait to write, each with the revision that created
+        it.
+        """
         store = self._node.machine.store
         keys = store.index.live_keys(WAITING, prefix_end(WAITING), _MAX_TICKETS)
         keys = [key for key in keys if len(key) <= _TICKET_BYTES]  # a longer one might not fit into a txn
         return {pair.key: pair.create_revision for key in keys for pair in store.range(key, b"").kvs}
 
     async def _wait_for_turn(self) -> list[bytes]:
-        """Returns the tickets of those who let their turn pass."""
+        """Waits, for up to half an election timeout, until the members that have waited longer have written.
+
+        Returns the `waiting/` keys of those that have not.
+        """
         machine = self._node.machine
         own = self._tickets().get(self._ticket, machine.store.current_revision + 1)
         with suppress(TimeoutError):
@@ -136,7 +144,11 @@ class Writer:
         )
 
     def _fits(self, draft: Draft, request: _Request) -> bool:
-        """Works out the request's outcome. Its changes are undone if it fails or is too large."""
+        """Applies a request's edit to `draft` and records its outcome. Returns False if the txn would be too
+        large.
+
+        The request's changes are undone if it fails or is too large.
+        """
         before, fits = dict(draft.changes), True
         try:
             request.outcome = request.edit(draft)

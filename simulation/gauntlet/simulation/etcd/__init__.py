@@ -1,1 +1,1 @@
-"""Real etcd as a member of the simulator. Its Go half is in harness/instrumented."""
+"""Runs real etcd as a member of a simulated cluster. The Go side of this is in harness/instrumented."""

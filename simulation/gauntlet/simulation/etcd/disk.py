@@ -1,9 +1,9 @@
 """The files of one etcd process, on the simulated disk.
 
-etcd maps its database, so it works on a real directory. That is only a cache: it is written from the
+etcd memory-maps its database, so it works on a real directory. That is only a cache: it is written from the
 simulated disk at every start, and every change to it is repeated on that disk.
 
-Directory entries become safe when ext4 would have to commit its journal: with any fsync, with the
+Directory entries become durable when ext4 would have to commit its journal: with any fsync, with the
 fdatasync of a file that has a new size or new blocks, and after five seconds.
 """
 
@@ -39,7 +39,7 @@ def _directory(files: FileSystem, path: PurePath) -> Directory:
 
 
 def copy_out(files: FileSystem, data: Path) -> None:
-    """Makes the real directory what the simulated data directory is."""
+    """Replaces the real directory `data` with a copy of the simulated data directory."""
 
     def copy(node: File | Directory, path: Path) -> None:
         if isinstance(node, File):
@@ -57,7 +57,9 @@ def copy_out(files: FileSystem, data: Path) -> None:
 
 
 def copy_in(files: FileSystem, data: Path, file: Path) -> None:
-    """The other way, for one file that was damaged or mended."""
+    """Copies one `file` from the real directory `data` to the simulated disk, after it was damaged or
+    repaired.
+    """
     _directory(files, DATA / file.parent.relative_to(data)).change({file.name: File(file.read_bytes())})
     files.sync_names()
 
@@ -123,7 +125,10 @@ class Disk:
         self._commit_in_time()
 
     def _commit_in_time(self) -> None:
-        """The kernel does it, whatever becomes of the process."""
+        """Schedules a journal commit in five seconds, unless one is pending.
+
+        The commit is the kernel's work, so it happens even if the process dies.
+        """
         world = self._process.world
         if world.now >= self._commit_due:
             self._commit_due = world.now + _COMMIT

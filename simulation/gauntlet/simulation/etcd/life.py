@@ -1,15 +1,14 @@
-"""One life of a member that runs real etcd.
+"""Drives one real etcd process in the simulator, from its start to its exit.
 
 Rules:
-
 1. etcd gets a step when something has arrived for it, or when its next timer is due. A step takes no time.
 2. The effects of a step are carried out in order, so a member can die between any two.
 3. If goroutines are still busy after a step's quantum of work, time passes before the next one.
 4. A goroutine spins if it stays busy for BUSY_SECONDS, or never ends a step. That ends the member, with the
    stack in its log.
-5. Once a trap has made a file operation fail, an exit is no crash.
-6. What is in no hurry (see `sockets`) gets no step of its own. It waits for the next one, which a member's
-   timers bring within a heartbeat.
+5. Once a trap (a breakpoint) has made a file operation fail, an exit does not count as a crash.
+6. Input that is not urgent (see `sockets`) gets no step of its own. It waits for the next one, which a
+   member's timers bring within a heartbeat.
 """
 
 from __future__ import annotations
@@ -38,7 +37,9 @@ _BUSY: Final = re.compile(r"^goroutine .*\[runn(?:ing|able).*\n(?:.+\n)+", re.MU
 
 @dataclass(frozen=True, slots=True)
 class Launch:
-    """How a member's etcd is started. `data`: the real directory that it works in."""
+    """The settings with which a simulated member's etcd process is started. `data` is its real data
+    directory.
+    """
 
     binary: Path
     flags: Sequence[str]
@@ -175,5 +176,8 @@ class EtcdLife(Life):
         self.die()
 
     def unhandled(self, what: str, error: BaseException | None) -> None:
-        """The only Python in this loop is the simulator's."""
+        """Records an unhandled exception as a failure of the simulator, and ends the process.
+
+        It cannot be etcd's fault, because the only Python code in this event loop is the simulator's.
+        """
         self._fail(f"{what}: {error!r}")

@@ -1,4 +1,6 @@
-"""A member of a simulated cluster that has real etcd. It may run our node too, before or after."""
+"""A member of a simulated cluster that runs real etcd. It may also run Gauntlet's node, before or
+afterwards.
+"""
 
 from __future__ import annotations
 
@@ -60,13 +62,20 @@ class EtcdMember(SimulatedMember):
         self.log_entries = held if held and held <= MOST_MISSED else None
 
     def _is_an_avoided_rename(self, names: Collection[str]) -> bool:
-        """Returns whether the change makes a snapshot etcd's database, in a run that must not undo that."""
+        """Returns whether a directory change of `names` must survive a power loss, to avoid a known etcd bug.
+
+        That is so for the rename of a snapshot to etcd's database, in a run that avoids LOST_RENAME_BUG.
+        """
         makes_a_database = "db" in names and any(name.endswith(".snap.db") for name in names)
         return makes_a_database and self.runs.is_etcd and avoids_bug(self, LOST_RENAME_BUG)
 
     @property
     def flags(self) -> list[str]:
-        """Of ours those that the binary knows, as it spells them. etcd refuses to be told a thing twice."""
+        """The member's command-line flags: the simulator's defaults, followed by the user's.
+
+        Only defaults that the binary knows are included, in its spelling. A default that the user's settings
+        would duplicate is left out where etcd rejects the duplicate.
+        """
         known = flags_in(self.runs.binary.help) if self.runs.binary else None
         given, environment = self._options.flags_of(self.name), self._options.env_of(self.name)
         by_flag, by_variable = read_settings(given).values, read_settings(env=environment).values
@@ -111,7 +120,10 @@ class EtcdProcess(SimulatedProcess, UpgradableProcess):
         return not self._member.runs.is_etcd
 
     async def _aim(self) -> None:
-        """Mostly at rare work, which a random moment seldom hits: soon after an unusual line of the log."""
+        """Waits for a good moment to kill the member, usually soon after an unusual line in its log.
+
+        Such a line indicates rare work, which a random moment would seldom hit.
+        """
         lines, random = self.simulated.log.lines, self.random
         seen, read = Counter(_CALLER.findall("".join(lines))), len(lines)
         for _ in range(LOOKS if random.random() < 0.7 else 0):
@@ -132,7 +144,10 @@ class EtcdDisk(SimulatedDisk, StallingDisk):
         self._damage: Damage | None = None
 
     async def flip_bit(self) -> str:
-        """Only where etcd has checksums, as on a real disk."""
+        """Flips one bit in etcd's files and returns where, or "" if there is no suitable place.
+
+        As with a real disk, only data that etcd protects with checksums is damaged.
+        """
         copy_out(self.simulated.files, self._data)
         spare_lengths = avoids_bug(self._member, DAMAGED_LENGTH_BUG)
         damage = self._damage = flip_bit(self._data, self._process.random, spare_lengths)

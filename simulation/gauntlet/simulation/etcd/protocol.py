@@ -83,7 +83,10 @@ class Child:
         self._poll.register(self._output, select.POLLIN)
 
     def step(self, step: bytes) -> tuple[list[Frame], int | None]:
-        """What etcd did, and when it wants its next step; None if it has exited."""
+        """Sends one step to the etcd process, and returns its response frames and when its next step is due.
+
+        The time is None if the process has exited.
+        """
         try:
             while step:
                 step = step[self._input.write(step) :]
@@ -124,7 +127,9 @@ class Child:
         return self.printed()
 
     def printed(self) -> str:
-        """What Go's runtime has printed since the last call: a panic, stacks."""
+        """Returns what Go's runtime has printed on stderr since the last call, such as a panic or stack
+        traces.
+        """
         self._errors.seek(self._errors_read)
         text = self._errors.read()
         self._errors_read += len(text)
@@ -134,7 +139,10 @@ class Child:
         return self._process.wait()
 
     def end(self, gently: bool) -> None:
-        """gently: lets it save its coverage counters. etcd itself does not run again."""
+        """Ends the etcd process, without running any more of etcd's own code.
+
+        With `gently`, the process first gets time to save its coverage counters.
+        """
         self._input.close()
         self._output.close()
         with suppress(subprocess.TimeoutExpired):

@@ -1,7 +1,7 @@
 """The sockets of one etcd process, on the simulated network.
 
-Two things are frequent and in no hurry, so they wait for etcd's next step: the response to the ping with
-which gRPC measures a connection after most requests, and the refusal of an address that keeps refusing.
+Two events are frequent and not urgent, so they wait for etcd's next step: the response to the ping with which
+gRPC measures a connection after most requests, and a refused connection to an address that keeps refusing.
 """
 
 from __future__ import annotations
@@ -21,7 +21,10 @@ _MEASURED: Final = ping(bytes((2, 4, 16, 16, 9, 14, 7, 7)), ack=True)  # `bdpPin
 
 
 class Sockets:
-    """`send` gives etcd a frame at once, and `queue` with its next step."""
+    """Carries out one etcd process's socket operations on the simulated network.
+
+    `send` delivers a protocol frame to etcd at once, and `queue` delivers it with etcd's next step.
+    """
 
     def __init__(self, loop: Loop, machine: Machine, send: Send, queue: Send) -> None:
         self.send, self.queue = send, queue

@@ -71,7 +71,12 @@ class SimulatedEtcd(SimulatedTarget):
             raise
 
     def _suited(self, drawn: Options) -> Options:
-        """etcd syncs several times where our node does one piece of work, and would never keep up."""
+        """Returns the randomly drawn simulation options, adjusted for real etcd, for example with a faster
+        disk.
+
+        etcd syncs several times where Gauntlet's node does one piece of work, and would otherwise never keep
+        up.
+        """
         if self.options.short_log:
             drawn = replace(
                 drawn,

@@ -1,4 +1,6 @@
-"""The simulator's side of the traps in go/hooks/traps.go."""
+"""The simulator's side of traps, which are breakpoints in simulated etcd. The Go side is
+go/hooks/traps.go.
+"""
 
 from __future__ import annotations
 
