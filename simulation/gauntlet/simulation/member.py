@@ -1,4 +1,4 @@
-"""What faults can do to a simulated member."""
+"""A simulated member's process, disk and clock, with the operations that faults perform on them."""
 
 from __future__ import annotations
 
@@ -45,7 +45,10 @@ POWER_SECONDS = 1.0  # until a member without syncs loses its power
 
 
 class SimulatedMember(Member):
-    """`simulated` is the simulator's own object for the member, on which the three parts act."""
+    """A member of a simulated cluster, as the harness and its faults see it.
+
+    `simulated` is the simulator's own object for the member, on which `process`, `disk` and `clock` act.
+    """
 
     process: SimulatedProcess
 
@@ -63,7 +66,9 @@ class SimulatedMember(Member):
 
     @property
     def flags(self) -> list[str]:
-        """Of its etcd; none where it runs our node, which gets its settings directly."""
+        """The command-line flags of the member's etcd. Empty for Gauntlet's node, which gets its settings
+        directly.
+        """
         return []
 
     async def status(self, *, timeout: float | None = None) -> pb.StatusResponse:
@@ -75,7 +80,10 @@ class SimulatedMember(Member):
         return pb.StatusResponse(header=header, leader=node.leader, raftTerm=node.term)
 
     async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
-        """Asks by HTTP. Other packets would change what every recorded seed does."""
+        """Returns whether the member reports itself healthy on HTTP /health.
+
+        It must use HTTP: sending other packets would change what every recorded seed does.
+        """
         address = self.endpoint if through_link else self.direct
         health = await health_by_http(partial(http.request, address, "GET", timeout=timeout))
         return note_health(self, health or Health("/health gave no response"))
@@ -84,7 +92,7 @@ class SimulatedMember(Member):
         return await version_by_http(self)
 
     async def leave(self) -> None:
-        """Ends it at once, where `kill` may wait for a rare moment."""
+        """Kills the member's process immediately, unlike `kill`, which may first wait for a rare moment."""
         if self.simulated.running:
             self.simulated.kill()
 
@@ -108,7 +116,9 @@ class SimulatedProcess(JoiningProcess, ConfigurableProcess):
 
     @property
     def ended(self) -> str | None:
-        """Why it first died without an excuse. A fault that restarts it does not hide that."""
+        """The reason for the member's first death that no fault excuses, or None. A later restart does not
+        clear it.
+        """
         return self._ended_before or (None if self.excused or self.turned_away else self.simulated.ended)
 
     @property
@@ -117,7 +127,7 @@ class SimulatedProcess(JoiningProcess, ConfigurableProcess):
 
     @property
     def pid(self) -> int | None:
-        """Of this life; each has its own."""
+        """A simulated process ID that changes with every restart, or None while the member is down."""
         return self.simulated.lives if self.simulated.running else None
 
     @property
@@ -125,8 +135,11 @@ class SimulatedProcess(JoiningProcess, ConfigurableProcess):
         return self.simulated.paused
 
     async def kill(self) -> None:
-        """Where the seed decides about the machines, every other time between two sends. One whose disk has
-        failed is not waited for: it would end by itself meanwhile."""
+        """Kills the member. If the seed chooses the machines' settings, half of the kills land between two
+        sends.
+
+        A member whose disk has failed is killed without that wait, because it would exit by itself meanwhile.
+        """
         process = self.simulated
         try:
             aims = self._aims and not self.in_episodes
@@ -171,7 +184,11 @@ class SimulatedProcess(JoiningProcess, ConfigurableProcess):
 
     @property
     def must_stop_in_time(self) -> bool:
-        """Our node guarantees that; etcd waits for its clients and for a new leader."""
+        """Whether it is an error if the member does not exit within the grace period after SIGTERM.
+
+        Gauntlet's node guarantees a timely exit. etcd does not, as it waits for its clients and for a new
+        leader.
+        """
         return True
 
     async def terminate(self, grace: float) -> int:
@@ -239,7 +256,10 @@ class SimulatedDisk(SharedPowerDisk, CorruptibleDisk, RestorableDisk):
         return self.simulated.files.syncs
 
     async def unpack(self, snapshot: Path, new: NewCluster, folder: Path, has_hash: bool = True) -> None:
-        """Uses the node's tool, whose files etcd reads too. No simulated time passes."""
+        """Restores `snapshot` into the real directory `folder`, as this member's data for the cluster `new`.
+
+        It uses the node's restore tool, whose files etcd reads too. No simulated time passes.
+        """
         from gauntlet.reference.utl.file import UtlError  # only a restore needs the offline tools
         from gauntlet.reference.utl.restore import restore
 

@@ -1,17 +1,16 @@
-"""Machines, connections between them, and the links that faults break.
+"""The simulated network: machines, TCP connections between them, and the links that faults break.
 
 Rules:
-
-1. A connection delivers what was written in order, after a delay. What a reader does not take holds up the
-   writer, as the buffers of two sockets would.
-2. A process that ends closes its connections; a machine without power says nothing: who writes to it or dials
-   it waits, until the machine is back and resets what it does not know, or TCP gives up (dead_peers.py).
-3. The first packet of a dial may be lost, and is sent again after a second; it may arrive twice, and then the
-   listener sees a connection that never says anything.
-4. A link stands between one dialer and one listener (targets/links.py), and does to its connections what
-   Toxiproxy's toxics do: `latency`, which holds back what it is removed before; `bandwidth`;
-   `timeout`, which swallows everything from some point on, and whose removal ends the connection; `slicer`,
-   which lets readers have a few bytes at a time.
+1. A connection delivers what was written in order, after a delay. Data that the reader has not consumed
+   blocks the writer, as the buffers of two sockets would.
+2. A process that ends closes its connections. A machine without power sends nothing: writes and dials to it
+   wait until the machine is back and resets unknown connections, or until TCP times out (dead_peers.py).
+3. The first packet of a dial may be lost, and is sent again after a second. It may also arrive twice, and
+   then the listener sees a connection that never sends anything.
+4. A link connects one dialer to one listener (targets/links.py), and treats its connections as Toxiproxy's
+   toxics do: `latency`, whose removal releases the data that it still holds back; `bandwidth`; `timeout`,
+   which drops everything from some point on, and whose removal ends the connection; `slicer`, which gives
+   readers a few bytes at a time.
 5. A dial of an address without a machine is refused. Once a process has dialed it often, the first three
    refusals of each second come at its end. That slows the two loops in which etcd dials the streams of a
    learner that was never started, which could take half of a run's steps. etcd has four connections for
@@ -51,7 +50,9 @@ _EOF, _RESET = "eof", "reset"
 
 @dataclass(frozen=True, slots=True)
 class Conditions:
-    """How the network is when nothing is broken. Times in ns; chances from 0 to 1."""
+    """The simulated network's latency and loss while no fault is active. Times are in ns, chances from 0 to
+    1.
+    """
 
     latency: tuple[int, int] = (200_000, 1_000_000)
     grid: int = 0  # what arrives does so at multiples of this: so more things meet in one turn
@@ -65,7 +66,9 @@ LOOPBACK = Conditions(latency=(50_000, 250_000))
 
 
 class ListeningSocket:
-    """What a server needs of a socket: its address."""
+    """A stand-in for a bound server socket on the simulated network, which has little more than its
+    address.
+    """
 
     family = socket.AF_INET
 
@@ -81,7 +84,7 @@ class ListeningSocket:
 
 
 class Machine:
-    """Something with an address and, perhaps, power."""
+    """A host on the simulated network, with its address, its power state and its open sockets."""
 
     def __init__(self, network: Network, name: str, host: str) -> None:
         self.network = network
@@ -100,7 +103,10 @@ class Machine:
         return self.sends_left < 0
 
     def process_ended(self) -> None:
-        """Its system closes what the process had open, if there is power for it."""
+        """Closes the listeners and connections of the machine's process, which has ended.
+
+        The peers are notified only if the machine still has power.
+        """
         self.sends_left = math.inf
         self.vacant_dials.clear()
         self.late_refusals.clear()
@@ -112,13 +118,17 @@ class Machine:
             connection.process_ended()
 
     def read_in_turn(self, random: Random) -> None:
-        """What has piled up is read one connection after the other, in any order."""
+        """Makes the machine's process read its pending input one connection after the other, in random
+        order.
+        """
         waiting = [end for end in self.connections if end.has_input]
         for turn, end in enumerate(random.sample(waiting, len(waiting))):
             end.unread_until = self.network.world.now + turn * TURN
 
     def open_socket(self, url: str, /, *, reuse_port: bool = False, reserve: int = 0) -> ListeningSocket:
-        """There is no limit of open files here."""
+        """Binds a simulated socket to the address in `url`. `reserve` is ignored, as open files are not
+        limited.
+        """
         parts = urlsplit(url)
         address = (parts.hostname or self.host, parts.port or 0)
         if address in self.bound and not reuse_port:
@@ -128,7 +138,7 @@ class Machine:
 
 
 class Listener:
-    """What `create_server` returns."""
+    """A server that listens on the simulated network. The simulated loop's `create_server` returns one."""
 
     def __init__(
         self, network: Network, loop: Any, machine: Machine, address: Address, factory: Factory
@@ -146,7 +156,9 @@ class Listener:
 
 
 class LinkState:
-    """One directed link: what is done to it, and what runs through it."""
+    """The state of one directed link of the simulated network: its toxics, connections and traffic
+    counters.
+    """
 
     def __init__(self, world: World, name: str, dialer: str, listen: Address, upstream: Address) -> None:
         self.name = name
@@ -175,11 +187,13 @@ class LinkState:
         self._ends[end] = None
 
     def left(self, end: Transport) -> None:
-        """The connection is over for both ends: one of them may not have heard of it."""
+        """Removes a connection from the link's active ones. Call it only once both ends know that it is
+        closed.
+        """
         self._ends.pop(end, None)
 
     def reset(self) -> None:
-        """Ends all connections."""
+        """Resets all connections on this link, and drops the packets that it holds back."""
         self._held.clear()
         ends, self._ends = self._ends, {}
         for end in ends:
@@ -191,14 +205,18 @@ class LinkState:
         return any(toxic.type == "bandwidth" for toxic in self.toxics.values())
 
     def slices(self, stream: str) -> tuple[int, int] | None:
-        """How many bytes a reader gets at a time, and the ns until it gets more; None: all there is."""
+        """Returns (bytes per read, ns between reads) of the `slicer` toxic in the direction `stream`, or None
+        if none.
+        """
         for toxic in self.toxics.values():
             if toxic.type == "slicer" and toxic.stream == stream:
                 return toxic.attributes["average_size"], toxic.attributes["delay"] * 1000
         return None
 
     def delay(self, end: Transport, packet: Any, size: int) -> int | None:
-        """How much later (ns) a packet arrives for what is done to the link; None: not now, or never."""
+        """Returns the delay in ns that the link's toxics add to a packet, or None if it is held back or
+        dropped.
+        """
         delay = 0
         for toxic in self.toxics.values():
             if toxic.stream != end.stream:
@@ -254,7 +272,7 @@ class Network:
         return machine
 
     def latency(self) -> int:
-        """Of one packet, ns."""
+        """Returns a random latency for one packet, in ns."""
         conditions, random = self.conditions, self.random
         low, high = conditions.latency
         delay = low + int(random.random() * (high - low))
@@ -267,7 +285,10 @@ class Network:
         return listener
 
     def link_for(self, machine: Machine, address: Address) -> LinkState | None:
-        """Members dial each other's own addresses, everybody else the address of a link."""
+        """Returns the link that a connection from `machine` to `address` goes through, or None.
+
+        Members dial each other's own addresses, while all other machines dial a link's listening address.
+        """
         for link in self.links.values():
             if address == link.listen or (link.dialer == machine.name and address == link.upstream):
                 return link
@@ -279,7 +300,9 @@ class Network:
     async def connect(
         self, loop: Any, machine: Machine, factory: Factory, host: str, port: int
     ) -> tuple[Transport, asyncio.Protocol]:
-        """As an event loop's `create_connection`."""
+        """Opens a simulated connection from `machine` to `host` and `port`, like asyncio's
+        `create_connection`.
+        """
         asked = (host, port)
         link = self.link_for(machine, asked)
         address = asked if link is None else link.upstream
@@ -453,7 +476,9 @@ class Transport(asyncio.Transport):
         return bool(self._inbox)
 
     def accepted(self, factory: Factory) -> None:
-        """The listener's process takes the connection up; it may be over already."""
+        """Attaches a new protocol from `factory` to this incoming connection, unless it has already been
+        lost.
+        """
         if not self._lost:
             self._protocol = factory()
             self._protocol.connection_made(self)
@@ -468,18 +493,23 @@ class Transport(asyncio.Transport):
             self._over()
 
     def fail(self, error: int = errno.ECONNRESET) -> None:
-        """The connection is torn down under this end."""
+        """Makes this end of the connection fail with the errno `error`, unless it is already closed."""
         if not self._lost:
             self.loop.call_soon(self._lose, OSError(error, os.strerror(error)))
 
     def probe(self) -> None:
-        """The other end is gone without a word. It has answered every probe so far."""
+        """Schedules TCP keep-alive probes, if they are on, after the other end has silently lost power.
+
+        The timing assumes that the other end has answered every probe so far.
+        """
         if probes := self.keep_alive.probes:
             since = self._world.now - (self._world.now - self._heard) % probes[0]
             self._try_at([since + after for after in probes])
 
     def _try_at(self, moments: Sequence[int]) -> None:
-        """Sends a packet to the end that is gone at each of them but the last, and then gives up."""
+        """Schedules a packet to the dead peer at each of `moments` except the last, when the connection times
+        out.
+        """
         if not self._lost:
             self._world.at(moments[0], self._tried, moments[1:])
 
@@ -497,7 +527,10 @@ class Transport(asyncio.Transport):
             self._try_at([self._world.now + after for after in RETRANSMISSIONS])
 
     def _send(self, piece: bytes | str, size: int) -> None:
-        """What is written at one moment travels together, unless a limit on bandwidth counts its bytes."""
+        """Sends data, an EOF or a reset to the other end.
+
+        Pieces written at the same moment share one packet, unless the link has a bandwidth limit.
+        """
         now = self._world.now
         dialing_end = self if self.stream == "upstream" else self.peer
         if size and self._link is not None and self._link.dialer == dialing_end.machine.name:
@@ -530,7 +563,7 @@ class Transport(asyncio.Transport):
             self.peer.arrive(self._under_way.popleft())
 
     def hurry(self) -> None:
-        """All that is under way arrives now."""
+        """Immediately delivers all packets that are in flight from this end."""
         self._arrives, self._departed = 0, -1
         while self._under_way:
             self.peer.arrive(self._under_way.popleft())
@@ -579,7 +612,9 @@ class Transport(asyncio.Transport):
                 self.close()
 
     def _slice(self, piece: bytes, size: int, pause: int) -> bytes:
-        """The first bytes of what has arrived; the rest is read after the pause."""
+        """Returns the first `size` bytes of `piece`, and schedules the rest of the input to be read after
+        `pause` ns.
+        """
         if len(piece) > size:
             self._inbox.appendleft(piece[size:])
         if self._inbox:
@@ -588,7 +623,7 @@ class Transport(asyncio.Transport):
         return piece[:size]
 
     def _join(self, first: bytes) -> bytes:
-        """As much of what has arrived as one read takes."""
+        """Returns `first` joined with the received data that follows it, up to about the size of one read."""
         inbox, pieces, size = self._inbox, [first], len(first)
         while inbox and size < LARGEST_READ:
             piece = inbox[0]
@@ -600,7 +635,9 @@ class Transport(asyncio.Transport):
         return b"".join(pieces)
 
     def taken(self, size: int) -> None:
-        """The other end has read so many bytes."""
+        """Records that the other end has read `size` bytes, and resumes writing if the buffer has drained
+        enough.
+        """
         self._unread -= size
         if self._writing_paused and self._unread - BUFFER <= self._low:
             self._writing_paused = False

@@ -1,7 +1,8 @@
-"""What a seed decides about a simulated cluster: how its machines are, and which rare paths are frequent.
+"""The settings of a simulated cluster that the seed chooses, partly to make rare code paths frequent.
 
-A log of tiny segments is cut and released all the time, snapshots every few entries are sent to whoever lags,
-small messages split what belongs together, few ticks to an election make candidates meet.
+With tiny segments, the WAL is cut and released all the time. With a snapshot every few entries, lagging
+members are sent snapshots. Small messages split related entries, and few ticks per election make candidates
+collide.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class Options:
 
     @classmethod
     def drawn(cls, random: Random) -> Options:
-        """Each is what it usually is, or something rarer."""
+        """Returns random options, in which each setting has either its usual value or a rarer one."""
         pick = random.choice
         election_ms = pick((500, 1000, 1000))
         return cls(
@@ -59,7 +60,12 @@ class Options:
         )
 
     def for_episodes(self, short_log: bool) -> Options:
-        """Nothing takes longer than it has to: an episode costs CPU for as long as it lasts."""
+        """Returns these options with short timeouts and delays and no packet loss, for episodes (short
+        experiments).
+
+        An episode costs CPU for as long as it lasts. `short_log` also makes snapshots frequent and the log
+        short.
+        """
         quick = replace(self, election_ms=500, heartbeat_ms=100, loss=0.0, lost_dials=0.0)
         quick = replace(quick, latency_ms=min(self.latency_ms, 5.0), disk_ms=min(self.disk_ms, 2.0))
         if short_log:

@@ -1,10 +1,10 @@
-"""A member of the cluster as a process on a machine of its own: its lives, one after the other.
+"""A simulated member as a process on its own machine. Each period from a start to an exit is a `Life`.
 
-A life runs our node, or real etcd (etcd/life.py).
+A life runs Gauntlet's node, or real etcd (etcd/life.py).
 
-What is real: all of the node, from the flags to the log's records. What is simulated is what `server.host`
-asks of the world. A worker's piece of work takes effect at the end of the time it takes; a process that dies
-meanwhile dies between two effects of it.
+All of the node's code is real, from the flags to the WAL's records. Only the operating system services in
+`server.host` are simulated. A worker's job takes effect at the end of its simulated duration. A process that
+dies meanwhile dies between two of the job's file operations.
 """
 
 from __future__ import annotations
@@ -41,7 +41,9 @@ MOST_EFFECTS = 12  # of a piece of work that a dying process may still bring abo
 
 @dataclass(slots=True)
 class DiskSpeed:
-    """How long a piece of work takes, shortest and longest, in ns."""
+    """The shortest and longest simulated duration, in ns, of each kind of background job, such as a WAL
+    write.
+    """
 
     log: tuple[int, int] = (MS // 5, 2 * MS)
     database: tuple[int, int] = (MS, 10 * MS)
@@ -56,7 +58,9 @@ class DiskSpeed:
 
 @dataclass(slots=True)
 class Stalls:
-    """What waits until a fault is over: syncs, or lines of the log. Only real etcd can wait like that."""
+    """Which of a member's syncs and log writes a fault currently blocks. Only real etcd can be stalled like
+    this.
+    """
 
     database: bool = False
     other_files: bool = False
@@ -66,7 +70,9 @@ class Stalls:
 
 
 class Worker:
-    """The node's port `Worker` without a thread."""
+    """The simulated version of the node's `Worker` thread, which runs jobs in order after a simulated
+    delay.
+    """
 
     def __init__(self, life: Life, name: str, on_failure: Callable[[Exception], None]) -> None:
         self._life = life
@@ -87,7 +93,9 @@ class Worker:
             await self._idle
 
     def interrupt(self) -> None:
-        """The process dies: part of what it was at has been done."""
+        """Runs a random part of the job in progress, to simulate that the process died in the middle of
+        it.
+        """
         if self._busy:
             files = self._life.process.files
             files.effects_left, files.syncs_left = self._random.randrange(MOST_EFFECTS), None
@@ -130,7 +138,9 @@ class LogFile(io.StringIO):
 
 
 class Life(ABC):
-    """What ends with the process."""
+    """One run of a simulated process from start to exit, with the event loop and open files that end with
+    it.
+    """
 
     def __init__(self, process: Process) -> None:
         self.process = process
@@ -152,12 +162,12 @@ class Life(ABC):
 
     @abstractmethod
     def terminate(self) -> bool:
-        """Delivers SIGTERM. False if nothing handles it yet."""
+        """Delivers SIGTERM to the process. Returns False if it has no handler for the signal yet."""
 
     @property
     @abstractmethod
     def leads(self) -> int:
-        """The term in which it believes that it leads, or 0."""
+        """The Raft term in which this member believes that it is the leader, or 0 if it does not."""
 
     def unhandled(self, what: str, error: BaseException | None) -> None:
         self.process.unhandled(what, error)
@@ -225,8 +235,11 @@ class NodeLife(Life):
 
 
 class Process:
-    """States: down -> running (start) -> paused (pause) -> running (resume) -> down (kill, lose_power, or by
-    itself: then `ended` says how)."""
+    """A simulated member's process, with its machine, clock and disk, which persist across restarts.
+
+    States: down -> running (start) -> paused (pause) -> running (resume) -> down (kill, lose_power, or by
+    itself, in which case `ended` has the reason).
+    """
 
     def __init__(
         self,
@@ -267,7 +280,7 @@ class Process:
 
     @property
     def is_current(self) -> bool:
-        """Whether it is this process that runs at the moment."""
+        """Whether the code that is executing right now belongs to this simulated process."""
         return self.life is not None and events._get_running_loop() is self.life.loop
 
     @property
@@ -276,11 +289,11 @@ class Process:
 
     @property
     def member(self) -> Member | None:
-        """The member of this life, once there is one."""
+        """The node's `Member` object in the running process, or None if there is none (yet)."""
         return None if self.life is None else self.life.member
 
     def begin_anew(self, config: Config) -> None:
-        """Another member is to run here: nothing is left on the disk."""
+        """Erases the disk and sets a new configuration, so that a new member can start on this machine."""
         assert self.life is None
         self.config = config
         self.files.root = Directory()
@@ -299,12 +312,16 @@ class Process:
         self._end()
 
     def kill_after(self, sends: int) -> None:
-        """It is killed when it is to send something once more than so often."""
+        """Arranges for the process to be killed when it attempts a network send, after `sends` more have
+        succeeded.
+        """
         if self.life is not None:
             self.machine.sends_left, self.machine.on_silence = sends, self.life.die
 
     def lose_power(self) -> None:
-        """The machine is off until the next `start`, and has only what was synced."""
+        """Cuts the machine's power until the next `start`. The process ends, and unsynced data may be
+        lost.
+        """
         self.tell("loses its power")
         self.machine.powered = False
         self._end()
@@ -313,8 +330,10 @@ class Process:
         self.log.write(f"{POWER_LOST}: {in_words(self.files.fates - before)}\n")
 
     def lose_power_after(self, syncs: int, trigger: Trigger | None = None) -> None:
-        """The machine goes off when the member is to sync its files once more than so often, counted from the
-        trigger."""
+        """Arranges for the machine to lose power at a sync, after `syncs` more have succeeded.
+
+        With a `trigger`, the count starts only once that file system event has occurred.
+        """
         self.files.syncs_left, self.files.trigger = syncs, trigger
 
     def pause(self) -> None:
@@ -328,7 +347,7 @@ class Process:
             self.life.loop.resume()
 
     def terminate(self) -> None:
-        """SIGTERM: the member ends in its own time."""
+        """Sends SIGTERM, so that the member shuts down gracefully. Without a handler yet, it ends at once."""
         life = self.life
         if life is not None:
             life.told_to_end = True
@@ -336,7 +355,7 @@ class Process:
                 self._end()
 
     def disk_time(self, worker: str, random: Random) -> int:
-        """How long a piece of work takes, in ns."""
+        """Returns a random duration in ns for one job of the named worker, including any slow-disk delay."""
         time = random.randint(*self.speed.of(worker))
         if self.slow_ms and worker != "bcrypt":
             time += random.randint(0, self.slow_ms * MS)
@@ -346,7 +365,7 @@ class Process:
     # What a life reports.
 
     def left(self, reason: str | None) -> None:
-        """The process has come to its own end."""
+        """Records that the process has exited by itself. `reason` is the error, or None for a clean exit."""
         life = self.life
         assert life is not None
         if reason is not None and reason.startswith(DEFECT):
@@ -357,7 +376,9 @@ class Process:
         self._end()
 
     def died(self) -> None:
-        """In the middle of something, because it was killed there or the power failed."""
+        """Completes a planned death in mid-operation: a kill if it happened at a send, and else a power
+        loss.
+        """
         if self.machine.silenced:
             self.kill()
         else:
@@ -373,7 +394,7 @@ class Process:
         self.errors.append(f"{what}: {type(error).__name__}: {error}" if error is not None else what)
 
     def bury(self) -> None:
-        """At the end of the world: nothing of this process is left to run."""
+        """Ends the process and closes the coroutines of all its earlier runs, when the simulation is over."""
         self._end()
         for life in self._graves:
             life.loop.bury()

@@ -1,8 +1,8 @@
-"""Virtual time for an asyncio loop that is running already: the one of the harness, or of somebody's test.
+"""Virtual time for an asyncio loop that is already running, such as the harness's or that of a user's test.
 
-While it lasts, the loop's clock is the world's. Where the loop would wait for its next timer, the world goes
-on until something wakes the loop or the timer is due; so nothing ever sleeps. Connections to machines of the
-world are made inside it, all others as before.
+While it is active, the loop's clock is the simulation's. Where the loop would wait for its next timer, the
+simulation advances until something wakes the loop or the timer is due, so nothing really sleeps. Connections
+to simulated machines use the simulated network, and all others are made as before.
 
 asyncio offers no way to do this to a running loop. So this file, and no other, touches three private
 attributes that its event loops on selectors have had since Python 3.4: `_selector`, `_ready` and
@@ -28,7 +28,10 @@ def _never() -> bool:
 
 
 class VirtualTime:
-    """`begin` and `end` are called in the loop; `machine` is what the loop's program runs on."""
+    """Switches the running asyncio loop to simulated time, from `begin` to `end`. Call both inside that loop.
+
+    `machine` is the simulated machine from which the loop's connections originate.
+    """
 
     def __init__(self, world: World, machine: Machine) -> None:
         self._world = world
@@ -40,7 +43,10 @@ class VirtualTime:
         self._moment = -1
 
     def begin(self) -> None:
-        """RuntimeError for a loop that is none of asyncio's own."""
+        """Switches the running event loop to simulated time.
+
+        Raises RuntimeError if it is not asyncio's own selector loop, or if it uses simulated time already.
+        """
         running = asyncio.get_running_loop()
         if not isinstance(running, asyncio.SelectorEventLoop):
             raise RuntimeError(f"simulated time needs asyncio's own event loop, not {type(running).__name__}")
@@ -54,7 +60,7 @@ class VirtualTime:
         loop._selector = _Selector(self._selector, self._select)
 
     def end(self) -> None:
-        """Real time again; may be called twice."""
+        """Switches the event loop back to real time. It is safe to call this twice."""
         loop, self._loop = self._loop, None
         if loop is not None:
             loop._selector = self._selector
@@ -62,7 +68,9 @@ class VirtualTime:
             self._shift_timers(loop.time() - self._world.seconds, loop)
 
     def _shift_timers(self, seconds: float, loop: Any = None) -> None:
-        """Timers keep the time they have left."""
+        """Moves all of the loop's timers by `seconds`, so that they keep their remaining time when its clock
+        changes.
+        """
         for timer in (loop or self._loop)._scheduled:
             timer._when += seconds
 
@@ -105,7 +113,7 @@ class VirtualTime:
 
 
 class _Selector:
-    """The loop's selector, with a `select` of ours."""
+    """A wrapper of the event loop's real selector that replaces only its `select` method."""
 
     def __init__(self, real: Any, select: Callable[[float | None], list[Any]]) -> None:
         self._real = real

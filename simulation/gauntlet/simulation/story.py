@@ -1,4 +1,4 @@
-"""A run as lines: one for every change of a member and for everything that is done to it.
+"""Prints a simulated run as a timeline, with a line for each change of a member's Raft state and each event.
 
     12.345678 m1  leader         term 4 →commit 123  log 100  to 125  snapshot 99
 
@@ -26,12 +26,14 @@ class Story:
         self._last: dict[str, State] = {}
 
     def event(self, name: str, what: str) -> None:
-        """Something was done to a member or a link, or a member ended."""
+        """Prints a line for an event of the member or link `name`, such as a fault or an exit."""
         self._last.pop(name, None)
         self._line(name, what)
 
     def turned(self, process: Process) -> None:
-        """A member has had its turn."""
+        """Prints a member's Raft state if it has changed. It is called after each turn of the member's event
+        loop.
+        """
         member = process.member
         if member is None:
             return

@@ -1,7 +1,7 @@
-"""Target `simulated`: a whole cluster of our node in this process, in virtual time.
+"""Target `simulated`: a whole cluster of Gauntlet's node in this process, in virtual time.
 
-The loop that starts it lives in virtual time until it is stopped (running_loop.py). The seed decides
-everything, so a run repeats to the last byte.
+The event loop that starts the target uses virtual time until the target is stopped (running_loop.py). The
+seed decides everything, so a run repeats to the last byte.
 """
 
 from __future__ import annotations
@@ -59,8 +59,11 @@ class SimulatedTarget(Target):
     def __init__(
         self, name: str, options: TargetOptions, chosen: Options | None = None, *, keep: bool = True
     ) -> None:
-        """`chosen`: how the machines are, where that is not for the seed to say. `keep`: write what is left
-        of the run into its directory."""
+        """Creates the target without starting its cluster.
+
+        `chosen` fixes the settings of the machines and the network, which are otherwise drawn from the seed.
+        With `keep`, the members' logs and a summary are written to the run's directory at the end.
+        """
         super().__init__(name, options)
         self._chosen = chosen
         self._keep = keep
@@ -121,7 +124,9 @@ class SimulatedTarget(Target):
             network.conditions = drawn
 
     def move_time_here(self) -> None:
-        """Makes the running loop live in the cluster's time, in place of the loop that did so far."""
+        """Switches the running event loop to the cluster's virtual time, and the previous loop back to real
+        time.
+        """
         assert self._time is not None
         self._time.end()
         self._time.begin()
@@ -177,8 +182,11 @@ class SimulatedTarget(Target):
             log.write_text("".join(member.simulated.log.lines), encoding="utf-8")
 
     def _write(self, cluster: Cluster) -> None:
-        """The members' logs; what the seed chose and what came of it. The digest is equal wherever the run is
-        repeated."""
+        """Writes the members' logs, and a JSON summary of the seed's choices and their results, to the run
+        directory.
+
+        The summary's digest is the same wherever the run is repeated.
+        """
         self.write_logs()
         processes, world = cluster.processes, cluster.world
         fates = sum((process.files.fates for process in processes.values()), Counter[str]())

@@ -1,4 +1,4 @@
-"""An etcd cluster for other people's tests: in the process, with faults, and with time that they move.
+"""An in-process etcd cluster for users' own tests, with fault injection and simulated time.
 
     async def test_mine():
         async with simulated_cluster(members=3, seed=7) as cluster:
@@ -7,10 +7,10 @@
             await cluster.pause(cluster.leader)
             await asyncio.sleep(60)                 # a minute of the cluster's time, and none of yours
 
-Inside the `async with` the running event loop lives in the cluster's time: sleeps, time-outs and deadlines of
-the code under test as well. Whatever connects through asyncio reaches the members by their addresses; grpcio
-does not, for it has threads and clocks of its own, so the client is Gauntlet's. The seed decides everything
-that is not in the test: a run that fails fails again.
+Inside the `async with`, the running event loop uses the cluster's time, and so do the sleeps, timeouts and
+deadlines of the code under test. Any client that connects through asyncio reaches the members by their
+addresses. grpcio does not, because it has its own threads and clocks, so the client is Gauntlet's. The seed
+decides everything that is not in the test, so a failing run fails again when repeated.
 """
 
 from __future__ import annotations
@@ -33,8 +33,10 @@ FAULT = "test"  # who holds what the test does to links
 
 
 class SimulatedCluster:
-    """A simulated cluster, with methods that break and repair it. Members are `m1`, `m2` ...; what is broken
-    stays so until it is mended."""
+    """A simulated cluster, with methods that inject and heal faults.
+
+    Members are named `m1`, `m2` and so on. A fault lasts until the test heals it.
+    """
 
     def __init__(self, target: SimulatedTarget, clients: contextlib.AsyncExitStack) -> None:
         self._target = target
@@ -52,14 +54,19 @@ class SimulatedCluster:
 
     @property
     def leader(self) -> str | None:
-        """Of those that believe they lead, the one of the newest term."""
+        """The name of the leader, or None. If several members believe that they lead, the one with the
+        highest term.
+        """
         leading = [
             (life.leads, name) for name in self.members if (life := self._process(name).life) and life.leads
         ]
         return max(leading)[1] if leading else None
 
     def client(self, member: str = "m1", timeout: float = 5.0) -> EtcdClient:
-        """A client of one member, closed with the cluster. `timeout`: seconds for a call that names none."""
+        """Returns a client of one member, which is closed with the cluster.
+
+        `timeout` is the default timeout of its calls, in seconds.
+        """
         client = EtcdClient(self.endpoints[member], timeout=timeout, dial=self._target.dial)
         self._clients.push_async_callback(client.close)
         return client
@@ -71,11 +78,15 @@ class SimulatedCluster:
         await self._target.members[member].kill()
 
     async def lose_power(self, member: str) -> None:
-        """Like `kill`, and what the member had not synced may be lost."""
+        """Cuts the member's power: its process ends as with `kill`, and data that it had not synced may be
+        lost.
+        """
         self._process(member).lose_power()
 
     async def restart(self, member: str) -> None:
-        """After `kill` or `lose_power`, with the same data; see `healthy`."""
+        """Starts a member again with its data, after `kill` or `lose_power`. Use `healthy` to wait until it
+        serves.
+        """
         await self._target.members[member].restart()
 
     async def pause(self, member: str) -> None:
@@ -89,25 +100,28 @@ class SimulatedCluster:
     # Network.
 
     async def isolate(self, member: str) -> None:
-        """The others and this member do not hear each other; its clients still reach it."""
+        """Partitions the member from all other members, in both directions. Its clients still reach it."""
         links = self._target.links
         around = [link for link in links.all(PEER) if member in (link.dialer, link.target)]
         await links.block(FAULT, around)
 
     async def cut_clients(self, member: str) -> None:
-        """Nobody reaches this member but the others."""
+        """Blocks clients from reaching the member. The other members still reach it."""
         await self._target.links.block(FAULT, [self._target.links.client(member)])
 
     async def reconnect(self) -> None:
-        """Ends everything that was done to the network."""
+        """Heals all network faults, which undoes every `isolate` and `cut_clients`."""
         await self._target.links.release(FAULT)
 
     async def healthy(self, timeout: float = 30.0) -> None:
-        """Returns when every member serves; TargetError after so many seconds, unless it is catching up."""
+        """Waits until every member serves requests.
+
+        Raises TargetError after `timeout` seconds, unless the member in question is still catching up.
+        """
         await self._target.wait_healthy(timeout)
 
     def log(self, member: str) -> str:
-        """What the member has logged."""
+        """Returns everything that the member has logged so far."""
         return "".join(self._process(member).log.lines)
 
     def _process(self, member: str) -> Process:
@@ -127,10 +141,10 @@ async def simulated_cluster(
 ) -> AsyncIterator[SimulatedCluster]:
     """Starts a simulated cluster, and waits until it serves.
 
-    `flags` are etcd's, for every member; `options` say how its machines are.
-    With `etcd`, a version or the path of a checkout, members run real etcd instead of Gauntlet's node.
+    `flags` are etcd flags for every member, and `options` configure the simulated machines and network. With
+    `etcd`, a version or the path of a checkout, members run real etcd instead of Gauntlet's node.
 
-    MemberDied when a member ended by itself although the test did nothing to it.
+    Raises MemberDied if a member exited by itself although the test did nothing to it.
     """
     async with contextlib.AsyncExitStack() as clients:
         clients.enter_context(cancelled_by_signal_errors())

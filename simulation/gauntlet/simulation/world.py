@@ -1,13 +1,12 @@
-"""Virtual time, and everything that will happen in it.
+"""The core of the simulator: the virtual clock, the queue of future events, and seeded randomness.
 
 Rules:
-
-1. Time is a whole number of nanoseconds. It moves from one thing that happens to the next, and costs nothing.
-2. What happens at one moment happens in the order it was asked for; then the event loops that it woke take
-   their turns, in the order they were woken.
-3. All chance comes from the seed, by a stream of its own for every purpose: another draw here changes nothing
-   there.
-4. Everything that could tell two runs apart is noted (what arrives, what is written), and `digest` is its
+1. Time is a whole number of nanoseconds. It jumps from one event to the next, so waiting costs nothing.
+2. Events of the same moment run in the order in which they were scheduled. The event loops that they woke
+   then run, in the order in which they were woken.
+3. All randomness comes from the seed, with a separate stream for each purpose, so that an extra draw from one
+   stream does not affect the others.
+4. Everything that could distinguish two runs is recorded (what arrives, what is written), and `digest` is its
    hash. So equal digests mean equal runs.
 """
 
@@ -47,7 +46,9 @@ class World:
     # What will happen.
 
     def at(self, moment: int, happen: Callable[..., object], *arguments: Any) -> None:
-        """Calls `happen` at a moment (ns) that has not passed."""
+        """Schedules `happen(*arguments)` for the simulated time `moment` (ns), which must not be in the
+        past.
+        """
         self._number += 1
         heapq.heappush(self._later, (moment, self._number, happen, arguments))
 
@@ -55,12 +56,14 @@ class World:
         self.at(self.now + delay, happen, *arguments)
 
     def soon(self, turn: Callable[[], None]) -> None:
-        """Calls `turn` at this moment, after all else that happens in it."""
+        """Schedules `turn` for the current simulated moment, after all other events of that moment."""
         self._turns.append(turn)
 
     def run(self, until: int | None, enough: Callable[[], object]) -> None:
-        """Lets things happen until `enough()`, up to and including the moment `until` (ns), or until nothing
-        will happen any more."""
+        """Runs events in order until `enough()` is true, the time `until` is reached, or no events are left.
+
+        `until` is in ns, and events at exactly that time still run.
+        """
         later, turns, pop = self._later, self._turns, heapq.heappop
         while not enough():
             if turns:
@@ -79,7 +82,7 @@ class World:
     # What has happened.
 
     def note(self, what: bytes) -> None:
-        """Something that happened now."""
+        """Adds `what`, with the current simulated time, to the hash that identifies the run (`digest`)."""
         notes = self._notes
         notes += (b"%d:%d:" % (self.now, len(what)), what)
         if len(notes) > NOTES:

@@ -28,7 +28,7 @@ class Fields:
         self._lease = ("{:016x}" if in_hex else "{}").format
 
     def of(self, result: Any) -> Iterator[str]:
-        """The lines of a response, or of a list of endpoints."""
+        """Yields the --write-out=fields lines of a response, or of a list of per-endpoint results."""
         if isinstance(result, _UNSUPPORTED):
             raise Failure("fields not supported as output format", Exit.BAD_FEATURE)
         if isinstance(result, list):

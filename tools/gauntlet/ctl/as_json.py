@@ -22,7 +22,10 @@ HEADER_INLINE = (
 
 
 def as_json(result: Any, in_hex: bool) -> Any:
-    """Plain lists, dicts and values. `in_hex` applies to IDs, and only in responses about members."""
+    """Converts a response to plain lists, dicts and values, in the form of etcdctl's JSON output.
+
+    `in_hex` writes IDs in hexadecimal, but only in responses about members.
+    """
     plain = _plain(result)
     if isinstance(result, HEADER_INLINE):
         return _plain(result.header) | plain
