@@ -1,4 +1,4 @@
-"""The Runtime of commands that do one thing at a time: whatever they await blocks until it is done."""
+"""The `Runtime` without an event loop, for commands that do one thing at a time. Every `await` blocks."""
 
 from __future__ import annotations
 
@@ -27,7 +27,9 @@ from gauntlet.ctl.runtime import STAGGER_SECONDS, Dialing, Runtime
 
 
 def execute_blocking(arguments: Sequence[str], console: Console, program: str = PROGRAM) -> int:
-    """The exit code of a command for which `commands.can_block` holds."""
+    """Runs a command without an event loop, and returns its exit code. `commands.can_block` must be true for
+    it.
+    """
     try:
         execute(arguments, console, program, Blocking()).send(None)
     except StopIteration as end:
@@ -77,7 +79,10 @@ class Blocking(Runtime[_Channel]):
     async def first_ready(
         self, channels: Sequence[_Channel], seconds: float, unconnected: Callable[[], None]
     ) -> _Channel:
-        """Each dials in a thread, so that a silent member or name server holds up nothing else."""
+        """Dials all channels, and returns the first that connects.
+
+        Each dials in its own thread, so that an unresponsive member or name server does not delay the others.
+        """
         over, first = threading.Event(), threading.Lock()
         winner = channels[0]
 

@@ -1,6 +1,6 @@
-"""Drives the wire's ClientConnection on a blocking socket, as both its Transport and its Loop.
+"""Runs Gauntlet's gRPC `ClientConnection` on a blocking socket, which serves as both its Transport and Loop.
 
-The socket is read, and timers run, only while somebody awaits one of the connection's futures.
+The socket is read, and timers run, only while a caller awaits one of the connection's futures.
 """
 
 from __future__ import annotations
@@ -58,10 +58,17 @@ class _Future:
 
 
 class BlockingSocket:
-    """Waiting raises TimeoutError once `seconds_left()` is used up. Its owner replaces it after the dial."""
+    """A blocking socket that acts as the transport and the event loop of one gRPC `ClientConnection`.
+
+    Waiting raises TimeoutError once `seconds_left()` reaches 0. That function starts as the dial's time
+    limit, and the socket's owner replaces it after the dial.
+    """
 
     def __init__(self, origin: Origin, dialing: Dialing) -> None:
-        """Returns when the server has sent its SETTINGS. Else OSError, RpcError, or ValueError for a name."""
+        """Connects to `origin`, and returns when the server has sent its HTTP/2 SETTINGS.
+
+        Raises OSError or RpcError if that fails, or ValueError for an invalid host name.
+        """
         deadline = self.time() + dialing.connect_seconds
         self.seconds_left: Callable[[], float] = lambda: deadline - self.time()
         self.connection = ClientConnection(self, *dialing.keepalive_seconds)
@@ -94,7 +101,7 @@ class BlockingSocket:
         return max(_LEAST_SECONDS, min(_MOST_SECONDS, self.seconds_left(), *bounds))
 
     def _turn(self) -> None:
-        """Runs a timer that is due, or else reads until the next one is."""
+        """Runs one timer that is due, or else reads from the socket, waiting at most until the next timer."""
         if self.seconds_left() <= 0:
             raise TimeoutError
         if self._timers and self._timers[0].due <= self.time():
@@ -133,7 +140,10 @@ class BlockingSocket:
     # The Transport.
 
     def write(self, data: bytes) -> None:
-        """A server that takes nothing is given up as soon as one that answers no ping."""
+        """Sends `data`, and aborts the connection on an error.
+
+        A server that stops reading gets the same timeout as one that does not answer keep-alive pings.
+        """
         try:
             self._socket.settimeout(self._timeout(self._silence_seconds))
             self._socket.sendall(data)
@@ -151,4 +161,6 @@ class BlockingSocket:
         self.call_soon(lambda: self.connection.connection_lost(error))
 
     def get_extra_info(self, name: str) -> None:
-        """Nothing: closing never waits here, with TLS or without."""
+        """Returns None for every name. Closing never waits on this transport, so callers need not know about
+        TLS.
+        """

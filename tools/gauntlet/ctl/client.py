@@ -1,11 +1,10 @@
-"""Calls to a cluster through any of several endpoints.
+"""The gRPC client of `gauntlet ctl`, which calls a cluster through any of several endpoints.
 
 Rules:
-
 1. One endpoint is used until it fails. Then all are dialed, the next one first and each other one
    STAGGER_SECONDS later, and the first connection wins.
 2. A request is sent again only if it is a read or certainly had no effect.
-3. A user logs in before the first call, when the token is refused, and before each stream, where a refusal
+3. A user logs in before the first call, when the token is rejected, and before each stream, where a rejection
    would come too late.
 """
 
@@ -38,7 +37,7 @@ _STALE_TOKEN = {e.message for e in (errors.INVALID_AUTH_TOKEN, errors.AUTH_OLD_R
 
 
 class Access(NamedTuple):
-    """How a client proves who it is, and checks whom it talks to."""
+    """A client's credentials and TLS settings, with which it authenticates itself and verifies the server."""
 
     tls: ssl.SSLContext | None
     user: str
@@ -47,7 +46,10 @@ class Access(NamedTuple):
     server_name: str | None = None
 
     def url(self, endpoint: str) -> str:
-        """An endpoint without a scheme, or a Unix socket, gets TLS if that is configured."""
+        """Returns the URL to dial for `endpoint`.
+
+        An endpoint without a scheme, or a Unix socket, gets TLS if that is configured.
+        """
         if endpoint.startswith("unix:") and self.tls:
             return endpoint.replace("unix", "unixs", 1)
         if "://" in endpoint or endpoint.startswith(("unix:", "unixs:")):
@@ -73,7 +75,7 @@ def _within(message: bytes, limit: int, verb: str) -> bytes:
 
 
 class Stream:
-    """The responses of a streaming call, to iterate over."""
+    """An open streaming call. Iterate over it for the responses, and use `send` for further requests."""
 
     def __init__(self, wire: ClientStream, method: MethodInfo, limits: Limits) -> None:
         self._wire = wire
@@ -96,7 +98,11 @@ class Stream:
 
 
 class Client:
-    """Methods are named without their service, as "Put". Calls raise RpcError, a failed login Failure."""
+    """An etcd client that fails over between endpoints, retries where that is safe, and logs in as needed.
+
+    RPC methods are named without their service, such as "Put". A failed call raises RpcError, and a failed
+    login raises Failure.
+    """
 
     def __init__(
         self,
@@ -107,7 +113,7 @@ class Client:
         log: Callable[[str], None],
         debug: bool,
     ) -> None:
-        """ValueError for an endpoint that is not an address."""
+        """Creates the client without connecting. Raises ValueError if an endpoint is not a valid address."""
         self.endpoints = endpoints
         self._access = access
         self._limits = limits
@@ -126,7 +132,7 @@ class Client:
             await channel.close()
 
     async def call(self, name: str, request: Message, seconds: float | None = None) -> Any:
-        """The response of a unary method. `seconds` replaces the usual time limit."""
+        """Calls the unary RPC `name` and returns its response. `seconds` overrides the default timeout."""
         if self._token is None:
             with failing(Exit.BAD_CONNECTION):
                 async with self._runtime.timeout(self._limits.dial_seconds):
@@ -148,7 +154,10 @@ class Client:
 
     @asynccontextmanager
     async def stream(self, name: str, request: Message, metadata: Metadata = ()) -> AsyncIterator[Stream]:
-        """One streaming call, begun with `request`. Waits for a connection without a time limit."""
+        """Opens the streaming RPC `name`, sends `request`, and yields the stream.
+
+        It waits for a connection without a time limit.
+        """
         if self._logs_in:
             with failing(Exit.BAD_CONNECTION):
                 await self._log_in()
@@ -169,7 +178,10 @@ class Client:
             raise
 
     def is_transient(self, error: RpcError) -> bool:
-        """Might another endpoint, or this one later, do better? A member that stops cancels its calls."""
+        """Returns whether a retry, later or at another endpoint, might succeed after `error`.
+
+        CANCELLED counts as transient, because a member that shuts down cancels its calls.
+        """
         if error.message == errors.NOT_SUPPORTED_FOR_LEARNER.message:
             return len(self._channels) > 1
         return error.code in (Code.UNAVAILABLE, Code.CANCELLED)

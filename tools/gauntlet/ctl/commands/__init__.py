@@ -1,4 +1,4 @@
-"""All commands. Importing a module adds its commands to ROOT.
+"""The commands of `gauntlet ctl`. Importing one of these modules adds its commands to ROOT.
 
 Results and error messages are etcdctl's to the byte, because scripts match on them.
 """
@@ -42,14 +42,17 @@ _IN_A_LOOP = (
 
 
 def all_commands() -> Command:
-    """ROOT with every command loaded."""
+    """Imports all command modules, and returns the root of the complete command tree."""
     for module in _COMMANDS:
         import_module(f"{__name__}.{module}")
     return ROOT
 
 
 def find(arguments: Sequence[str]) -> tuple[Command, list[str]]:
-    """As `Command.find`. A command that is named in full loads only its own module."""
+    """Returns the command that `arguments` name, and the remaining arguments, as `Command.find` does.
+
+    If the command's name is not abbreviated, only its own module is imported.
+    """
     at = ROOT.name_position(arguments)
     if at is None or arguments[at] not in _MODULE_OF:
         return all_commands().find(arguments)

@@ -1,4 +1,4 @@
-"""Commands about the program itself."""
+"""The commands of `gauntlet ctl` about the program itself: version, help, options and completion."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""check perf and check datascale, with etcdctl's loads and thresholds."""
+"""The commands `check perf` and `check datascale`, with etcdctl's loads and thresholds."""
 
 from __future__ import annotations
 
@@ -118,7 +118,10 @@ def _load(ctl: Invocation) -> Load:
 
 @asynccontextmanager
 async def _scratch_space(ctl: Invocation, remedy: str) -> AsyncIterator[None]:
-    """The prefix is empty before, and is emptied afterwards, also on SIGINT and SIGTERM."""
+    """Checks that --prefix has no keys, and deletes its keys after the block, even on SIGINT or SIGTERM.
+
+    It then compacts and defragments if the flags ask for that.
+    """
     prefix, client = ctl.line["prefix"], ctl.client
     key, end = kv.key_range([prefix], prefix=True)
     found = await client.call("Range", pb.RangeRequest(key=key, range_end=end, limit=1))
@@ -143,7 +146,10 @@ async def _scratch_space(ctl: Invocation, remedy: str) -> AsyncIterator[None]:
 
 
 class _Writers:
-    """Clients with a connection each, spread over the endpoints."""
+    """The clients that generate a `check` command's write load, each with its own connection to an endpoint.
+
+    They are spread over the endpoints.
+    """
 
     def __init__(self, ctl: Invocation, clients: Sequence[Client]) -> None:
         self.latencies: list[float] = []  # seconds, of the writes that succeeded
@@ -153,7 +159,9 @@ class _Writers:
 
     @classmethod
     async def connected(cls, ctl: Invocation, count: int) -> _Writers:
-        """Dialing and logging in are not part of the measurement."""
+        """Returns `count` writers that are already connected and logged in, so that neither step is
+        measured.
+        """
         clients, endpoints = [], list(ctl.endpoints)
         for _ in range(count):
             clients.append(ctl.connect(endpoints))
@@ -164,7 +172,7 @@ class _Writers:
     async def write(
         self, times: Iterator[float], *, key_bytes: int, value_bytes: int, until: float = math.inf
     ) -> None:
-        """One new key at each of the monotonic `times`, or as soon after it as a client is free."""
+        """Puts one new key at each of the monotonic `times`, or as soon afterwards as a client is free."""
         prefix, value = fsencode(self._ctl.line["prefix"]), bytes(value_bytes)
 
         async def work(client: Client) -> None:
@@ -187,7 +195,7 @@ class _Writers:
             await working
 
     def report_errors(self) -> bool:
-        """Returns whether there were any."""
+        """Prints how often each write error occurred, and returns whether there were any errors."""
         if self._errors:
             counts = (f"FAIL: ERROR({error}) -> {count}" for error, count in self._errors.items())
             self._ctl.console.print("FAIL: too many errors", *counts)

@@ -56,7 +56,7 @@ async def _clients(ctl: Invocation) -> list[tuple[str, Client]]:
 
 @ENDPOINT.command("health")
 async def health(ctl: Invocation) -> None:
-    """Check that each can read with a quorum and has no alarm."""
+    """Check that each endpoint can read with a quorum and has no alarm."""
     results = await asyncio.gather(*(_health(*each) for each in await _clients(ctl)))
     rows = [
         (each["endpoint"], str(each["health"]).lower(), each["took"], each.get("error", ""))
@@ -118,7 +118,9 @@ async def hash_kv(ctl: Invocation) -> None:
 async def _survey(
     ctl: Invocation, method: str, request: Message, subject: str, columns: dict[str, Callable[[Any], object]]
 ) -> str:
-    """Prints the answers of all endpoints that give one. Returns the last error, if any."""
+    """Sends `request` to each endpoint and prints the responses. Returns the last error message, or "" if
+    none.
+    """
     results, rows, problem = [], [], ""
     for endpoint, client in await _clients(ctl):
         try:

@@ -1,4 +1,4 @@
-"""get, put, del and compaction. A transaction makes its requests with the same functions."""
+"""The commands get, put, del and compaction. The txn command builds its requests with the same functions."""
 
 from __future__ import annotations
 
@@ -48,7 +48,10 @@ def exclusive(line: Line, one: str, other: str) -> None:
 
 
 def key_range(words: Sequence[str], *, prefix: bool, from_key: bool = False) -> tuple[bytes, bytes]:
-    """Key and range end for KEY [RANGE_END]. With either flag, the empty key means all keys."""
+    """Returns the key and range end for the arguments KEY [RANGE_END].
+
+    With `prefix` or `from_key`, the empty key means all keys.
+    """
     key = fsencode(words[0])
     if prefix or from_key:
         return key or b"\0", prefix_end(key) if prefix else b"\0"
@@ -93,7 +96,7 @@ def range_request(line: Line) -> pb.RangeRequest:
 
 
 def put_request(line: Line, read_value: Callable[[], bytes]) -> pb.PutRequest:
-    """`read_value` is called if the line has none."""
+    """Builds the request for a `put` command line. `read_value` supplies the value if the line has none."""
     complaint = "put command needs 1 argument and input from stdin or 2 arguments"
     require(line.words, complaint)
     if line["ignore-value"]:
@@ -117,7 +120,10 @@ def put_request(line: Line, read_value: Callable[[], bytes]) -> pb.PutRequest:
 
 
 async def delete_request(line: Line, ctl: Invocation) -> pb.DeleteRangeRequest:
-    """Leaves time for Ctrl-C where two arguments may have been meant as two keys."""
+    """Builds the request for a `del` command line.
+
+    With two arguments and no --range, it first warns and pauses for Ctrl-C, in case two keys were meant.
+    """
     require(len(line.words) in (1, 2), f"del {_NEEDS_KEY}")
     key, end = _range_of(line)
     if line.words[1:] and not line["range"]:
@@ -131,7 +137,7 @@ async def delete_request(line: Line, ctl: Invocation) -> pb.DeleteRangeRequest:
 
 
 def simple(response: Message, printer: Printer) -> Iterator[str]:
-    """A response about keys in the simple format."""
+    """Yields the lines of a range, put, delete or txn response in etcdctl's `simple` output format."""
     match response:
         case pb.RangeResponse():
             yield from printer.pairs(response.kvs)

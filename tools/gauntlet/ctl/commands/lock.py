@@ -1,4 +1,4 @@
-"""lock and elect, which share their queue with every other client of etcd.
+"""The commands lock and elect, which use the same queue of keys as every other etcd client.
 
 A contender writes NAME/LEASE, attached to that lease. The oldest key under NAME/ holds the lock or leads.
 Each other contender waits for the deletion of the key just before its own.
@@ -74,7 +74,10 @@ async def elect(ctl: Invocation) -> None:
 
 @asynccontextmanager
 async def _turn(client: Client, name: str, value: str, ttl: int) -> AsyncIterator[_Turn]:
-    """Joins the queue and waits to be first. Leaves it afterwards, also on SIGINT and SIGTERM."""
+    """Acquires the lock or wins the election `name`, by joining its queue of keys and waiting to be first.
+
+    It leaves the queue after the block, even on SIGINT or SIGTERM.
+    """
     lease = await client.call("LeaseGrant", pb.LeaseGrantRequest(TTL=ttl))
     prefix = fsencode(f"{name}/")
     key = b"%s%x" % (prefix, lease.ID)

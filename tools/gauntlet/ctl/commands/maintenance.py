@@ -1,4 +1,4 @@
-"""Alarms, snapshots and downgrades."""
+"""The alarm, snapshot and downgrade commands."""
 
 from __future__ import annotations
 

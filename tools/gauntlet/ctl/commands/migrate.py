@@ -1,4 +1,4 @@
-"""migrate: makes v3 keys out of v2 keys.
+"""The migrate command, which copies v2 keys to v3 keys.
 
 etcdctl 3.4 wrote them into the database of each stopped member. This writes them to a running cluster, which
 can be a new one of any version. It overwrites nothing, so it can be repeated after a failure.
@@ -91,7 +91,11 @@ async def _own_nodes(client: Client) -> list[Node]:
 
 
 def _files(nodes: list[Node]) -> Iterator[tuple[Node, float]]:
-    """Each with the time at which it, or a directory above it, expires."""
+    """Yields each v2 node that has a value, with the earliest time at which it or a directory above it
+    expires.
+
+    The time is in seconds since 1970, or infinite if there is no TTL.
+    """
     directories: dict[str, float] = {}
     for node in sorted(nodes, key=lambda node: node["key"]):
         above = directories.get(node["key"].rpartition("/")[0], math.inf)
@@ -103,7 +107,10 @@ def _files(nodes: list[Node]) -> Iterator[tuple[Node, float]]:
 
 
 async def _transformed(program: str, files: list[tuple[Node, float]]) -> list[Pair]:
-    """A pair expires with the node whose modified index it has as its `mod_revision`."""
+    """Pipes v2 nodes through the --transformer `program`, and returns the v3 key-value pairs that it prints.
+
+    A pair expires with the v2 node whose modified index equals the pair's `mod_revision`.
+    """
     fields = ("key", "value", "createdIndex", "modifiedIndex")
     lines = "".join(json.dumps({name: node[name] for name in fields}) + "\n" for node, _ in files)
     pipe = asyncio.subprocess.PIPE
@@ -141,7 +148,10 @@ def _batches(pairs: list[Pair]) -> Iterator[list[Pair]]:
 
 
 async def _write(client: Client, pairs: list[Pair]) -> int:
-    """Returns how many were new."""
+    """Creates the keys in `pairs` that do not exist yet, with leases for those that expire.
+
+    Returns how many keys were created.
+    """
     written, leases = 0, {math.inf: 0}
     for batch in _batches(pairs):
         request = pb.TxnRequest()

@@ -71,7 +71,9 @@ class _Mirror:
         self._most_operations: int = line["max-txn-ops"]
 
     async def copy(self) -> int:
-        """Returns the revision that was copied."""
+        """Copies the keys under the prefix to the destination as of one revision, and returns that
+        revision.
+        """
         request = pb.RangeRequest(key=self._key, range_end=self._end, limit=PAGE_KEYS)
         while True:
             page = await self._source.call("Range", request, math.inf)
@@ -83,7 +85,9 @@ class _Mirror:
             request.key = page.kvs[-1].key + b"\0"
 
     async def follow(self, revision: int) -> None:
-        """Ends only with an error."""
+        """Watches the source from `revision` on and applies each change to the destination, until an error
+        occurs.
+        """
         request = pb.WatchCreateRequest(
             key=self._key, range_end=self._end, start_revision=revision, progress_notify=True
         )

@@ -1,4 +1,4 @@
-"""txn: a transaction, read from stdin."""
+"""The txn command, which reads a transaction from stdin."""
 
 from __future__ import annotations
 
