@@ -79,8 +79,10 @@ class Directory:
         With None, each is decided at random.
         """
         for order, names in self.unsynced.items():
-            either = ("name lost", "name kept")
-            fate = random.choice(either) if last is None else either[order <= last]
+            if last is None:
+                fate = random.choice(("name lost", "name kept"))
+            else:
+                fate = "name kept" if order <= last else "name lost"
             fates[fate if last is None or order <= last else f"{fate} ({' to '.join(names)})"] += 1
             if fate == "name kept":
                 _apply(self._safe, names)

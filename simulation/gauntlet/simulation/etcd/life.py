@@ -118,7 +118,7 @@ class EtcdLife(Life):
         assert child is not None
         data, self._inbox, self._step_due = b"".join(self._inbox), [], False
         now = self._now = max(self._now, int(process.clock.monotonic() * SECOND))
-        flags = DELAY_LOCKS * process.delays_locks | HOLD_LOG * process.stalls.log
+        flags = (DELAY_LOCKS if process.delays_locks else 0) | (HOLD_LOG if process.stalls.log else 0)
         head = STEP.pack(now, process.clock.wall_ns(now), len(data), flags, process.files.failing or 0)
         frames, due = child.step(head + data)
         for kind, id, number, data in frames:

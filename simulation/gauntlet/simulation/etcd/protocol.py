@@ -146,7 +146,7 @@ class Child:
         self._input.close()
         self._output.close()
         with suppress(subprocess.TimeoutExpired):
-            self._process.wait(_EXIT_SECONDS * gently)
+            self._process.wait(_EXIT_SECONDS if gently else 0.0)
         self._process.kill()
         self._process.wait()
         self._errors.close()
