@@ -19,7 +19,7 @@ _FILES = SystemFiles()
 
 
 class UtlError(Exception):
-    """The failure of a `gauntlet utl` command, with a one-line message. `code` is the exit code."""
+    """The failure of a `gauntlet utl` command, with a message for the user. `code` is the exit code."""
 
     def __init__(self, message: str, code: int = 1) -> None:
         super().__init__(message)
