@@ -1,4 +1,4 @@
-"""What a command has of its process: standard streams, environment and child processes."""
+"""A command's access to its process: the standard streams, the environment and child processes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from gauntlet.ctl.failure import Failure
 
 
 def text(data: bytes) -> str:
-    """A string that `Console.print` writes as exactly these bytes."""
+    """Decodes `data` to a string that `Console.print` writes as exactly the same bytes."""
     return data.decode("utf-8", "surrogateescape")
 
 
@@ -23,7 +23,9 @@ def _encoded(lines: Iterable[str]) -> bytes:
 
 class Console:
     def __init__(self, stdin: BinaryIO, stdout: int, stderr: int, environment: Mapping[str, str]) -> None:
-        """`stdout` and `stderr` are file descriptors. Nothing is buffered, since children share them."""
+        """Takes `stdout` and `stderr` as file descriptors. Output is unbuffered, since child processes share
+        them.
+        """
         self.stdin = stdin
         self.environment = environment
         self._stdout = stdout
@@ -55,7 +57,7 @@ class Console:
             os.write(self._stderr, _encoded(lines))
 
     def ask_password(self, prompt: str) -> str:
-        """From the terminal without echo, or else the next line of the input."""
+        """Reads a password from the terminal without echo. If stdin is no terminal, reads its next line."""
         if not self.stdin.isatty():
             self.print(prompt)
             return text(self.stdin.readline()).rstrip("\r\n")
@@ -71,7 +73,10 @@ class Console:
             signal.signal(signal.SIGINT, before)
 
     async def run(self, command: Sequence[str], variables: Mapping[str, str]) -> None:
-        """Runs a program to its end, even if cancelled. Failure, with its exit code, unless that is 0."""
+        """Runs a program until it exits, even if the task is cancelled.
+
+        Raises Failure with the program's exit code unless that is 0.
+        """
         import asyncio  # see runtime.py
 
         try:

@@ -1,6 +1,7 @@
-"""Modules that are imported in every command and used in few. Their code runs when a name in them is used.
+"""Lazy loading of modules that every command imports but few use.
 
-importlib's LazyLoader does not serve: a second `import` of such a module loads it.
+Such a module's code runs when one of its names is first used. importlib's LazyLoader is unsuitable, because a
+second `import` of a lazy module loads it.
 """
 
 from __future__ import annotations
@@ -32,7 +33,10 @@ SELDOM_USED = (
 
 
 def defer(name: str) -> None:
-    """Does nothing for a module that is loaded or missing. Only one thread may make the first use."""
+    """Makes the module `name` load lazily, on the first access to one of its attributes.
+
+    Does nothing if the module is already loaded or is missing. The first access is not thread-safe.
+    """
     if name in sys.modules or (spec := find_spec(name)) is None or (loader := spec.loader) is None:
         return
     module = sys.modules[name] = module_from_spec(spec)

@@ -1,4 +1,4 @@
-"""The Runtime of commands that do several things at once, or have something to release on Ctrl-C."""
+"""The asyncio-based Runtime, for commands that do several things at once or must clean up on Ctrl-C."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ def execute_in_new_loop(arguments: Sequence[str], console: Console, program: str
 
 
 async def execute_in_loop(arguments: Sequence[str], console: Console, program: str = PROGRAM) -> int:
-    """The exit code of any command. Cancelling the task acts as Ctrl-C does."""
+    """Runs any command in the current event loop and returns its exit code.
+
+    Cancelling the task has the same effect as Ctrl-C.
+    """
     if console.environment.get("ETCDCTL_API") == "2":
         from gauntlet.ctl.v2.execute import execute_v2
 

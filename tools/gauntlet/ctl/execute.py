@@ -1,4 +1,4 @@
-"""From a command line to an exit code."""
+"""Parses an etcdctl command line, runs the command and returns its exit code."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ _SECRET = {"user", "password", "auth-jwt-token"}
 
 
 async def execute(arguments: Sequence[str], console: Console, program: str, runtime: Runtime[Any]) -> int:
-    """`program` is what the help calls the command."""
+    """Runs the command that `arguments` name and returns its exit code.
+
+    `program` is the name of the executable, as shown in the help.
+    """
     command = ROOT
     try:
         command, rest = find(arguments)
@@ -49,7 +52,10 @@ async def execute(arguments: Sequence[str], console: Console, program: str, runt
 
 
 def _read_environment(line: Line, flags: Sequence[Flag], console: Console) -> None:
-    """As in etcdctl, a flag does not override its variable: giving both is an error."""
+    """Sets flags in `line` from their ETCDCTL_* environment variables, and warns about unknown variables.
+
+    As in etcdctl, a flag does not override its variable: giving both is an error.
+    """
     known = {flag.variable: flag for flag in flags}
     for variable, value in console.environment.items():
         if flag := known.get(variable):

@@ -1,4 +1,4 @@
-"""How a command fails: etcdctl's exit codes, and errors in its words."""
+"""Command failures, with etcdctl's exit codes and the wording of its error messages."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ class Exit(IntEnum):
 
 
 class Failure(Exception):
-    """Ends the command with `code`. The message is empty when the reason has been printed already."""
+    """An error that ends the command with the exit code `code`.
+
+    The message is empty when the reason has been printed already.
+    """
 
     def __init__(self, message: str = "", code: int = Exit.ERROR) -> None:
         super().__init__(message)
@@ -36,7 +39,7 @@ def with_code(error: RpcError) -> str:
 
 
 def describe(error: Exception) -> str:
-    """The text that etcd's Go client has for such an error."""
+    """Returns the message that etcd's Go client would give for `error`."""
     if isinstance(error, RpcError):
         return error.message if error.message in _WITHOUT_CODE else with_code(error)
     if isinstance(error, TimeoutError):
@@ -48,7 +51,10 @@ def describe(error: Exception) -> str:
 
 @contextmanager
 def failing(code: int, template: str = "{}") -> Iterator[None]:
-    """Turns a failed call, file operation or conversion into a Failure; `{}` stands for its text."""
+    """Turns an RpcError, OSError or ValueError in the block into a Failure with the exit code `code`.
+
+    The `{}` in `template` is replaced by the error's message.
+    """
     try:
         yield
     except (RpcError, OSError, ValueError) as error:

@@ -22,11 +22,14 @@ Action = Callable[[Any], Awaitable[None]]
 
 
 class UsageError(Failure):
-    """An unknown command or flag, or a value of the wrong type."""
+    """The error for an unknown command or flag, or for a flag value of the wrong type."""
 
 
 def integer(word: str, base: int = 10, *, signed: bool = True) -> int:
-    """A number of 64 bits; base 0 goes by the prefix. ValueError in the words of Go's strconv."""
+    """Parses a 64-bit integer. With base 0, a prefix such as `0x` determines the base.
+
+    Raises ValueError with the message that Go's strconv would give.
+    """
     problem = f"strconv.Parse{'Int' if signed else 'Uint'}: parsing {quoted(word)}"
     digits = word[1:] if signed and word.startswith(("+", "-")) else word
     try:
@@ -41,7 +44,10 @@ def integer(word: str, base: int = 10, *, signed: bool = True) -> int:
 
 
 class Flag(NamedTuple):
-    """The default gives the type: a float is a duration in seconds, a tuple a list of strings."""
+    """The definition of a command-line flag.
+
+    The type of `default` is the flag's type: a float is a duration in seconds, a tuple a list of strings.
+    """
 
     name: str
     default: bool | int | float | str | tuple[str, ...]
@@ -55,7 +61,7 @@ class Flag(NamedTuple):
         return f"ETCDCTL_{self.name.upper().replace('-', '_')}"
 
     def convert(self, word: str) -> Any:
-        """ValueError says why the word is not of the flag's type."""
+        """Parses `word` as a value of the flag's type. Raises ValueError with the reason if that fails."""
         match self.default:
             case bool():
                 try:
@@ -81,7 +87,10 @@ class Command:
     def __init__(
         self, about: str, flags: Sequence[Flag], parent: Command | None = None, usage: str = ""
     ) -> None:
-        """`usage` is the name, followed by what the help calls the arguments."""
+        """Creates a command and adds it to the group `parent`, if there is one.
+
+        `usage` is the command's name followed by its arguments as the help shows them, such as "get KEY".
+        """
         name, _, self.arguments = usage.partition(" ")
         self.about = about
         self.flags = flags
@@ -96,7 +105,7 @@ class Command:
         return Command(about, flags, self, name)
 
     def command(self, usage: str, *flags: Flag) -> Callable[[Action], Action]:
-        """Adds the decorated function to this group. Its docstring is the help."""
+        """Returns a decorator that adds a function to this group as a command, with its docstring as help."""
 
         def add(action: Action) -> Action:
             Command(action.__doc__ or "", flags, self, usage).action = action
@@ -105,7 +114,7 @@ class Command:
         return add
 
     def find(self, arguments: Sequence[str]) -> tuple[Command, list[str]]:
-        """The command that the arguments name, and the arguments without its name."""
+        """Returns the subcommand that `arguments` name, and the arguments without that command's name."""
         at = self.name_position(arguments) if self.commands else None
         if at is None:
             return self, list(arguments)

@@ -1,4 +1,4 @@
-"""Signals and typed lines, for commands in an event loop."""
+"""Signal handling and reading of lines from stdin, for commands that run in an event loop."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from gauntlet.ctl.deferred import asyncio
 
 @contextmanager
 def cancelled_by_signals() -> Iterator[None]:
-    """Meanwhile SIGINT and SIGTERM cancel the current task, which can then clean up."""
+    """Makes SIGINT and SIGTERM cancel the current task during the block, so that the task can clean up."""
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     assert task is not None
     numbers = (signal.SIGINT, signal.SIGTERM)
@@ -28,7 +28,10 @@ def cancelled_by_signals() -> Iterator[None]:
 
 
 async def read_line(stdin: BinaryIO) -> str:
-    """With its line end; empty at the end of the input. Watches go on while it waits."""
+    """Reads a line from `stdin` without blocking the event loop, so that watches keep running.
+
+    The result includes the line ending, and is empty at the end of the input.
+    """
     from concurrent.futures import Future  # slow to load
 
     line: Future[bytes] = Future()

@@ -1,4 +1,6 @@
-"""What a command works with: its command line, and the clients and the printer that the flags describe."""
+"""The context of a running command: its command line, and the clients and printer that its flags
+configure.
+"""
 
 from __future__ import annotations
 
@@ -34,17 +36,21 @@ class Invocation:
         self._clients: list[Client] = []
 
     def arguments(self, count: int, complaint: str) -> list[str]:
-        """The positional arguments. Failure unless there are exactly so many."""
+        """Returns the positional arguments. Raises Failure with `complaint` unless there are exactly
+        `count`.
+        """
         require(len(self.line.words) == count, complaint)
         return self.line.words
 
     @cached_property
     def client(self) -> Client:
-        """For all endpoints."""
+        """The command's default client, which uses all configured endpoints."""
         return self.connect(self.endpoints)
 
     def connect(self, endpoints: Sequence[str], access: Access | None = None) -> Client:
-        """Another client. It dials with its first call and is closed with the command."""
+        """Returns a new client for `endpoints`. It connects on its first call and is closed when the command
+        ends.
+        """
         with failing(Exit.BAD_CONNECTION, "bad endpoint: {}"):
             client = Client(
                 self.runtime,
@@ -90,7 +96,10 @@ class Invocation:
         return Access(tls, user, password, line["auth-jwt-token"], server_name)
 
     def login(self, prefix: str = "", prompt: str = "Password: ") -> tuple[str, str]:
-        """User and password, from the flags whose names have this prefix."""
+        """Returns the user and password from the flags `--<prefix>user` and `--<prefix>password`.
+
+        Prompts for the password if a user is given without one.
+        """
         user, password = self.line[f"{prefix}user"], self.line[f"{prefix}password"]
         if user and not password:
             user, colon, password = user.partition(":")
@@ -99,7 +108,10 @@ class Invocation:
         return user, password
 
     def tls(self, prefix: str = "", *, verify: bool = True) -> ssl.SSLContext | None:
-        """From the flags whose names have this prefix; None if they do not ask for TLS."""
+        """Builds a TLS context from the flags whose names start with `prefix`, such as `--<prefix>cacert`.
+
+        Returns None if those flags do not ask for TLS.
+        """
         cert, key, cacert = files = [self.line[prefix + name] for name in ("cert", "key", "cacert")]
         if verify and self.line[f"{prefix}insecure-transport"] and not any(files):
             return None

@@ -1,6 +1,7 @@
-"""Prints a result in the format that --write-out names.
+"""Prints a command's result in the format that --write-out names.
 
-Commands word the simple format themselves. The others follow from the response: as_json.py, as_fields.py.
+Each command supplies its own text for the `simple` format. The other formats are derived from the response,
+in as_json.py and as_fields.py.
 """
 
 from __future__ import annotations
@@ -34,9 +35,10 @@ class Printer:
         self._hex = in_hex
 
     def show(self, result: Any, simple: str | Iterable[str], tabular: Table | None = None) -> None:
-        """`result` is a response, or a list with a dict for each endpoint; `simple` is a line or several.
+        """Prints `result`, a response or a list with a dict for each endpoint, in the chosen output format.
 
-        Failure if etcdctl does not have the format for such a result.
+        `simple` is the line or lines to print in the `simple` format. Raises Failure if etcdctl does not
+        support the format for this kind of result.
         """
         console = self._console
         if self.form == "simple":
@@ -55,7 +57,7 @@ class Printer:
             raise Failure(f"{self.form} not supported as output format", Exit.BAD_FEATURE)
 
     def pairs(self, pairs: Iterable[mvccpb.KeyValue], *, keys: bool = True) -> Iterator[str]:
-        """Keys and values as lines of the simple format."""
+        """Yields the keys and values of `pairs` as lines of the `simple` output format."""
         for pair in pairs:
             for data in (pair.key, pair.value) if keys else (pair.value,):
                 yield "".join(f"\\x{byte:02x}" for byte in data) if self._hex else text(data)

@@ -1,4 +1,4 @@
-"""The group that all commands are added to, with the flags that all of them take."""
+"""The root command group, to which all commands are added, and the global flags."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""How a command waits: for a member, or for time to pass.
+"""The interface through which a command connects, waits for responses and sleeps, with or without asyncio.
 
-Loading asyncio would add half to the time of a `get`. So a command that does one thing at a time blocks
-(blocking.py), and only the others get an event loop (event_loop.py). The client is the same on both.
+Importing asyncio would make a `get` take 50% longer. So a command that does one thing at a time uses blocking
+I/O (blocking.py), and only the others get an event loop (event_loop.py). Both use the same client.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ STAGGER_SECONDS = 0.1
 
 
 class Dialing(NamedTuple):
-    """As the options of Http2Channel."""
+    """The TLS, timeout and keepalive settings of a connection. They match the options of Http2Channel."""
 
     tls: ssl.SSLContext | None
     server_name: str | None
@@ -29,7 +29,7 @@ class Dialing(NamedTuple):
 
 
 class Channel(Protocol):
-    """Calls to one endpoint, as Http2Channel describes them."""
+    """The interface for gRPC calls to one endpoint. Http2Channel documents the methods."""
 
     refusal: RpcError | None
 
@@ -43,15 +43,21 @@ C = TypeVar("C", bound=Channel)
 
 class Runtime(Protocol[C]):
     def channel(self, url: str, dialing: Dialing) -> C:
-        """Not connected yet. ValueError for a URL that is not an address."""
+        """Returns a channel to `url` that is not connected yet. Raises ValueError if the URL is not an
+        address.
+        """
 
     async def first_ready(self, channels: Sequence[C], seconds: float, unconnected: Callable[[], None]) -> C:
-        """Dials until one connects, beginning with each STAGGER_SECONDS after the one before.
+        """Dials the channels, each STAGGER_SECONDS after the previous one, and returns the first that
+        connects.
 
-        Calls `unconnected` every `seconds` meanwhile, and when the wait ends without a connection.
+        Calls `unconnected` every `seconds` while waiting, and when the wait ends without a connection.
         """
 
     def timeout(self, seconds: float) -> AbstractAsyncContextManager[object]:
-        """TimeoutError when the block still sleeps or waits for a member after `seconds`."""
+        """Returns a context manager that raises TimeoutError if its block takes too long.
+
+        The limit is `seconds`, and it applies while the block sleeps or waits for a member.
+        """
 
     async def sleep(self, seconds: float) -> None: ...

@@ -1,4 +1,4 @@
-"""Watches and lease renewals that outlast their connection."""
+"""Watches and lease keep-alives that resume after their connection is lost."""
 
 from __future__ import annotations
 
@@ -14,10 +14,16 @@ from gauntlet.ctl.failure import describe
 
 
 class Watch:
-    """Delivers every event once: a new stream starts after the last revision that is known to be complete."""
+    """A watch that reconnects after transient errors and delivers every event exactly once.
+
+    Each new stream starts after the last revision that is known to be complete.
+    """
 
     def __init__(self, client: Client, request: pb.WatchCreateRequest, *, needs_leader: bool = False) -> None:
-        """It leaves a member that has no leader. With `needs_leader` it ends when no endpoint has one."""
+        """Prepares a watch that switches to another endpoint when its member has no leader.
+
+        With `needs_leader`, the watch ends when no endpoint has a leader.
+        """
         self.answered = asyncio.Event()  # it was created, or refused
         self._client = client
         self._request = request
@@ -30,7 +36,9 @@ class Watch:
                 self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
     async def responses(self) -> AsyncGenerator[pb.WatchResponse, None]:
-        """Events and progress notifications. The last response, if there is one, is `canceled`."""
+        """Yields responses with events or progress notifications. If the watch ends, the last has `canceled`
+        set.
+        """
         request, leaderless = self._request, 0
         while True:
             create = pb.WatchRequest(create_request=request)
@@ -66,7 +74,7 @@ async def keep_alive(
 ) -> None:
     """Renews a lease three times in each TTL, as long as it exists and `renewed` returns true.
 
-    TimeoutError when no renewal came for a whole TTL, or for `seconds` at first.
+    Raises TimeoutError if no renewal succeeds for a whole TTL, or if the first takes longer than `seconds`.
     """
     request, loop = pb.LeaseKeepAliveRequest(ID=lease), asyncio.get_running_loop()
     async with asyncio.timeout(seconds) as expiry:

@@ -1,4 +1,6 @@
-"""Lines that `txn` and `watch -i` read: words, 'literal strings' and "strings with Go's escapes"."""
+"""Parses the input lines of `txn` and `watch -i`: words, 'literal strings' and "strings with Go's
+escapes".
+"""
 
 from __future__ import annotations
 
@@ -11,7 +13,9 @@ _ESCAPE = rb"\\(x[0-9a-fA-F]{2}|[0-3][0-7]{2}|u[0-9a-fA-F]{4}|U00[0-9a-fA-F]{6}|
 
 
 def split(line: str) -> list[str]:
-    """ValueError for an unknown escape, or a quote that is not closed."""
+    """Splits a line into words and unquotes them. Raises ValueError for an unknown escape or an unclosed
+    quote.
+    """
     words = []
     for string, bare in re.findall(rf"({STRING}|'[^']*')|(\S+)", line, re.ASCII):
         if bare.startswith(("'", '"')):
@@ -21,7 +25,10 @@ def split(line: str) -> list[str]:
 
 
 def unquoted(string: str) -> str:
-    """Bytes that are not text come back as they do in `sys.argv`."""
+    """Strips the quotes from a string, and resolves Go's escapes if they are double quotes.
+
+    Bytes that are not valid text become surrogate escapes, as in `sys.argv`.
+    """
     if string[0] != '"':
         return string[1:-1]
     return os.fsdecode(re.sub(_ESCAPE, _unescaped, os.fsencode(string[1:-1])))

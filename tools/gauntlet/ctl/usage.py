@@ -1,4 +1,4 @@
-"""Help and shell completion, which click makes from the commands. Nothing else loads click."""
+"""Generates help and shell completion for the commands with click. No other module of `ctl` imports click."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ from gauntlet.ctl.root import ROOT
 
 
 def described(command: Command | None = None, *, completing: bool = False) -> click.Command:
-    """The command as click sees it. Global flags are listed once in the help, but completed everywhere."""
+    """Converts `command`, by default the whole command tree, to a click command.
+
+    The help lists global flags only once. With `completing`, every command gets them, for shell completion.
+    """
     command = command or all_commands()
     inherited = [flag for flag in command.inherited if completing or flag not in ROOT.flags]
     params: list[click.Parameter] = [_option(flag) for flag in (*command.flags, *inherited)]
@@ -51,7 +54,7 @@ def _option(flag: Flag) -> click.Option:
 
 
 def help_text(command: Command, program: str, *, whole: bool = False) -> str:
-    """`whole`: with the options that every command takes."""
+    """Returns the help of `command`. With `whole`, it includes the options that every command takes."""
     name = " ".join((program, *command.path))
     shown = described(command)
     if command is ROOT:
@@ -83,5 +86,5 @@ def completion_script(shell: str) -> str:
 
 
 def complete(instruction: str) -> int:
-    """Answers a shell that runs the completion script; returns the exit code."""
+    """Handles a request from a shell's completion script, and returns the exit code."""
     return shell_complete(described(completing=True), {}, PROGRAM, COMPLETE, instruction)

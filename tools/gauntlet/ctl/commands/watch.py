@@ -1,4 +1,4 @@
-"""watch: prints changes as they happen, and runs a program for each."""
+"""The `watch` command, which prints changes of keys as they happen and can run a program for each."""
 
 from __future__ import annotations
 
@@ -53,7 +53,10 @@ async def watch(ctl: Invocation) -> None:
 
 
 def _asked_for(ctl: Invocation, line: Line, preset: list[str]) -> tuple[Watch, list[str]]:
-    """The watch and the program of a line. ValueError for a mistake that does not end `watch -i`."""
+    """Returns the watch that a command line requests, and the program to run for each event.
+
+    Raises ValueError for a mistake that does not end an interactive session (`watch -i`).
+    """
     words = line.words[: line.dash]
     program = line.words[len(words) :]
     require(line.dash is None or program, f"{_BAD_NUMBER} (found separator --, but no commands)")

@@ -1,1 +1,3 @@
-"""etcdctl as it was in 3.4 with ETCDCTL_API=2. Results and messages are its own, for scripts."""
+"""An emulation of etcdctl 3.4 with ETCDCTL_API=2. Results and messages match the original, so scripts
+work.
+"""

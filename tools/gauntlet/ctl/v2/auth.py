@@ -1,4 +1,4 @@
-"""The v2 commands for users, roles and the switch of authentication."""
+"""The v2 commands that manage users and roles, and enable or disable authentication."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ async def _list(ctl: Session, kind: str) -> None:
 
 @AUTH.command("enable")
 async def enable(ctl: Session) -> None:
-    """Switch it on. The user root must exist."""
+    """Switch authentication on. The user root must exist."""
     ctl.arguments(0)
     await ctl.call("PUT", "auth/enable")
     ctl.console.print("Authentication Enabled")
@@ -55,7 +55,7 @@ async def enable(ctl: Session) -> None:
 
 @AUTH.command("disable")
 async def disable(ctl: Session) -> None:
-    """Switch it off."""
+    """Switch authentication off."""
     ctl.arguments(0)
     await ctl.call("DELETE", "auth/enable")
     ctl.console.print("Authentication Disabled")

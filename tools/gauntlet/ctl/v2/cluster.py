@@ -1,4 +1,4 @@
-"""The v2 commands for members: who they are, their health, and a backup of one."""
+"""The v2 commands that list and change members, check their health, and back up a data directory."""
 
 from __future__ import annotations
 

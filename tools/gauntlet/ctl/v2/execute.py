@@ -1,4 +1,4 @@
-"""From a v2 command line to an exit code."""
+"""Parses an etcdctl v2 command line, runs the command and returns its exit code."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def _all_flags(command: Command) -> Iterator[Flag]:
 
 
 def _with_two_dashes(arguments: Sequence[str]) -> Iterator[str]:
-    """This etcdctl took `-ttl` for `--ttl`."""
+    """Yields the arguments with flags such as `-ttl` rewritten to `--ttl`, since etcdctl v2 accepted both."""
     flags = {flag.name: flag for flag in (*_all_flags(ROOT), HELP)}
     words, is_value = iter(arguments), False
     for word in words:

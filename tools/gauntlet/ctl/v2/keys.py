@@ -50,8 +50,10 @@ def _value(ctl: Session) -> str:
 
 
 async def _ask(ctl: Session, method: str, key: str, **fields: Any) -> Json:
-    """The event, with the store's index as `index`; only that for a watch that ends without an event.
-    Fields that are zero or empty are not sent."""
+    """Sends a v2 keys request and returns the response's event, with the store's index added as `index`.
+
+    If a watch ends without an event, the result has only `index`. Fields that are zero or empty are not sent.
+    """
     given = {name: "true" if value is True else value for name, value in fields.items() if value}
     path, form = "keys" + quote(os.fsencode(clean_path(key))), urlencode(given, errors="surrogateescape")
     if method in ("PUT", "POST"):
@@ -67,7 +69,7 @@ async def _ask(ctl: Session, method: str, key: str, **fields: Any) -> Json:
 
 
 def _in_full(node: Json) -> Json:
-    """As the Go client writes a node."""
+    """Returns a v2 node with its default fields filled in, as etcd's Go client serializes it."""
     return {
         "key": node.get("key", ""),
         **({"dir": True} if node.get("dir") else {}),

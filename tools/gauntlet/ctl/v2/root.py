@@ -1,4 +1,4 @@
-"""The group that the v2 commands are added to, and their exit codes."""
+"""The root group, to which the v2 commands are added, and the exit codes of those commands."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What a v2 command works with: its command line, and requests to the cluster.
+"""The context of a running v2 command: its command line, and HTTP requests to the cluster.
 
-The endpoints are first replaced by the client URLs of the members. A read goes to one after the other until
-it is answered; a change goes to the next only if the last could not be dialed.
+The endpoints are first replaced by the members' client URLs. A read tries one endpoint after another until it
+gets a response. A write moves on to the next endpoint only if the previous one could not be dialed.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def json_of(response: HttpResponse) -> dict[str, Any]:
 
 
 class Session:
-    """Whatever fails is a Failure."""
+    """The command line, console and HTTP client of one v2 command. Errors are raised as Failure."""
 
     def __init__(self, line: Line, console: Console) -> None:
         self.line = line
@@ -53,12 +53,16 @@ class Session:
         return self.line.words
 
     def credentials(self, given: str, prompt: str) -> tuple[str, str]:
-        """Name and password of NAME[:PASSWORD]."""
+        """Splits NAME[:PASSWORD] into name and password, and prompts for the password if there is no
+        colon.
+        """
         name, colon, password = given.partition(":")
         return name, password if colon else self.console.ask_password(prompt)
 
     async def call(self, method: str, path: str, body: Body = None) -> dict[str, Any]:
-        """The JSON answer of a path below /v2/ that is not a key."""
+        """Sends a request to a path below /v2/, other than a key, and returns the JSON body of the
+        response.
+        """
         response = await self.request(method, path, body)
         answer = json_of(response) if response.body else {}
         if response.status >= 300:
@@ -68,7 +72,9 @@ class Session:
     async def request(
         self, method: str, path: str, body: Body = None, *, waits: bool = False
     ) -> HttpResponse:
-        """`path` is below /v2/. With `waits` there is no time limit."""
+        """Sends a request for /v2/`path` to the cluster and returns the response. `waits` disables the
+        timeouts.
+        """
         if self.syncs:
             self.syncs = False
             await self._sync()
@@ -113,7 +119,9 @@ class Session:
     async def fetch(
         self, url: str, method: str, target: str, body: Body = None, *, waits: bool = False
     ) -> HttpResponse:
-        """One request to one member. HttpClientError."""
+        """Sends one request to the member at `url` and returns the response. Raises HttpClientError on
+        failure.
+        """
         headers, form = dict(self._authorization), isinstance(body, str)
         data = None if body is None else (body if isinstance(body, str) else json.dumps(body)).encode()
         if data is not None:
