@@ -1,12 +1,12 @@
-"""Responses to serializable reads, kept for a moment.
+"""The gRPC proxy's short-lived cache of responses to serializable reads.
 
 Rules:
-1. A response is reused only for the same request with the same credentials. Refusals are not kept.
-2. When a call through this proxy ends, however it ends, what it may have changed is dropped. That includes
-   reads still under way, whose responses may be from before the change.
-3. The proxy does not see what others do to keys or permissions, so an entry lasts LIFETIME from the moment
-   the member was asked.
-4. Beyond MAX_ENTRIES or MAX_BYTES the oldest entries go.
+1. A response is reused only for the same request with the same credentials. Errors are not cached.
+2. When a call through this proxy ends, with any outcome, the entries that it may have changed are dropped.
+   That includes reads still in flight, whose responses may be from before the change.
+3. The proxy does not see other clients' changes to keys or permissions, so an entry expires LIFETIME after
+   its request was sent to the member.
+4. Beyond MAX_ENTRIES or MAX_BYTES the oldest entries are evicted.
 5. A txn that touches more than MAX_RANGES ranges empties the cache: each may cost a pass over all entries.
 """
 
@@ -40,7 +40,7 @@ _HARMLESS = (
 
 @dataclass(slots=True, eq=False)
 class Entry:
-    """`response` is None until the member has answered. `size` is in bytes."""
+    """A cached read. `response` is None until the member has responded, and `size` is in bytes."""
 
     name: Hashable
     key: bytes
@@ -62,7 +62,10 @@ class Cache:
         return len(self._entries)
 
     def entry(self, request: pb.RangeRequest, credentials: Hashable) -> Entry:
-        """The entry of this read. If it has no response, ask the member and `fill` it."""
+        """Returns the cache entry for this read, creating it if necessary.
+
+        If the entry has no response, the caller should send the request to the member and then call `fill`.
+        """
         self._trim()
         encoded = request.SerializeToString()
         name = encoded, credentials
@@ -83,7 +86,7 @@ class Cache:
             self._trim()
 
     def invalidate(self, request: Message) -> None:
-        """Drops what the request may have changed."""
+        """Drops the cache entries whose results `request` may have changed."""
         if self._entries:
             ranges = list(islice(_touched(request), MAX_RANGES + 1))
             for key, end in ranges if len(ranges) <= MAX_RANGES else [_ALL_KEYS]:
@@ -113,7 +116,7 @@ class Cache:
 
 
 def _touched(request: Message) -> Iterator[tuple[bytes, bytes]]:
-    """The key and range end of everything that the request may change."""
+    """Yields the key and range end of each range whose cached reads `request` invalidates."""
     if isinstance(request, pb.TxnRequest):
         # A client whose comparison failed will read again, and should get the new value.
         for compare in request.compare:
@@ -130,5 +133,5 @@ def _touched(request: Message) -> Iterator[tuple[bytes, bytes]]:
 
 
 def _before_end(key: bytes, start: bytes, end: bytes) -> bool:
-    """Whether the key is not beyond the range, as etcd writes ranges."""
+    """Returns whether `key` sorts before the end of the range, with etcd's conventions for `range_end`."""
     return end == b"\0" or key < (end or start + b"\0")

@@ -1,11 +1,11 @@
-"""Runs each call of a client as a task, which is cancelled with the call, and bounds what it may hold.
+"""Runs each client call in a task that is cancelled with the call, and limits the memory that calls use.
 
 Rules:
 1. The member gets the caller's credentials with each call. The proxy has none of its own.
-2. A connection has at most MAX_READS ranges and txns under way, whose responses may be of any size. None
-   begins while the client is behind with the responses it has.
-3. A stream is `slow` beyond MAX_BACKLOG bytes that its client has not taken. It ends when more than
-   MAX_UNREAD bytes of its requests wait.
+2. A connection has at most MAX_READS ranges and txns in flight, whose responses may be of any size. No new
+   one starts while the client is behind in reading earlier responses.
+3. A stream is `slow` when its client has more than MAX_BACKLOG bytes left to read. The stream is ended when
+   more than MAX_UNREAD bytes of its requests are queued.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ def _forwarded(context: Context) -> Metadata:
 
 
 class Client:
-    """A client's stream, for the task that serves it. Implements StreamReceiver."""
+    """One client's streaming call, as seen by the task that serves it. Implements StreamReceiver."""
 
     task: asyncio.Task[None]
 
@@ -66,7 +66,9 @@ class Client:
             await self._drained.wait()
 
     async def receive(self) -> Any:
-        """The next request, once the client has room for a response; None after the last."""
+        """Waits until the client has room for a response, then returns its next request, or None after the
+        last.
+        """
         await self.drained()
         request = await self._requests.get()
         if request is not None:
@@ -74,7 +76,7 @@ class Client:
         return request
 
     def fail(self, error: RpcError) -> None:
-        """Ends the call from outside its task."""
+        """Ends the call with `error` and cancels the task that serves it. For use from outside that task."""
         if self.failure is None:
             self.failure = error
             self.stream.finish(error)
@@ -94,7 +96,7 @@ class Client:
 
 
 class Calls:
-    """Makes the wire's methods from coroutines that return their response or raise RpcError."""
+    """Wraps coroutines that return a response or raise RpcError as `Method` handlers for the gRPC server."""
 
     def __init__(self, tasks: Tasks, metrics: Metrics, log: Logger, log_all: bool) -> None:
         self._tasks = tasks

@@ -3,7 +3,8 @@
 Rules:
 1. All calls go to one member, chosen at random, until it fails.
 2. A call that never reached a member goes to the next. One that may have reached a member is never repeated.
-3. A member that completes no linearizable read, while another does, is left. Its calls end as Unavailable.
+3. If the member cannot complete a linearizable read and another can, the proxy switches to the other. Calls
+   in flight at the first member end as Unavailable.
 """
 
 from __future__ import annotations
@@ -42,13 +43,16 @@ class Cluster:
         self.url = next(iter(self._channels))  # of the member in use
 
     async def call(self, path: str, request: Message, metadata: Metadata = ()) -> Any:
-        """The response to a unary call, or RpcError. There is no deadline: cancel it."""
+        """Sends a unary call to a member and returns the response, or raises RpcError.
+
+        There is no deadline, so the caller must cancel the call to stop waiting.
+        """
         data = request.SerializeToString()
         answer = await self._at_a_member(lambda channel: channel.unary(path, data, None, metadata))
         return services[path].response.FromString(answer)
 
     async def stream(self, path: str, metadata: Metadata) -> ClientStream:
-        """An open stream, which the caller must cancel, or RpcError."""
+        """Opens a stream to a member, or raises RpcError. The caller must cancel the stream when done."""
         return await self._at_a_member(lambda channel: channel.stream(path, None, metadata))
 
     async def _at_a_member(self, attempt: Callable[[Http2Channel], Awaitable[T]]) -> T:
@@ -69,7 +73,9 @@ class Cluster:
                     self.url = other
 
     async def problem(self, url: str) -> str:
-        """Why the member does not serve; empty if it does."""
+        """Probes the member at `url` with a linearizable read. Returns why it is unhealthy, or "" if it is
+        healthy.
+        """
         if url not in self._channels:
             return "it is no longer an endpoint"
         try:
@@ -96,7 +102,7 @@ class Cluster:
                     return
 
     async def follow_members(self, seconds: float) -> None:
-        """Keeps the endpoints equal to the client URLs of the voting members."""
+        """Replaces the endpoints with the voting members' client URLs every `seconds`, until cancelled."""
         while True:
             await asyncio.sleep(seconds)
             try:

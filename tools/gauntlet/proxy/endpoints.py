@@ -1,4 +1,4 @@
-"""Where the members are: --endpoints, or the SRV records `_etcd-client-ssl` and `_etcd-client`.
+"""Finds the members' addresses in --endpoints, or in the SRV records `_etcd-client-ssl` and `_etcd-client`.
 
 DNS can be forged, so a discovered endpoint counts only if it shows a trusted certificate for the domain,
 unless --insecure-discovery is given. An endpoint that is the proxy itself is refused.
@@ -22,7 +22,10 @@ DIAL_SECONDS = 5.0
 
 
 def as_url(address: str, flag: str, scheme: str = "http") -> str:
-    """HOST:PORT with `scheme` before it, or the URL that it is. UsageError names the flag."""
+    """Returns `address` as a URL, adding `scheme` to a bare HOST:PORT.
+
+    Raises a UsageError that names `flag` if the address is invalid.
+    """
     url = address if "://" in address else f"{scheme}://{address}"
     try:
         parts = urlsplit(url)
@@ -36,8 +39,11 @@ def as_url(address: str, flag: str, scheme: str = "http") -> str:
 
 
 async def find(flags: FlagValues, scheme: str, tls: ssl.SSLContext | None, log: Logger) -> list[Endpoint]:
-    """At least one endpoint, or UsageError. `scheme` is for addresses without one; `tls` verifies those that
-    are discovered."""
+    """Returns the endpoints that the flags list or that DNS discovery finds. Raises UsageError if there are
+    none.
+
+    `scheme` is added to addresses that lack one. `tls` verifies the certificates of discovered endpoints.
+    """
     if domain := flags.text("discovery-srv"):
         try:
             found = await asyncio.to_thread(client_endpoints, domain, flags.text("discovery-srv-name"))

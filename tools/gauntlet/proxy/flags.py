@@ -1,4 +1,6 @@
-"""The flags of etcd 3.7.4's proxies, in the form of the member's table. `--help` is made from them."""
+"""The flags of etcd 3.7.4's proxies, in the same table format as a member's flags. Also the text of
+`--help`.
+"""
 
 from __future__ import annotations
 

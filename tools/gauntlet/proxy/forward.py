@@ -1,4 +1,4 @@
-"""Calls with one request: through the namespace and the cache to the member, and back."""
+"""Forwards calls that have a single request to a member, applying the namespace and the read cache."""
 
 from __future__ import annotations
 
@@ -34,11 +34,16 @@ class Forwarder:
         metrics.cache_keys.set_function(self._cache.__len__)
 
     def admit(self, request: Message) -> None:
-        """RpcError if it is too large. To be asked before anything walks through a request."""
+        """Raises RpcError if `request` exceeds --max-send-bytes. Call this before any code traverses the
+        request.
+        """
         _check_size(request, self._max_request, "trying to send")
 
     async def unary(self, path: str, request: Message, metadata: Metadata = ()) -> Any:
-        """The response, or RpcError. Changes the request."""
+        """Serves a unary call from the cache or a member. Returns the response, or raises RpcError.
+
+        Modifies `request` in place.
+        """
         self.admit(request)
         if self._namespace.prefix:
             self._namespace.add(request)
@@ -70,11 +75,17 @@ class Forwarder:
         return response
 
     def _in_order(self, response: Any) -> bool:
-        """The first response never is: what the proxy answered before a restart is not known."""
+        """Returns whether `response` is at least as new as all earlier ones, or True if ordering is not
+        enforced.
+
+        The first response never counts as in order, since the revisions served before a restart are unknown.
+        """
         return not self._ordered or 0 < self.revision <= response.header.revision
 
     async def stream(self, path: str, client: Client) -> None:
-        """A stream of responses, read from the member no faster than the client takes them."""
+        """Forwards a server-streaming call, reading responses from the member no faster than the client reads
+        them.
+        """
         request = await client.receive()
         self._namespace.add(request)
         stream = await self._cluster.stream(path, client.metadata)
@@ -96,7 +107,9 @@ def _check_size(message: Message, limit: float, verb: str) -> None:
 
 
 def _serializable_reads(request: Message) -> list[pb.RangeRequest]:
-    """The reads of a request that has nothing but serializable reads, and so may be repeated; else none."""
+    """Returns the reads of `request` if it has only serializable reads, and so is safe to repeat; otherwise
+    [].
+    """
     reads = [request] if isinstance(request, pb.RangeRequest) else []
     if isinstance(request, pb.TxnRequest):
         reads = [operation.request_range for operation in (*request.success, *request.failure)]

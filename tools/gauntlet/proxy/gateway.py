@@ -3,9 +3,10 @@
 Rules:
 1. Of the active endpoints, those of the lowest priority are used: at random by weight, or in turn if none has
    a weight (RFC 2782).
-2. An endpoint that cannot be dialed becomes inactive, and the client is connected to the next. It is checked
-   every --retry-delay, and also tried for a client that would otherwise be turned away.
-3. Neither side is read faster than the other takes it. Each direction ends by itself.
+2. An endpoint that cannot be dialed becomes inactive, and the client is connected to the next. An inactive
+   endpoint is checked every --retry-delay, and is also tried when no active one accepts a client's
+   connection.
+3. Neither side is read faster than the other accepts the data. Each direction is closed independently.
 """
 
 from __future__ import annotations
@@ -35,7 +36,10 @@ Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 @asynccontextmanager
 async def serving(flags: FlagValues, log: Logger) -> AsyncIterator[None]:
-    """A gateway that listens. UsageError for bad flags, OSError if the address is taken."""
+    """Runs a TCP gateway for the duration of the block.
+
+    Raises UsageError for bad flags, and OSError if the listen address is in use.
+    """
     tls = tls_settings(FlagValues({"trusted-ca-file": flags.text("trusted-ca-file")}))
     endpoints = await find(flags, "http", client_context(tls.client, tls), log)
     gateway = Gateway(endpoints, log)
@@ -60,7 +64,9 @@ class Gateway:
         self._log = log
 
     async def serve(self, client: Connection) -> None:
-        """Returns when the client's connection is to be closed."""
+        """Relays a client's connection to a member. Returns when the caller should close the client's
+        connection.
+        """
         untried = list(self._endpoints)
         while untried:
             endpoint = self._pick([each for each in untried if each not in self._inactive] or untried)

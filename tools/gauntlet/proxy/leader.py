@@ -1,7 +1,7 @@
-"""Ends the streams that require a leader when the member has none.
+"""Ends the client streams that require a leader when the member has no leader.
 
-An idle watch or keep-alive stream has no stream of its own at the member. One empty watch stream, which
-requires a leader too, stands in for all of them.
+An idle watch or keep-alive stream has no stream of its own to the member. So the proxy opens one empty watch
+stream, which also requires a leader, to detect the loss of the leader for all of them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,9 @@ class LeaderMonitor:
         self._needed = asyncio.Event()
 
     async def guard(self, serve: Streaming, client: Client) -> None:
-        """Serves the client, under observation if it asks for that."""
+        """Runs `serve(client)`. If the client requires a leader, its stream fails when the member has
+        none.
+        """
         if REQUIRE_LEADER in client.metadata:
             self._clients.add(client)
             self._needed.set()

@@ -1,12 +1,14 @@
-"""Keep-alives of many clients on few streams to the member.
+"""Multiplexes the lease keep-alives of many clients onto a few streams to the member.
 
 Rules:
 1. Clients with the same credentials share one stream, because a member checks who may renew a lease.
-2. Renewals leave in rounds. All requests for a lease that arrive during one round are one request of the
-   next. So a client is only answered by a renewal made after it asked, and can rely on the TTL.
+2. Renewals are sent in rounds. All requests for a lease that arrive during one round become one request of
+   the next. So a client's response always comes from a renewal made after its request, and it can rely on the
+   TTL.
 3. No lease is renewed unless a client asks.
-4. A member ends the stream at the first renewal that it refuses. That error goes to those who asked for this
-   lease; the others are sent again on a new stream. So is, once, a renewal whose connection was lost.
+4. A member ends the stream at the first renewal that it refuses. That error goes to the clients that renewed
+   this lease, and the other renewals are resent on a new stream. A renewal whose connection was lost is
+   resent once.
 """
 
 from __future__ import annotations
@@ -47,7 +49,7 @@ class KeepAlives:
 
 
 class Renewer:
-    """One shared stream."""
+    """Renews leases over one keep-alive stream to the member, shared by clients with the same credentials."""
 
     def __init__(self, cluster: Cluster, metadata: Metadata, tasks: Tasks) -> None:
         self.clients = 0
@@ -59,7 +61,9 @@ class Renewer:
         self._task = tasks.start(self._run())
 
     async def renew(self, lease: int) -> bytes:
-        """The encoded LeaseKeepAliveResponse, or RpcError."""
+        """Renews `lease` in the next round. Returns the encoded LeaseKeepAliveResponse, or raises
+        RpcError.
+        """
         if lease not in self._next:
             self._next[lease] = asyncio.get_running_loop().create_future()
             self._asked.set()

@@ -4,14 +4,16 @@ The keys are those of the package `leasing` in etcd's Go client, which etcd's pr
 
 Rules:
 1. The owner of KEY holds the claim PREFIX+KEY, an empty key under the lease of its session. It puts the claim
-   in the txn that reads KEY. A key that has a lease is not claimed, because it can end without a write.
-2. Nobody writes a key that another has claimed. The writer sets the claim to REVOKE and waits for its end.
-   The owner forgets the key, and then deletes the claim. If the owner is dead, its lease does that.
+   in the txn that reads KEY. A key that has a lease is not claimed, because it can expire without a write.
+2. No proxy writes a key that another has claimed. The writer sets the claim to REVOKE and waits for its
+   deletion. The owner drops the key from its cache, and then deletes the claim. If the owner is dead, the
+   claim expires with its lease.
 3. The owner answers only while its lease must still exist, counted from when it asked for the last renewal.
-4. The owner forgets a key before it writes it. The write fails if the claim has been put since, and a
-   value is remembered only by putting the claim. So a write that was given up cannot apply unnoticed later.
-5. A key is not claimed while a write of it waits here, nor for BACKOFF_SECONDS after somebody else wanted it.
-6. Only a member can check a token, so reads that carry one go there.
+4. The owner drops a key from its cache before it writes the key. The write fails if the claim has been put
+   since, and a value is cached only by putting the claim. So an abandoned write cannot apply unnoticed later.
+5. A key is not claimed while this proxy has a pending write to it, nor for BACKOFF_SECONDS after another
+   writer asked for its release.
+6. Only a member can check a token, so reads that carry one go to the member.
 7. At MAX_KEYS or MAX_BYTES nothing more is claimed, and a new session replaces the next renewal.
 """
 
@@ -58,7 +60,10 @@ Span = tuple[bytes, bytes]
 
 @dataclass(slots=True)
 class _Claim:
-    """Replaced when the key is forgotten, so that a read that is still under way does not fill it."""
+    """The state of this proxy's claim to own a key, with the cached response for that key.
+
+    The object is replaced when the key is dropped from the cache, so that a read in flight cannot fill it.
+    """
 
     revision: int = 0  # at which this proxy last put it
     not_before: float = 0.0  # for the next attempt
@@ -83,7 +88,12 @@ class _Session:
 
 
 class Leasing:
-    """Stands before the forwarder, so claims lie inside the namespace, as with etcd's proxy."""
+    """Serves linearizable reads from a cache of the keys that this proxy owns, and revokes ownership for
+    writes.
+
+    Requests pass through it before the Forwarder, so the ownership keys (claims) lie inside the namespace, as
+    with etcd's proxy.
+    """
 
     def __init__(self, prefix: bytes, cluster: Cluster, namespace: Namespace, forwarder: Forwarder) -> None:
         if prefix_end(prefix) == b"\0":
@@ -97,7 +107,9 @@ class Leasing:
         self._writing: list[list[Span]] = []
 
     async def unary(self, path: str, request: Message, metadata: Metadata) -> Any:
-        """As `Forwarder.unary`."""
+        """Serves a unary call like `Forwarder.unary`, but applies the leasing protocol to reads and
+        writes.
+        """
         self._forwarder.admit(request)
         if isinstance(request, pb.RangeRequest):
             return await self._read(request, metadata)
@@ -131,7 +143,11 @@ class Leasing:
         return shown
 
     async def _owned(self, key: bytes, metadata: Metadata) -> pb.RangeResponse | None:
-        """The key, from memory or from an attempt to claim it. None if a plain read has to do."""
+        """Returns the range response for `key`, from the cache or from a txn that tries to take ownership of
+        the key.
+
+        Returns None if the caller must fall back to a plain read.
+        """
         session, name, now = self._session, self._prefix + key, monotonic()
         old = session.claims.get(name) or _Claim()
         if now >= session.expires:
@@ -197,7 +213,10 @@ class Leasing:
             self._writing.remove(spans)
 
     def _forget(self, start: bytes, end: bytes) -> int:
-        """Forgets a span. Returns the revision of our claim if it is a single one, else 0."""
+        """Drops the cached values of the claims (ownership keys) from `start` up to `end`.
+
+        If the range is a single claim, returns the revision at which this proxy last put it; otherwise 0.
+        """
         session = self._session
         if end == start + b"\0":
             session.forget(start)
@@ -208,7 +227,10 @@ class Leasing:
         return 0
 
     async def _revoke(self, claim: mvccpb.KeyValue, metadata: Metadata) -> None:
-        """Asks the owner for the key, and waits for it. Then the claim is gone or has a new revision."""
+        """Asks the proxy that holds `claim`, an ownership key, to release it, and waits for the release.
+
+        Afterwards the claim is deleted or has a new revision.
+        """
         ask = pb.RequestOp(request_put=pb.PutRequest(key=claim.key, value=REVOKE, ignore_lease=True))
         answer = await self._call(_TXN, _while_it_exists(claim, ask), metadata)
         if answer.succeeded:
@@ -226,7 +248,10 @@ class Leasing:
     # The session.
 
     async def run(self, log: Logger) -> None:
-        """Holds one session after the other. Between two, reads go to the member."""
+        """Maintains a leasing session until cancelled, starting a new one whenever the last ends.
+
+        Between sessions, reads go to the member.
+        """
         while True:
             try:
                 await self._hold_session(log)
@@ -251,7 +276,9 @@ class Leasing:
         await asyncio.sleep(RECONNECT_SECONDS)
 
     async def _renew(self, session: _Session, tasks: Tasks) -> None:
-        """Returns when the session is lost, refused or full."""
+        """Keeps the session's lease alive. Returns when the lease is lost, a renewal is refused or the cache
+        is full.
+        """
         with closing(Renewer(self._cluster, (), tasks)) as renewer:
             while monotonic() < session.expires:
                 await asyncio.sleep(max((session.expires - monotonic()) / 3, RECONNECT_SECONDS))
@@ -266,7 +293,11 @@ class Leasing:
                         return
 
     async def _hand_over(self, session: _Session, revision: int) -> None:
-        """Gives up the keys that others ask for after this revision. Returns when it cannot learn of all."""
+        """Watches the claims (ownership keys) after `revision`, and releases those that other writers ask
+        for.
+
+        Returns when the watch cannot be resumed, since such requests could then be missed.
+        """
         while True:
             claims = pb.WatchCreateRequest(
                 key=self._prefix, range_end=prefix_end(self._prefix), start_revision=revision + 1
@@ -303,7 +334,9 @@ class Leasing:
         return stream
 
     async def _next_events(self, stream: ClientStream) -> list[mvccpb.Event]:
-        """Empty if the member has ended the watch."""
+        """Waits for the next events on a watch stream and returns them, or [] if the member has ended the
+        watch.
+        """
         while (data := await stream.receive()) is not None:
             response = pb.WatchResponse.FromString(data)
             if response.events or response.canceled:
@@ -313,7 +346,11 @@ class Leasing:
 
 
 def _claiming(key: bytes, name: bytes, lease: int) -> pb.TxnRequest:
-    """Reads the key, and puts the claim if there is none, or if it is ours and nobody has asked for it."""
+    """Builds a txn that reads `key` and tries to take ownership of it by putting the claim key `name`.
+
+    The claim is put only if `key` has no lease, and if the claim either does not exist, or belongs to `lease`
+    and no writer has asked for its release.
+    """
     read = pb.RequestOp(request_range=pb.RangeRequest(key=key))
     put = pb.RequestOp(request_put=pb.PutRequest(key=name, lease=lease))
     ours = (

@@ -1,4 +1,4 @@
-"""`gauntlet-etcd gateway start` and `gauntlet-etcd grpc-proxy start`: the process around a proxy."""
+"""The entry point of `gauntlet-etcd gateway start` and `gauntlet-etcd grpc-proxy start`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from gauntlet.reference.server.settings import FlagValues
 
 
 def main(command: str, arguments: Sequence[str]) -> int:
-    """Serves until SIGTERM or SIGINT, and returns the exit status. UsageError for bad arguments."""
+    """Runs a proxy until SIGTERM or SIGINT, and returns the exit status. Raises UsageError for bad
+    arguments.
+    """
     table = COMMANDS[command]
     starts = list(arguments[:1]) == ["start"]
     flags = FlagValues(parse(arguments[1:] if starts else arguments, {}, table), table)

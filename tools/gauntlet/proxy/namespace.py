@@ -27,13 +27,18 @@ _FIELDS = {
 
 
 class Namespace:
-    """Changes messages in place."""
+    """Adds a prefix to the keys of requests and removes it from those of responses, modifying them in
+    place.
+    """
 
     def __init__(self, prefix: bytes) -> None:
         self.prefix = prefix
 
     def add(self, request: Message) -> None:
-        """RpcError for an empty key, which the member could no longer recognize."""
+        """Adds the prefix to every key in `request`.
+
+        Raises RpcError for an empty key, which the member could not reject once it has the prefix.
+        """
         for message, field in _keys(request) if self.prefix else ():
             value = getattr(message, field)
             if field == "key" and not value:
@@ -53,7 +58,9 @@ class Namespace:
 
 
 def _keys(message: Any) -> Iterator[tuple[Any, str]]:
-    """Each such field, at any depth, with the message that has it."""
+    """Yields (message, field name) for each field, at any depth, that holds a key or a lock or election
+    name.
+    """
     if names := _FIELDS.get(message.DESCRIPTOR.name):
         yield from ((message, name) for name in names)
         return

@@ -1,5 +1,8 @@
-"""The gRPC proxy's HTTP pages: /metrics is the member's, /proxy/metrics its own, and /health and
-/proxy/health say whether a linearizable read gets through."""
+"""The gRPC proxy's HTTP pages.
+
+/metrics has the member's metrics, and /proxy/metrics the proxy's own. /health and /proxy/health report
+whether a linearizable read succeeds.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,9 @@ _METRICS = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class Pages:
-    """An HttpHandler. `tls` is for HTTP/1.1 to the member."""
+    """The HttpHandler for the proxy's metrics and health pages. `tls` is for HTTP/1.1 requests to the
+    member.
+    """
 
     def __init__(self, cluster: Cluster, tls: ssl.SSLContext | None, metrics: Metrics, tasks: Tasks) -> None:
         self._cluster = cluster
@@ -29,7 +34,9 @@ class Pages:
         self._profiles = pprof.Profiles()
 
     def with_profiles(self, request: HttpRequest, responder: HttpResponder) -> None:
-        """The handler for --enable-pprof."""
+        """Handles an HTTP request when --enable-pprof is set: serves /debug/pprof/ as well as the usual
+        pages.
+        """
         if not f"{request.path}/".startswith(f"{pprof.PATH}/"):
             self(request, responder)
             return

@@ -42,13 +42,17 @@ Samples = Counter[tuple[Location, ...]]  # by stack, innermost first
 
 
 class Profiles:
-    """For a loop in the main thread, which alone gets signals."""
+    """Serves the /debug/pprof pages. Its event loop must run in the main thread, which alone receives
+    signals.
+    """
 
     def __init__(self) -> None:
         self._measuring = asyncio.Lock()
 
     async def serve(self, request: HttpRequest, responder: HttpResponder) -> None:
-        """Answers a request below PATH. Cancelling it ends the measurement."""
+        """Handles a request below /debug/pprof, taking a profile if needed. Cancelling the task stops the
+        profiling.
+        """
         name = request.path.removeprefix(PATH).removeprefix("/")
         if not name:
             responder.send(200, _INDEX)
@@ -135,7 +139,9 @@ def _send(
 
 
 def _encode(samples: Samples, kind: str, unit: str, seconds: float) -> bytes:
-    """A Profile message. Each location has a function of its own, with the same ID."""
+    """Encodes the samples as a pprof Profile message. Each location gets its own function, with the same
+    ID.
+    """
     strings = {"": 0}
     locations: dict[Location, int] = {}
 

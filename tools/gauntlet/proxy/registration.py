@@ -1,4 +1,4 @@
-"""Proxies as the "members" that clients see, so that a client that updates its endpoints stays with them.
+"""Makes MemberList report proxies, so that clients that sync their endpoints keep using the proxies.
 
 With --resolver-prefix each proxy keeps the key PREFIX/ADDRESS under a lease. Its value is the JSON of the
 endpoint manager in etcd's Go client, so etcd's proxies and ours list each other.
@@ -26,7 +26,9 @@ RETRY_SECONDS = 1.0
 
 class Registration:
     def __init__(self, forwarder: Forwarder, flags: FlagValues, log: Logger) -> None:
-        """UsageError for flags that do not fit together."""
+        """Reads the --advertise-client-url and --resolver-* flags. Raises UsageError if they are
+        inconsistent.
+        """
         self.address = flags.text("advertise-client-url")
         self.prefix = flags.text("resolver-prefix")
         self._ttl = int(flags.text("resolver-ttl"))
@@ -38,7 +40,7 @@ class Registration:
             raise UsageError("--resolver-prefix needs --advertise-client-url")
 
     async def member_list(self, _request: pb.MemberListRequest, metadata: Metadata) -> pb.MemberListResponse:
-        """The registered proxies, or this one alone."""
+        """Answers MemberList with the registered proxies, or with this proxy alone if none is registered."""
         response = pb.MemberListResponse(header=pb.ResponseHeader())
         if self.prefix:
             request = pb.RangeRequest(key=f"{self.prefix}/".encode(), range_end=f"{self.prefix}0".encode())
@@ -52,7 +54,9 @@ class Registration:
         return response
 
     async def keep(self, renewer: Renewer) -> None:
-        """Registers, and again whenever the lease is lost."""
+        """Registers this proxy's address under a lease and renews it. Registers again whenever the lease is
+        lost.
+        """
         key = f"{self.prefix}/{self.address}".encode()
         name = json.dumps({"name": socket.gethostname()})
         value = json.dumps({"Op": 0, "Addr": self.address, "Metadata": name}).encode()

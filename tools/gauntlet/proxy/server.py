@@ -1,4 +1,4 @@
-"""The gRPC proxy, put together from its flags."""
+"""Assembles the gRPC proxy from its flags and runs it."""
 
 from __future__ import annotations
 
@@ -39,8 +39,10 @@ HEADER_BYTES = 16 << 10  # far below what makes a member close the connection, w
 
 @asynccontextmanager
 async def serving(flags: FlagValues, log: Logger) -> AsyncIterator[None]:
-    """A proxy that listens, whether or not a member is up. UsageError for bad flags, OSError if an address is
-    taken."""
+    """Runs a gRPC proxy for the duration of the block. It listens whether or not a member is up.
+
+    Raises UsageError for bad flags, and OSError if an address is in use.
+    """
     secure = tls.for_clients(flags, log)
     async with AsyncExitStack() as stack:
         cluster = await _cluster(flags, log)
@@ -81,7 +83,10 @@ async def _cluster(flags: FlagValues, log: Logger) -> Cluster:
 def _methods(
     cluster: Cluster, metrics: Metrics, tasks: Tasks, flags: FlagValues, log: Logger
 ) -> dict[str, Method]:
-    """Every RPC of etcd. All but three are forwarded one by one."""
+    """Returns the proxy's handler for every etcd RPC, by path, and starts their background tasks.
+
+    All calls but Watch, LeaseKeepAlive and MemberList are forwarded one by one.
+    """
     calls = Calls(tasks, metrics, log, flags.truth("experimental-enable-grpc-logging"))
     namespace = Namespace(os.fsencode(flags.text("namespace")))
     forwarder = Forwarder(cluster, namespace, metrics, flags)

@@ -1,4 +1,4 @@
-"""Tasks that end with their proxy."""
+"""A group of background asyncio tasks that are cancelled when their proxy stops."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from typing import Any, Self
 
 
 class Tasks:
-    """Unlike in a TaskGroup, a task that fails is only logged, and leaving cancels those that still run."""
+    """An async context manager that owns background tasks.
+
+    Unlike in a TaskGroup, a task's failure is only logged, and leaving the block cancels the running tasks.
+    """
 
     def __init__(self) -> None:
         self._running: set[asyncio.Task[None]] = set()

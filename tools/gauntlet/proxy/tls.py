@@ -1,4 +1,6 @@
-"""The gRPC proxy's TLS flags, turned into the contexts that a member uses. UsageError for bad ones."""
+"""Builds SSL contexts from the gRPC proxy's TLS flags, with a member's TLS code. Bad flags raise
+UsageError.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,7 @@ _AS_FOR_A_MEMBER = (
 
 
 def for_clients(flags: FlagValues, log: Logger) -> ssl.SSLContext | None:
-    """None where clients are served without TLS."""
+    """Returns the SSL context with which the proxy serves clients, or None if they are served without TLS."""
     given = {name: flags.text(name) for name in _AS_FOR_A_MEMBER}
     settings = tls_settings(FlagValues(given | {"cipher-suites": flags.text("listen-cipher-suites")}))
     files = settings.client
@@ -39,7 +41,7 @@ def for_clients(flags: FlagValues, log: Logger) -> ssl.SSLContext | None:
 
 
 def for_members(flags: FlagValues) -> ssl.SSLContext | None:
-    """None where no flag asks for TLS."""
+    """Returns the SSL context for the proxy's connections to members, or None if no flag asks for TLS."""
     cert, key, authority = flags.text("cert"), flags.text("key"), flags.text("cacert")
     unverified = flags.truth("insecure-skip-tls-verify")
     if bool(cert) != bool(key):
