@@ -1,17 +1,19 @@
-"""Watches of the same range share one watch at the member.
+"""The gRPC proxy's Watch service, in which watches of the same range share one watch at the member.
 
 A *watcher* is a client's watch. A *broadcast* is a watch at the member, alone on its stream, and the watchers
 that it serves. Both know the next revision that they need.
 
 Rules:
-1. Every watcher begins with a broadcast of its own, made with its client's credentials. So it is the member
-   that checks permission, range and compaction, and that says which revision is "now".
+1. Every watcher begins with a broadcast of its own, made with its client's credentials. So the member checks
+   permission, range and compaction, and determines the current revision.
 2. A broadcast that has caught up hands its watchers to another of the same range that has caught up and is
-   not ahead of it. Watchers skip what they have had. Nobody waits for somebody else's history.
+   not ahead of it. Watchers skip events that they have already received. No watcher waits while another
+   catches up on old events.
 3. Broadcasts ask for everything: previous values, progress, fragments. Each watcher gets what it asked for.
-4. The watcher of a slow client leaves its broadcast, and nothing is kept for it. When the client has caught
-   up, the watcher resumes by rule 1 from where it was. So do the watchers of a broadcast whose member is
-   lost. If that fails, the client's stream ends as Unavailable, upon which etcd's clients resume themselves.
+4. The watcher of a slow client leaves its broadcast, and nothing is buffered for it. When the client has
+   caught up, the watcher resumes by rule 1 from where it was. So do the watchers of a broadcast whose member
+   is lost. If that fails, the client's stream ends as Unavailable, upon which etcd's clients resume
+   themselves.
 5. A progress request goes to every broadcast of the stream. It is answered with the revision that all have
    reached, unless the client has seen a later one; then they are asked again. As from a member, there is no
    answer while a watcher is behind or has not reached its start.
@@ -43,7 +45,7 @@ _PROGRESS = pb.WatchRequest(progress_request=pb.WatchProgressRequest()).Serializ
 
 
 class Topic(NamedTuple):
-    """What watchers must have in common to share a broadcast."""
+    """The parameters that clients' watches must have in common to share one watch at the member."""
 
     key: bytes
     range_end: bytes
@@ -51,7 +53,10 @@ class Topic(NamedTuple):
 
 
 class View(NamedTuple):
-    """What a watcher wants to see. A filter has the number of the event type that it hides."""
+    """The options of a client's watch that select and format its events.
+
+    Each filter is the number of the event type that it hides.
+    """
 
     filters: frozenset[int]
     prev_kv: bool
@@ -60,7 +65,10 @@ class View(NamedTuple):
 
 @dataclass(slots=True)
 class Events:
-    """The events of one response, encoded once for all watchers with the same view. Implements Rest."""
+    """The events of one watch response, encoded once for all watchers with the same filters and options.
+
+    Implements the Rest protocol.
+    """
 
     encoded: bytes
     count: int
@@ -72,7 +80,11 @@ class Events:
 
 @dataclass(slots=True, eq=False)
 class Watcher:
-    """Without a broadcast it waits to resume, or has `ended` and keeps its ID until the client cancels it."""
+    """One client's watch, and the shared watch at the member (`broadcast`) that feeds it.
+
+    If `broadcast` is None, the watcher is waiting to resume, or it has `ended` and keeps its ID until the
+    client cancels it.
+    """
 
     owner: WatchStream
     id: int
@@ -86,7 +98,7 @@ class Watcher:
 
 
 class Watches:
-    """The Watch service."""
+    """The proxy's implementation of etcd's Watch service, which merges watches of the same range."""
 
     def __init__(self, cluster: Cluster, namespace: Namespace, metrics: Metrics, tasks: Tasks) -> None:
         self.namespace = namespace
@@ -104,7 +116,9 @@ class Watches:
     async def open(
         self, topic: Topic, revision: int, client: Client
     ) -> tuple[ClientStream, pb.WatchResponse]:
-        """Asks the member for a watch. Returns its stream and the first response, which may be a refusal."""
+        """Creates a watch at the member. Returns its stream and the first response, which may be a
+        refusal.
+        """
         create = pb.WatchCreateRequest(
             key=topic.key,
             range_end=topic.range_end,
@@ -127,7 +141,11 @@ class Broadcast:
     def __init__(
         self, service: Watches, stream: ClientStream, first: Watcher, start: int, revision: int
     ) -> None:
-        """`start`: the revision asked for. `revision`: the member's, when it created the watch."""
+        """Starts relaying the member's watch on `stream` to its first watcher.
+
+        `start` is the requested start revision, and `revision` the member's revision when it created the
+        watch.
+        """
         self.watchers = {first: None}
         self.next_revision = first.next_revision
         self._service = service
@@ -140,7 +158,9 @@ class Broadcast:
         self._merge(revision)
 
     def remove(self, watcher: Watcher) -> None:
-        """The broadcast ends with its last watcher."""
+        """Detaches `watcher` from this shared watch. Removing the last watcher closes the stream to the
+        member.
+        """
         del self.watchers[watcher]
         watcher.broadcast = None
         watcher.next_revision = max(watcher.next_revision, self.next_revision)
@@ -218,7 +238,11 @@ class Broadcast:
                 watcher.owner.progress_answered(watcher)
 
     def _merge(self, revision: int) -> None:
-        """Rule 2. `revision`: the member's, in its last response."""
+        """If this shared watch has caught up, moves its watchers to another of the same range that is not
+        ahead.
+
+        `revision` is the member's revision in its last response. This is rule 2 of the module docstring.
+        """
         if not self.watchers or self.next_revision <= revision:
             return
         same = self._service.caught_up.setdefault(self._topic, set())
@@ -235,7 +259,7 @@ class Broadcast:
 
 
 class WatchStream:
-    """One client's stream and its watchers."""
+    """Serves one client's Watch stream, and holds the watchers created on it."""
 
     def __init__(self, service: Watches, client: Client) -> None:
         self.client = client
@@ -373,7 +397,10 @@ async def _receive(stream: ClientStream) -> pb.WatchResponse:
 
 
 def _select(fragments: Sequence[pb.WatchResponse], view: View, revision: int) -> list[Events]:
-    """The events from `revision` on: in the member's fragments if the view takes those, else whole."""
+    """Returns the encoded events from `revision` on that pass the filters of `view`.
+
+    They are grouped as in the member's fragments if the view accepts fragments, and otherwise form one group.
+    """
     groups = [
         [
             event if view.prev_kv else mvccpb.Event(type=event.type, kv=event.kv)

@@ -1,4 +1,7 @@
-"""Logging in, and which keys a user may read. The browser keeps both answers; the server keeps nothing."""
+"""The web UI's calls to log in and to find out which keys a user may read.
+
+The browser stores both results, and the server keeps no session state.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,9 @@ async def login(client: Client, user: str, password: str) -> Json:
 
 
 async def permissions(client: Client, user: str) -> Json:
-    """`readable`: pairs of start and end, or None for all keys."""
+    """Returns the key ranges that `user` may read, as `readable`: [start, end] pairs, or None for all
+    keys.
+    """
     probe = pb.RangeRequest(key=ALL_KEYS.start, range_end=ALL_KEYS.end, count_only=True, serializable=True)
     try:
         await client.call("KV/Range", probe, needs_leader=False)

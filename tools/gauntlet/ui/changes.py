@@ -1,4 +1,4 @@
-"""Live changes: one watch for each range of keys that the user may read."""
+"""Streams key changes to the web UI, with one watch for each range of keys that the user may read."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ PREVIEW_BYTES = 120
 
 
 async def follow(client: Client, send: Callable[[Json], None], seen: Mapping[str, str]) -> None:
-    """Sends messages until a watch fails with RpcError.
+    """Watches the user's readable ranges and passes their changes to `send`, until a watch raises RpcError.
 
-    Each has a `range`, its `events`, and the `revision` that it has reached. `seen` maps ranges to such
-    revisions, to go on from there. `gap` says why events are missing before these, if any are.
+    Each message has a `range`, its `events`, and the `revision` that the watch has reached. If earlier events
+    are missing, `gap` says why. `seen` maps each range to the revision after which its watch should resume.
     """
     try:
         async with asyncio.TaskGroup() as group:

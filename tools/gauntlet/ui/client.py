@@ -1,7 +1,7 @@
 """Calls to a cluster on behalf of a browser.
 
 1. A call goes to the endpoint that answered last, and to the next one when that is unavailable.
-2. A write goes to the next one only if it certainly did not happen.
+2. A write is retried at the next endpoint only if it certainly did not take effect.
 3. A read-only cluster is sent nothing but READS and watches.
 """
 
@@ -36,7 +36,7 @@ NOT_RUNNING = RpcError(Code.UNAVAILABLE, "the cluster is not running", definite=
 
 
 def unavailable(error: RpcError) -> bool:
-    """Whether another member might answer."""
+    """Returns whether `error` means that this member cannot serve the call, although another member might."""
     return (
         error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
         or error.message == errors.NOT_SUPPORTED_FOR_LEARNER.message
@@ -44,10 +44,12 @@ def unavailable(error: RpcError) -> bool:
 
 
 class Cluster:
-    """The connections, which all browsers share."""
+    """The web UI's connections to the cluster's members, which all browsers share."""
 
     def __init__(self, *, read_only: bool, discover: bool) -> None:
-        """`discover`: whether members that are not among the endpoints are asked for their status."""
+        """Starts without endpoints. With `discover`, members beyond the endpoints are also asked for their
+        status.
+        """
         self.read_only = read_only
         self.discover = discover
         self.endpoints: list[str] = []
@@ -56,7 +58,10 @@ class Cluster:
         self._preferred = ""
 
     def connect(self, endpoints: Sequence[str], tls: SSLContext | None) -> None:
-        """Endpoints are URLs or HOST:PORT; with `tls` all are encrypted. ValueError for anything else."""
+        """Sets the endpoints, which are URLs or HOST:PORT, and raises ValueError for any other form.
+
+        With `tls`, all connections are encrypted.
+        """
         self._tls = tls
         for endpoint in endpoints:
             self.channel(endpoint)
@@ -75,7 +80,11 @@ class Cluster:
         return self._channels[endpoint]
 
     async def at_any(self, attempt: Callable[[str], Awaitable[T]], *, repeatable: bool) -> T:
-        """What `attempt` gives for the first endpoint that is available. Else the last RpcError."""
+        """Calls `attempt` with each endpoint in turn, and returns the result from the first that is
+        available.
+
+        Raises the last RpcError if none is available.
+        """
         failure = NOT_RUNNING
         for endpoint in sorted(self.endpoints, key=lambda each: each != self._preferred):
             try:
@@ -96,14 +105,19 @@ class Cluster:
 
 @dataclass(frozen=True, slots=True)
 class Client:
-    """One browser's user. `readable` only says where to look: etcd decides by the token what is allowed."""
+    """Makes calls to the cluster as the user who is logged in at one browser.
+
+    `readable` only selects the key ranges to query. etcd enforces permissions by the token.
+    """
 
     cluster: Cluster
     token: str = ""
     readable: Sequence[KeyRange] = (ALL_KEYS,)
 
     async def call(self, method: str, request: Message, *, needs_leader: bool = True) -> Any:
-        """The response to a method such as `KV/Range`, or RpcError."""
+        """Calls a method such as `KV/Range` at any available endpoint. Returns the response, or raises
+        RpcError.
+        """
         return await self.cluster.at_any(
             lambda endpoint: self.call_at(endpoint, method, request, needs_leader=needs_leader),
             repeatable=method in READS,
@@ -120,7 +134,10 @@ class Client:
 
     @asynccontextmanager
     async def watch(self, request: pb.WatchCreateRequest) -> AsyncIterator[Watch]:
-        """A watch that has been created. It fails when its member loses the leader."""
+        """Creates a watch and yields it once the member has confirmed it.
+
+        The watch fails when its member loses the leader.
+        """
 
         async def create(endpoint: str) -> Watch:
             channel = self.cluster.channel(endpoint)
@@ -152,7 +169,9 @@ class Watch:
     created_at: int = 0  # the member's revision at the time
 
     async def receive(self) -> pb.WatchResponse:
-        """RpcError when the watch has ended for any reason but a compaction."""
+        """Returns the next response. Raises RpcError if the watch has ended for any reason but a
+        compaction.
+        """
         message = await self.stream.receive()
         if message is None:
             raise RpcError(Code.UNAVAILABLE, "the member ended the watch")

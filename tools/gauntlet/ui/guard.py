@@ -1,4 +1,4 @@
-"""What keeps other sites away from the cluster, and stored values from becoming code.
+"""The web UI's defenses against requests from other sites, and against stored values running as scripts.
 
 1. DNS rebinding: Host must be an IP address, localhost, or a name that the user has allowed.
 2. Cross-site requests: every call is a POST with a header of ours, which a browser sends to another origin
@@ -31,7 +31,9 @@ REPORT_HEADERS = HEADERS | {
 
 
 def known_host(host: str, allowed: Collection[str]) -> bool:
-    """`host` is the header; `allowed` are names in lower case."""
+    """Returns whether the Host header `host` is an IP address, localhost, or a lower-case name in
+    `allowed`.
+    """
     try:
         name = urlsplit(f"//{host}").hostname or ""
         if name != "localhost" and name not in allowed:

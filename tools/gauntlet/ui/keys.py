@@ -26,12 +26,12 @@ def _in_hex(character: str) -> str:
 
 
 def unescape(text: str) -> bytes:
-    """The inverse of `escape`. A backslash that begins no escape stands for itself."""
+    """Converts a key's escaped text back to bytes. A backslash that begins no escape is taken literally."""
     return _ESCAPE.sub(lambda found: bytes([int(found[1], 16)]) if found[1] else b"\\", text.encode())
 
 
 class KeyRange(NamedTuple):
-    """From `start` up to, but without, `end`, which may be NO_END."""
+    """The keys from `start` (inclusive) to `end` (exclusive). An `end` of NO_END means no upper bound."""
 
     start: bytes
     end: bytes
@@ -57,7 +57,7 @@ def _end_order(end: bytes) -> tuple[bool, bytes]:
 
 
 def union(ranges: Iterable[KeyRange]) -> list[KeyRange]:
-    """The same keys in ranges that are sorted and do not touch."""
+    """Merges `ranges` into a sorted list of ranges that cover the same keys and neither overlap nor touch."""
     merged: list[KeyRange] = []
     for each in sorted(each for each in ranges if not each.empty):
         if merged and (merged[-1].end == NO_END or each.start <= merged[-1].end):

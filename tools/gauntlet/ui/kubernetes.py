@@ -29,7 +29,9 @@ _MALFORMED = (DecodeError, ValueError, TypeError, LookupError, AttributeError, O
 
 
 def as_yaml(value: bytes) -> str | None:
-    """None for a value that is not a Kubernetes object, or whose YAML would be huge."""
+    """Decodes a stored Kubernetes object to YAML. Returns None for other values, or if the YAML would be
+    huge.
+    """
     with suppress(*_MALFORMED):
         if (found := decode(value)) and _indents(found) <= _MOST_INDENTS:
             dumper = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
@@ -38,7 +40,10 @@ def as_yaml(value: bytes) -> str | None:
 
 
 def _indents(item: object, depth: int = 0) -> int:
-    """About how many levels all its lines are indented by. A text may break at any line separator."""
+    """Estimates the total indentation of `item` as YAML, in levels summed over all lines.
+
+    A string is assumed to break at every line separator.
+    """
     if isinstance(item, dict):
         return depth + sum(_indents(key, depth) + _indents(each, depth + 1) for key, each in item.items())
     if isinstance(item, list):
@@ -47,7 +52,10 @@ def _indents(item: object, depth: int = 0) -> int:
 
 
 def decode(value: bytes) -> dict[str, Any] | None:
-    """The object in the shape of its JSON."""
+    """Decodes a stored Kubernetes object, protobuf or JSON, to a dict with the structure of its JSON form.
+
+    Returns None if the value is not a Kubernetes object.
+    """
     if not value.startswith(MAGIC):
         found = json.loads(value) if value.startswith(b"{") else {}
         return found if {"apiVersion", "kind", "metadata"} <= found.keys() else None
@@ -62,7 +70,9 @@ def _schema() -> dict[str, dict[str, str]]:
 
 
 def _fields(data: bytes) -> list[tuple[int, Any]]:
-    """Numbers and values, which are integers or bytes."""
+    """Parses a protobuf message without a schema into (field number, value) pairs. Values are integers or
+    bytes.
+    """
     unknown: Any = UnknownFieldSet(Empty.FromString(data))
     fields = [(each.field_number, each.data) for each in unknown]
     if not all(isinstance(raw, int | bytes) for _, raw in fields):
@@ -120,7 +130,11 @@ def _value(raw: Any, kind: str) -> Any:
 
 
 def _guess(raw: int | bytes, depth: int) -> Any:
-    """Without a schema, text and a message look alike on the wire."""
+    """Decodes a protobuf field of unknown type as an integer, printable text, a nested message or else
+    base64.
+
+    This is a guess, because text and messages look alike on the wire.
+    """
     if isinstance(raw, int):
         return raw
     text = raw.decode(errors="surrogateescape")

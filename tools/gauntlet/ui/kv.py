@@ -1,4 +1,6 @@
-"""One key: its value, its history, and changes that hold only if nobody else came first."""
+"""The web UI's calls for a single key: read its value and history, and put or delete it by
+compare-and-swap.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ QUIET_SECONDS = 3.0  # etcd does not say when a watch has caught up; this much s
 
 
 def summary(kv: mvccpb.KeyValue) -> Json:
-    """Everything but the value. A deletion has version 0."""
+    """Returns the key and metadata of `kv` as JSON, without the value. A deletion has version 0."""
     return {
         "key": escape(kv.key),
         "revision": str(kv.mod_revision),
@@ -31,7 +33,11 @@ def summary(kv: mvccpb.KeyValue) -> Json:
 
 
 async def get(client: Client, key: str, revision: str = "0") -> Json:
-    """`kv` is None when the key does not exist. Its `value` is base64, and `kubernetes` YAML or None."""
+    """Reads `key` at `revision` (0 for the latest) and returns it as `kv`, which is None if the key is
+    absent.
+
+    In `kv`, `value` is base64, and `kubernetes` is the decoded object as YAML, or None.
+    """
     kv = await _read(client, unescape(key), int(revision))
     if kv is None:
         return {"kv": None}
@@ -46,10 +52,14 @@ async def _read(client: Client, key: bytes, revision: int) -> mvccpb.KeyValue | 
 
 
 async def history(client: Client, key: str, before: str = "0", past_deletion: bool = False) -> Json:
-    """`versions` older than revision `before` (0: all), newest first, and why they `end`.
+    """Returns a page of the key's `versions` older than revision `before` (0 for all), newest first.
 
-    more: the page is full. compacted: etcd has dropped the rest. absent: the key did not exist just before;
-    `past_deletion` looks further, which makes etcd read all its history. none: that found nothing.
+    `end` says why the list ends:
+    - "more": the page is full.
+    - "compacted": etcd has dropped the older versions.
+    - "absent": the key did not exist just before. `past_deletion` searches further back, which makes etcd
+      read all its history.
+    - "none": that search found no deletion.
     """
     name, cursor = unescape(key), int(before)
     versions = []
@@ -91,7 +101,9 @@ async def _last_deletion(client: Client, key: bytes, before: int, start: int = 1
 
 
 async def put(client: Client, key: str, value: str, revision: str) -> Json:
-    """Writes the base64 `value` if the key was last changed at `revision` (0: is absent). Keeps its lease."""
+    """Writes the base64 `value` if the key's mod revision is `revision` (0 if absent). The key keeps its
+    lease.
+    """
     request = pb.PutRequest(
         key=unescape(key), value=base64.b64decode(value, validate=True), ignore_lease=int(revision) != 0
     )

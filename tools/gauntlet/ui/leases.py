@@ -1,4 +1,4 @@
-"""Leases, with their keys and the time they have left."""
+"""The web UI's listing of leases, with their keys and remaining TTL."""
 
 from __future__ import annotations
 
@@ -15,12 +15,14 @@ KEYS_IN_LIST, KEYS_ALONE = 5, 1000
 
 
 def lease_name(lease: int) -> str:
-    """As etcdctl prints it."""
+    """Formats a lease ID as etcdctl prints it, in 16 hexadecimal digits."""
     return f"{lease:016x}"
 
 
 async def leases(client: Client, page: int = 0, only: str = "") -> Json:
-    """One page of `leases` in the order of their ids, or `only` the one with this id. Times are seconds."""
+    """Returns one page of `leases` sorted by ID, or just the lease whose hex ID is `only`. Times are in
+    seconds.
+    """
     if only:
         ids = [int(only, 16)]
     else:
@@ -36,7 +38,10 @@ async def leases(client: Client, page: int = 0, only: str = "") -> Json:
 
 
 async def _lease(client: Client, lease: int, most_keys: int) -> Json:
-    """`count` is None when the user may not read its keys."""
+    """Returns a lease's ID, TTLs and first `most_keys` keys as JSON.
+
+    `count` is the number of its keys, or None if the user may not read them.
+    """
     try:
         answer = await client.call("Lease/LeaseTimeToLive", pb.LeaseTimeToLiveRequest(ID=lease, keys=True))
         count = len(answer.keys)

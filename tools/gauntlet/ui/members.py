@@ -1,4 +1,4 @@
-"""Members, their status and alarms. Nothing here needs a quorum or adds to the raft log."""
+"""The web UI's listing of members, their status and alarms. It needs no quorum and adds no raft entries."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ _ALARM = re.compile(r"(?:memberID:\s*(\d+)\s+)?alarm:\s*(\w+)")  # among the err
 
 
 async def members(client: Client) -> Json:
-    """`members` by name, each with a `role` and a `status` or None; `alarms`; the `cluster`'s id."""
+    """Returns the `cluster` ID, its `alarms`, and its `members` sorted by name.
+
+    Each member has a `role` and a `status`, which is None if the member did not report one.
+    """
     listed = await client.call("Cluster/MemberList", pb.MemberListRequest(), needs_leader=False)
     statuses: dict[int, pb.StatusResponse] = {}
     refusals: list[str] = []

@@ -41,17 +41,20 @@ _TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript", "svg"
 
 
 class Run(Protocol):
-    """A run of the harness that the page follows. It is asked from the server's thread."""
+    """A test run whose progress the web UI shows. It is accessed from the HTTP server's thread."""
 
     report: Path | None
 
     def progress(self, since: int) -> Json:
-        """What static/run.js draws, without the first `since` samples."""
+        """Returns the run's progress data for static/run.js to draw, omitting the first `since` samples."""
 
 
 class PageServer:
-    """Serves at `url` within a `with` block, in a thread of its own. Entering raises OSError when it cannot
-    listen. `cluster.connect` says what to show, at any time."""
+    """The web UI's HTTP server, which serves at `url` in its own thread for the duration of a `with` block.
+
+    Entering the block raises OSError if the server cannot listen. `cluster.connect` sets the endpoints to
+    show, and may be called at any time.
+    """
 
     def __init__(
         self,
@@ -62,8 +65,11 @@ class PageServer:
         read_only: bool = False,
         run: Run | None = None,
     ) -> None:
-        """`listen` is HOST:PORT, and `hosts` are further names that browsers may use for it. The cluster of
-        a run is always read-only, since a write would falsify its history."""
+        """Prepares a server on `listen` (HOST:PORT). `hosts` are further host names that browsers may use for
+        it.
+
+        With `run`, the cluster is always read-only, since a write would falsify the run's history.
+        """
         self.url = f"{'https' if tls else 'http'}://{listen}"
         self.cluster = Cluster(read_only=read_only or run is not None, discover=run is None)
         self._tls = tls
@@ -168,7 +174,7 @@ def _send_line(responder: HttpResponder, message: Json) -> None:
 
 
 def _finish(responder: HttpResponder, status: int, message: Json) -> None:
-    """The whole answer, or the last line of one that has begun."""
+    """Sends `message` as the whole JSON response, or as the last line if a streamed response has begun."""
     line = json.dumps(message).encode() + b"\n"
     if responder.started:
         responder.write(line)

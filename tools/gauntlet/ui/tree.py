@@ -1,8 +1,8 @@
-"""One level of the tree of keys, a page at a time.
+"""Lists one level of the key tree for the web UI, a page at a time.
 
-etcd has no folders. A listing reads keys in order, and when a batch ends inside a folder it goes on behind
-that folder. Every answer says how many keys its range has, so the difference between two answers is the
-number of keys that were skipped. A page takes a bounded number of reads, all at one revision.
+etcd has no folders. A listing reads keys in order, and when a batch ends inside a folder, the next read
+starts after that folder. Every response has the count of keys in its range, so the difference between two
+counts gives the number of skipped keys. A page takes a bounded number of reads, all at one revision.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ BATCH = PAGE + 1  # keys of one read
 
 
 async def children(client: Client, prefix: str, start: str = "") -> Json:
-    """The keys with this prefix from `start` on, with those that share a further `/` as one folder.
+    """Returns a page of the keys with `prefix` from `start` on. Keys that share a further `/` form one
+    folder.
 
     `entries` have a `key`, and folders a `count` of keys. `next` is the start of the next page, or None.
     `count` is the number of keys on this page and all later ones.

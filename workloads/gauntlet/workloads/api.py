@@ -1,4 +1,4 @@
-"""api: any request at all."""
+"""The `api` workload, which sends randomly generated requests to every etcd RPC."""
 
 from __future__ import annotations
 
@@ -116,7 +116,9 @@ class Api(Workload):
 
     @classmethod
     def flags(cls, swarm: Swarm) -> Sequence[str]:
-        """In some runs the store is soon full."""
+        """Returns extra command-line flags for the members. Some runs get a small quota, so the store soon
+        fills.
+        """
         full = swarm.share("little space", (0.0, 0.0, 0.0, 1.0))
         return [
             *super().flags(swarm),
@@ -142,8 +144,11 @@ class Api(Workload):
 
     @step(0.03)
     async def stay_with_one_thing(self) -> None:
-        """Several requests about one key, lease, name or member. Every RPC that can name it is as likely as
-        the next, so it is created, used, deleted and created again, however rare those calls are else."""
+        """Sends several requests about the same key, lease, name or member.
+
+        All RPCs that can refer to it are equally likely, so it gets created, used, deleted and created again,
+        however rare those calls are otherwise.
+        """
         topics = {rpc: topics_in(services[PATHS[rpc]].request.DESCRIPTOR) for rpc in self.rpcs}
         await self.send(self.etcd, *self.__draw_request(self.pick(*self.rpcs), None))
         topic = self.pick(*self.draws.topics)
@@ -155,7 +160,10 @@ class Api(Workload):
 
     @step(0.003)
     async def disarm_in_turn(self) -> None:
-        """Several alarms are on at once. Each has to stay until it is disarmed, and no longer."""
+        """Raises several alarms, then disarms them one at a time.
+
+        Each alarm must stay active until it is disarmed, and no longer.
+        """
         rpc = "Maintenance/Alarm"
         if rpc not in self.rpcs:
             self.pick()
@@ -174,7 +182,10 @@ class Api(Workload):
                 await self.elsewhere.put(self.pick(*self.world.keys), self.fresh())
 
     def compose(self) -> tuple[str, Any]:
-        """Any request; in most runs often one about a key, a revision, a lease ... of the last one."""
+        """Returns a random RPC name and a request for it.
+
+        In most runs, the request often reuses a key, revision, lease or other value of the previous one.
+        """
         rpcs, topic = self.rpcs, self.a_topic()
         if topic is not None:
             # What is rare otherwise has a chance here: a compaction at the revision of the last write.
@@ -199,7 +210,10 @@ class Api(Workload):
         return self.pick(*topics) if topics and self.often("go on with it") else None
 
     def a_deadline(self) -> float | None:
-        """In some runs some calls are given up while the member works on them. None: the usual one."""
+        """Returns the timeout for the next call: None for the default, or occasionally a very short one.
+
+        The short timeouts occur only in some runs, and abandon a call while the member is working on it.
+        """
         hurried = self.random.random() < self.swarm.share("give up early", (0.0, 0.0, 0.03, 0.2))
         return self.pick(*HURRIED) if hurried else None
 
@@ -239,16 +253,21 @@ class Api(Workload):
             await self.examine(etcd, answer.header.revision)
 
     def is_unusual(self, changes: tuple[str, ...]) -> bool:
-        """In half of the runs: the first write that changes keys in such a way is, the tenth one time in ten.
-        So what is rare gets as much attention as what is common."""
+        """Decides whether a write with this pattern of puts and deletes should be examined further.
+
+        The nth write with a pattern is chosen with probability 1/n, so rare patterns get as much attention as
+        common ones. In half of the runs the result is always False.
+        """
         if not (changes and self.swarm.share("examine what is unusual", (0.0, 1.0))):
             return False
         self.world.written[changes] += 1
         return self.one_in(self.world.written[changes])
 
     async def examine(self, etcd: Client, revision: int) -> None:
-        """Makes the revision the oldest one, and hashes and reads it. Of all that a store has kept,
-        it is the one that a compaction has to take apart."""
+        """Compacts at `revision`, then hashes and reads the store at that revision.
+
+        Of all retained revisions, the oldest is the one that a compaction has to take apart.
+        """
         begin, end = self.world.begin, self.world.end
         with contextlib.suppress(RpcError):  # somebody else may have compacted
             await etcd.compact(revision, physical=self.one_in(2))
@@ -257,7 +276,11 @@ class Api(Workload):
             await etcd.range(begin, end, revision=revision)
 
     async def lower(self, etcd: Client, rpc: str, request: Any) -> None:
-        """While an alarm is on, and it may be, writes are refused, and the member calls itself ill."""
+        """If `request` activates an alarm, deactivates that alarm again, retrying until it succeeds.
+
+        Even a failed request may have raised it. While an alarm is active, writes are refused and the member
+        reports itself unhealthy.
+        """
         if rpc != "Maintenance/Alarm" or request.action != pb.AlarmRequest.ACTIVATE:
             return
         request.action = pb.AlarmRequest.DEACTIVATE
@@ -269,7 +292,9 @@ class Api(Workload):
                 lowered = True
 
     async def make_room(self, etcd: Client) -> None:
-        """As administrators do: they look at the alarms, compact, defragment, and lower them."""
+        """Recovers from a full store as an administrator would: lists alarms, compacts, defragments and
+        disarms them.
+        """
         raised = await etcd.call("Maintenance/Alarm", pb.AlarmRequest())
         with contextlib.suppress(RpcError):  # somebody else may have compacted
             await etcd.compact(self.world.revision, physical=True)
@@ -281,7 +306,9 @@ class Api(Workload):
             )
 
     def learn(self, rpc: str, request: Any, answer: Any) -> None:
-        """What the answer tells that later requests can be about."""
+        """Records the revisions, leases, members and lock keys in a response, so that later requests can use
+        them.
+        """
         world, topics = self.world, self.draws.topics
         if rpc.startswith("KV/"):
             topics["revision"] = answer.header.revision
@@ -303,14 +330,20 @@ class Api(Workload):
 
     @step(0.15)
     async def watch(self) -> None:
-        """On one stream watches are made, ended and asked for progress, with any options. Most goes wrong
-        when they begin or end, and one follows the other."""
+        """Sends random create, cancel and progress requests, with any options, on one watch stream.
+
+        They are sent in quick succession, because most bugs show when watches begin or end one after another.
+        """
         for _ in range(self.pick(1, 1, 3, 6)):
             stream = self.room_for_a_watch() or self.pick()
             await stream.send(self.draws.fill(pb.WatchRequest(), self.a_topic()))
 
     def room_for_a_watch(self) -> Stream | None:
-        """The stream, if it is open and takes one more: each costs time for every event."""
+        """Returns the watch stream and counts one more request on it, or None if it is closed or at its
+        limit.
+
+        There is a limit because each watch costs time for every event.
+        """
         if self.stream is None or self.watches >= self.swarm.share("watches", (2, 4, 12)):
             return None
         self.watches += 1
@@ -330,7 +363,10 @@ class Api(Workload):
 
 
 def _changes(answer: Any) -> tuple[str, ...]:
-    """The puts and deletes that it tells of, in order. A delete of several keys counts as two."""
+    """Returns "put" or "delete" for each change that a response reports, in order.
+
+    A delete of several keys counts as two.
+    """
     if isinstance(answer, pb.TxnResponse):
         kinds = ((each, each.WhichOneof("response")) for each in answer.responses)
         return tuple(change for each, kind in kinds if kind for change in _changes(getattr(each, kind)))
