@@ -1,4 +1,4 @@
-"""auth: rights change while clients use them."""
+"""The `auth` workload, which changes users, roles and permissions while clients use them."""
 
 from __future__ import annotations
 
@@ -43,9 +43,9 @@ def signed(swarm: Swarm) -> bool:
 
 
 async def _try_a_forbidden_lease(root: Client, user: Client, key: str, value: str) -> None:
-    """Has a user without rights ask for a lease's keys, and revoke it. Both must be denied.
+    """Makes a user without permissions try to list a lease's keys and to revoke it. Both must be denied.
 
-    The steps of a short run seldom bring a lease, a forbidden key and such a request together.
+    The random steps of a short run seldom combine a lease, a forbidden key and such a request.
     """
     lease = await root.grant(600)
     await root.put(key, value, lease=lease)
@@ -76,7 +76,9 @@ class Auth(Workload):
         return flags
 
     async def begin(self) -> None:
-        """The first client administers, as root; the others are users, whom it makes first."""
+        """Sets up this client. The first client acts as root and creates the users and roles; the others log
+        in.
+        """
         self.is_root = self.place.shared.setdefault("root", self.place.number) == self.place.number
         self.leases: list[int] = self.place.shared.setdefault("leases", [])
         if self.is_root:
@@ -95,7 +97,10 @@ class Auth(Workload):
             await self.etcd.login(name, name)
 
     async def make(self, call: str, request: Any) -> None:
-        """A beginning that a fault broke off has made some already."""
+        """Makes an Auth call as root, and ignores an "already exists" error.
+
+        An earlier setup that a fault interrupted may have created the user or role already.
+        """
         try:
             await self.administer(call, request)
         except RpcError as error:
@@ -103,7 +108,11 @@ class Auth(Workload):
                 raise
 
     async def administer(self, call: str, request: Any) -> None:
-        """Every change ends all signed tokens, root's too. So they come in bursts then."""
+        """Sends `request` to the RPC `Auth/<call>` as root.
+
+        Every change invalidates all JWTs, root's included. So with JWTs it logs in again first, and sometimes
+        pauses so that the changes come in bursts.
+        """
         if signed(self.swarm):
             if self.place.shared.get("ready") and self.one_in(8):
                 await asyncio.sleep(1.0)
@@ -111,20 +120,25 @@ class Auth(Workload):
         await self.etcd.call(f"Auth/{call}", request)
 
     def some_keys(self) -> dict[str, Any]:
-        """A key, some, or all of ours."""
+        """Returns a random `key` and `range_end` that select one key, a few, or up to all of the workload's
+        keys.
+        """
         key = self.a_key()
         return {"key": key.encode(), "range_end": self.pick("", f"{key}0", f"{self.prefix}0").encode()}
 
     @property
     def kept_apart(self) -> bool:
-        """Do some users never read, and others never write? Else everybody has had every right before long,
-        and a member that lags may answer whatever it is asked."""
+        """Whether this run gives each user one fixed role, so that some users never read and others never
+        write.
+
+        Otherwise every user has soon held every permission, and any response of a lagging member is legal.
+        """
         return bool(self.swarm.share("roles kept apart", (0.0, 1.0, 1.0)))
 
     # ---- root ----
 
     def only(self, root: bool) -> None:
-        """Ends the step of the others."""
+        """Skips the current step, by raising NothingToDo, unless this client's `is_root` equals `root`."""
         self.pick(*([True] if self.is_root == root else []))
 
     @step(2)
@@ -152,7 +166,11 @@ class Auth(Workload):
 
     @step(1.5)
     async def revoke_and_retry(self) -> None:
-        """A member may have cached the right, and the next change of any other may clear that."""
+        """Grants a user a permission, uses it, revokes it and immediately tries it again.
+
+        A member may have cached the permission, and the next change of any other permission may clear that
+        cache.
+        """
         self.only(root=True)
         key, retrying = self.a_key().encode(), as_meant(self).retrying
 
@@ -181,8 +199,11 @@ class Auth(Workload):
 
     @step(0.5)
     async def delete_in_use(self) -> None:
-        """A user who is logged in, or the role that it holds. Often another of that name follows, which must
-        inherit nothing: no token, role, holder or permission."""
+        """Deletes a logged-in user or its role, then sends more requests as that user.
+
+        Often the user or role is recreated under the same name. It must inherit no token, role, holder or
+        permission.
+        """
         self.only(root=True)
         key, user = self.a_key().encode(), as_meant(self).retrying
         permission = authpb.Permission(permType=authpb.Permission.READWRITE, key=key)
@@ -225,7 +246,10 @@ class Auth(Workload):
 
     @step(0.3)
     async def replace_a_password(self) -> None:
-        """All tokens of the user end. The new one is the old one, so that everybody gets in again."""
+        """Sets a user's password again, which invalidates all of the user's tokens.
+
+        The password stays the same, so that clients can log in again.
+        """
         self.only(root=True)
         user = self.pick(*USERS)
         await self.administer(
@@ -234,8 +258,11 @@ class Auth(Workload):
 
     @step(1)
     async def change_a_password(self) -> None:
-        """Another member is asked at once, with the password that last worked and with the new one. Then the
-        one that made the change is, for the other may be down."""
+        """Changes a user's password, then immediately tries the last working one and the new one at another
+        member.
+
+        It then tries both at the member that made the change, because the other may be down.
+        """
         self.only(root=True)
         old = self.place.shared.get("password", FORGETFUL)
         new = self.pick(*(each for each in ("one", "two") if each != old))
@@ -248,7 +275,7 @@ class Auth(Workload):
 
     @step(0.5)
     async def come_and_go(self) -> None:
-        """Users and roles that nobody needs."""
+        """Adds or deletes a user or role that no client depends on, or grants such a role to such a user."""
         self.only(root=True)
         name = self.pick("guest", "visitor")
         await self.administer(
@@ -267,7 +294,7 @@ class Auth(Workload):
 
     @step(1)
     async def keep_a_secret(self) -> None:
-        """A key that no role is ever permitted, on a lease that everybody knows."""
+        """Writes a key that no role may ever access, attached to a lease whose ID all clients know."""
         self.only(root=True)
         if not self.swarm.share("secrets", (0.0, 1.0, 1.0)):
             self.pick()
@@ -275,7 +302,11 @@ class Auth(Workload):
 
     @step(0.1)
     async def switch_off_and_on(self) -> None:
-        """Meanwhile everybody may do everything. Afterwards no token of before counts, and all rights do."""
+        """Disables authentication briefly and enables it again.
+
+        While it is off, every request is allowed. Afterwards all earlier tokens are invalid, and all
+        permissions apply again.
+        """
         self.only(root=True)
         if not (self.place.ours and self.swarm.share("switch authentication", (0.0, 0.0, 1.0))):
             self.pick()
@@ -290,7 +321,7 @@ class Auth(Workload):
 
     @step(1)
     async def ask(self) -> None:
-        """What there is of users, roles and permissions."""
+        """Lists the users or roles, or gets one user's roles or one role's permissions, as root."""
         self.only(root=True)
         await self.administer(
             *self.pick(
@@ -305,7 +336,7 @@ class Auth(Workload):
 
     @step(0.2)
     async def try_passwords(self) -> None:
-        """As somebody who knows none for certain."""
+        """Tries to authenticate as a random user with a guessed password."""
         self.only(root=False)
         name = self.pick("guest", "visitor", FORGETFUL, *USERS)
         request = pb.AuthenticateRequest(name=name, password=self.pick("one", "two"))
@@ -319,7 +350,10 @@ class Auth(Workload):
 
     @step(1)
     async def read_elsewhere(self) -> None:
-        """With a token that another member gave, maybe a moment ago. If it is refused, it is shown again."""
+        """Reads at another member with a token that this client's member issued, possibly a moment ago.
+
+        If the token is rejected as invalid, the read is retried once with the same token.
+        """
         self.only(root=False)
         if self.often("a new token"):
             await self.etcd.log_in_again()
@@ -340,7 +374,9 @@ class Auth(Workload):
 
     @step(2)
     async def use_a_lease(self) -> None:
-        """Anybody's, whose keys it may have no right to."""
+        """Grants a lease, or revokes, inspects or renews any user's lease, whose keys this user may have no
+        right to.
+        """
         self.only(root=False)
         if len(self.leases) < 3:
             self.leases.append(await self.etcd.grant(600))
@@ -366,7 +402,7 @@ class Auth(Workload):
 
     @step(4)
     async def transact(self) -> None:
-        """With what is not allowed hidden in a branch, a comparison or an inner txn."""
+        """Sends a txn that may access a forbidden key in a branch, a comparison or a nested txn."""
         self.only(root=False)
         operations = [
             client.get(**self.some_keys()),
@@ -381,7 +417,7 @@ class Auth(Workload):
 
     @step(0.5)
     async def overstep(self) -> None:
-        """What only root may do."""
+        """Makes a call that only root may make, as an ordinary user."""
         self.only(root=False)
         rpc, request = self.pick(
             ("Auth/UserList", pb.AuthUserListRequest()),

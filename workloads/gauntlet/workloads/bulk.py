@@ -1,4 +1,6 @@
-"""bulk: sizes at which stores truncate, page or batch. Every seed reaches all of them."""
+"""The `bulk` workload, which uses sizes at which stores truncate, page or batch. Every seed reaches them
+all.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +46,11 @@ class Bulk(Stress):
     @step(20)
     @limited(2)
     async def many_keys_on_a_lease(self) -> None:
-        """They go in one revision, which one watcher gets as it happens and one from the past."""
+        """Attaches many keys to a lease and revokes it, which deletes them all in one revision.
+
+        One watcher receives that revision live, and another starts later and gets it from the store's
+        history.
+        """
         begin, end = self.span("leased")
         lease = await self.etcd.grant(600)
         await self.fill(begin, LEASED_KEYS, lease=lease)
@@ -90,7 +96,10 @@ class Bulk(Stress):
 
     @step(10)
     async def many_leases(self) -> None:
-        """A quarter expire during the run. A new leader has to spread out the expiry of the others."""
+        """Grants one more lease, until the run has thousands.
+
+        A quarter of them expire during the run. A new leader has to spread out the expiry of the others.
+        """
         shared = self.place.shared
         if shared.setdefault("leases", 0) >= self.scaled(LEASES):
             raise NothingToDo

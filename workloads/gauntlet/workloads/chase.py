@@ -5,10 +5,10 @@ clients of a workload seldom do that within a millisecond. When a leader is lost
 for a write, and so miss the time in which two members believe that they lead.
 
 Rules:
-1. A *chase* is one change at the probe's own member, and the questions that follow it at all others.
+1. A *chase* is one change at the probe's own member, and the requests that then test for it at all others.
 2. Chases begin at random times, and do not wait for each other. So a member that is slow or cut off holds
-   nothing up, and has reads in flight when the next question arrives.
-3. A question is asked right after the response, or after a short random gap.
+   nothing up, and has reads in flight when the next request arrives.
+3. Each follow-up request is sent right after the change's response, or after a short random gap.
 4. In a *sharp phase* the workloads pause. The probes then go faster, ask in several ways at once, and
    keep reading at the member that the phase has slowed.
 5. A probe judges nothing. Its calls are in the history like any other.
@@ -55,7 +55,9 @@ async def _at_once() -> None:
 
 @dataclass(slots=True)
 class Probing:
-    """What a run allows its probes."""
+    """The settings and state that a run shares with its probes, the extra clients that look for stale
+    responses.
+    """
 
     calls_a_second: float = CALLS_A_SECOND
     """Their rate together, outside sharp phases."""
@@ -102,7 +104,10 @@ class Chaser(Workload):
 
     @step(1)
     async def begin_a_chase(self) -> None:
-        """The first step only waits, so that a run with a low rate does not begin with a burst."""
+        """Starts a background task that makes a change and tests for it at the other members, then pauses.
+
+        The first step only pauses, so that a run with a low rate does not begin with a burst.
+        """
         if self._has_paused and self._under_way < MOST_CHASES:
             self._under_way += 1
             self._tasks.create_task(self._chase(self._next_chase()))
@@ -111,8 +116,10 @@ class Chaser(Workload):
 
     @beside
     async def keep_reading(self, _etcd: Client) -> None:
-        """A race may be open only just after something that no client sees, such as the end of another read.
-        So in a sharp phase the slow member also gets reads at random times."""
+        """Sends reads at random times to this probe's member while a sharp phase is slowing that member down.
+
+        A race window may open only just after an event that no client sees, such as the end of another read.
+        """
         probing, reads = self._probing, set[asyncio.Task[None]]()
 
         async def read() -> None:
@@ -126,7 +133,11 @@ class Chaser(Workload):
             await asyncio.sleep(self.random.uniform(0, 2 / SHARP_READS_A_SECOND))
 
     def _next_chase(self) -> Chase:
-        """They are dealt like cards, so that even a short phase has every kind that is allowed in it."""
+        """Returns the next kind of staleness test to run, such as a put followed by reads at the other
+        members.
+
+        Kinds are drawn without replacement, so that even a short phase has every kind that is allowed in it.
+        """
         probing = self._probing
         if probing.only_puts_and_reads:
             return self.pick(self._put, self._put, self._read)
@@ -146,7 +157,9 @@ class Chaser(Workload):
             self._under_way -= 1
 
     async def _pause(self) -> None:
-        """Waits for as long as the calls since the last pause take at the probes' rate, on average."""
+        """Sleeps long enough, on average, to keep the calls made since the last pause within the probes'
+        rate.
+        """
         probing = self._probing
         calls, self._unpaid = max(1, self._unpaid), 0
         share = calls * len(self.place.members) * self.random.uniform(0.5, 1.5)
@@ -163,17 +176,19 @@ class Chaser(Workload):
 
     @property
     def _home(self) -> str:
-        """Its own member, or another if that has left the cluster."""
+        """The member at which this probe makes its changes: its own, or another if its own has left the
+        cluster.
+        """
         members = self.place.members
         return self.etcd.member if self.etcd.member in members else members[0]
 
     def _other_than(self, member: str) -> list[str]:
-        """A cluster of one member has only that one to ask."""
+        """Returns all members except `member`, or `member` itself if the cluster has no other."""
         return [other for other in self.place.members if other != member] or [member]
 
     @contextmanager
     def _client(self, member: str) -> Iterator[Client]:
-        """Lends a client of the member for one call, since each client makes one at a time."""
+        """Yields an idle client of `member` from a pool, since each client makes only one call at a time."""
         idle = self._idle[member]
         etcd = idle.pop() if idle else self.place.connect(member)
         etcd.only = self.etcd.only
@@ -191,14 +206,19 @@ class Chaser(Workload):
         self._tasks.create_task(_ignoring_errors(partial(self._at, member, call)))
 
     async def _change(self, call: Callable[[Client], Awaitable[T]]) -> T:
-        """Makes a change at its own member. Half of the time the others get a read just before."""
+        """Makes the write `call` at this probe's member. Half of the time, the other members get a read just
+        before.
+        """
         if self.one_in(2):
             for member in self._other_than(self._home):
                 self._in_the_background(member, lambda etcd: etcd.range(self._a_key()))
         return await self._at(self._home, call)
 
     async def _ask(self, questions: Sequence[Question], source: str = "") -> None:
-        """Asks some of the questions at each member but the `source` of the news, by default its own."""
+        """Sends a random sample of the requests in `questions` to every member except `source`.
+
+        `source` is the member that acknowledged or showed the change, by default this probe's own.
+        """
 
         async def ask(member: str, question: Question, gap: float) -> None:
             if gap:
@@ -218,7 +238,7 @@ class Chaser(Workload):
         return f"{self.prefix}/{self.etcd.member}/{self.random.randrange(KEYS)}"
 
     def _about(self, key: str, revision: int) -> list[Question]:
-        """Returns the requests whose responses must reflect that revision, which has changed the key."""
+        """Returns requests whose responses must reflect the change of `key` at `revision`."""
         begin, end = f"{self.prefix}/", f"{self.prefix}0"
         unchanged = compare(key, "mod", "=", revision)
         option: dict[str, Any] = self.pick({"keys_only": True}, {"count_only": True}, {"limit": 1})
@@ -267,7 +287,11 @@ class Chaser(Workload):
         await self._ask(self._about(key, done.header.revision))
 
     async def _read(self) -> None:
-        """Chases a write that a read has shown, which may be before its own member has acknowledged it."""
+        """Writes a key, polls another member until a read shows the write, then tests for it at the other
+        members.
+
+        The read may show the write before the probe's own member has acknowledged it.
+        """
         key, value, witness = self._a_key(), self.fresh(), self.pick(*self._other_than(self._home))
         self._in_the_background(self._home, lambda etcd: etcd.put(key, value))
         for _ in range(LOOKS):
@@ -280,7 +304,9 @@ class Chaser(Workload):
         await self._ask(self._about(key, read.kvs[0].mod_revision), witness)
 
     async def _watch(self) -> None:
-        """Chases a write that a watch has shown."""
+        """Writes a key, waits until a watch delivers the event, then tests for the write at the other
+        members.
+        """
         key, witness = self._a_key(), self.pick(*self.place.members)
         create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key.encode()))
         self._unpaid += 1
@@ -328,7 +354,10 @@ class Chaser(Workload):
         )
 
     async def _permit_and_forbid(self) -> None:
-        """Gives a new role a permission, and revokes it. With authentication on, a new user tries it."""
+        """Grants a new role a permission and revokes it, testing for each change at the other members.
+
+        With authentication on, a new user also tries to use the permission.
+        """
         if self._probing.is_changing_permissions:
             return
         name, key = f"gauntlet-probe-{self.fresh()}", self._a_key().encode()
@@ -352,7 +381,9 @@ class Chaser(Workload):
             await self._ask(questions)
 
     async def _administer(self, call: str, request: Any) -> None:
-        """A new password takes as long as a login."""
+        """Calls `Auth/<call>` at this probe's member. UserAdd gets a login's timeout, as its password takes
+        as long.
+        """
         timeout = LOGIN_SECONDS if call == "UserAdd" else None
         await self._at(self._home, lambda etcd: etcd.call(f"Auth/{call}", request, timeout=timeout))
 
@@ -379,6 +410,8 @@ class Chaser(Workload):
 
 
 async def _ignoring_errors(work: Callable[[], Awaitable[object]]) -> None:
-    """The history has each error, and a probe has nothing else to do about it."""
+    """Awaits `work()` and ignores RpcError, TimeoutError and Avoided. The history already records failed
+    calls.
+    """
     with suppress(RpcError, TimeoutError, Avoided):
         await work()

@@ -1,18 +1,18 @@
-"""The client that workloads use: every call of etcd, each one written down.
+"""The etcd client that workloads use. It can make every etcd call, and records each in the history.
 
     await etcd.put("a", "1", lease=7)
     await etcd.txn([compare("a", "mod", "=", 5)], [put("a", "2")], [get("a")])
     answer = await etcd.call("Maintenance/HashKV", pb.HashKVRequest(revision=9))
 
 Rules:
-1. A unary call is one attempt and one line of the history. It is written down whatever becomes of it:
-   answered (``ok``), refused for certain (``failed``), or open (``unknown``). A call that only reads changed
-   nothing, so that one without an answer is ``failed``.
-2. The call time is taken before the request leaves, the return time after the answer arrived: the moment at
-   which it took effect lies between them. A channel can bring both nearer to the wire (`Stamps`).
-3. Of a stream, every message is a line, in the order and at the time it was sent or arrived.
-4. Errors are `gauntlet.api.errors.RpcError`. A call that is cut off because the run stops is written down
-   like one whose answer was lost.
+1. A unary call is one attempt and one line of the history. It is recorded whatever its outcome: answered
+   (``ok``), definitely refused (``failed``), or indeterminate (``unknown``). A read-only call changes
+   nothing, so without a response it is ``failed``.
+2. The call time is taken before the request is sent, and the return time after the response has arrived, so
+   the call takes effect between them. A channel can supply both times from nearer the wire (`Stamps`).
+3. Every message of a stream is one line, in the order and at the time it was sent or received.
+4. Errors are `gauntlet.api.errors.RpcError`. A call that is cut off because the run stops is recorded like
+   one whose response was lost.
 
 `gauntlet.checkers.history` describes the lines and reads them.
 """
@@ -65,8 +65,11 @@ _SET_UP: Final[ContextVar[asyncio.Event | None]] = ContextVar("set up", default=
 
 @contextmanager
 def setting_up() -> Iterator[None]:
-    """Calls within it are never left out, and their lines have `setup`. That ends with it also for the tasks
-    that it has started."""
+    """Marks the calls made within the block as setup calls.
+
+    They are sent even if the run restricts the kinds of calls, and their history lines have the field
+    `setup`. The marking ends with the block, also for tasks that were started inside it.
+    """
     token = _SET_UP.set(done := asyncio.Event())
     try:
         yield
@@ -87,7 +90,9 @@ class RawStream(Protocol):
 
 
 class Connection(Protocol):
-    """To one member; one attempt per call, RpcError for whatever goes wrong. timeout: seconds."""
+    """A connection to one member. Each call is one attempt, any failure raises RpcError, timeouts are in
+    seconds.
+    """
 
     token: str | None
     requires_leader: bool
@@ -97,18 +102,23 @@ class Connection(Protocol):
 
 
 class History(Protocol):
-    """Where the lines go. `now`: ns since the run began."""
+    """The log to which clients write their calls and stream messages. `now` returns ns since the run
+    began.
+    """
 
     def now(self) -> int: ...
     def number(self) -> int:
-        """A new id, of a call or a stream."""
+        """Returns a new unique ID for a call or a stream."""
         ...
 
     def write(self, line: Mapping[str, Any]) -> None: ...
 
 
 def pending_of(history: History) -> dict[int, Mapping[str, Any]]:
-    """By ID, the lines of calls in flight, for a history that wants them as its attribute `pending`."""
+    """Returns the dict in which `history` tracks the lines of calls in flight, by ID.
+
+    That is its attribute `pending`. A history without the attribute gets a throwaway dict.
+    """
     return getattr(history, "pending", {})
 
 
@@ -120,13 +130,18 @@ PATHS: Final = {f"{info.service.rpartition('.')[2]}/{info.name}": path for path,
 
 
 class Avoided(Exception):
-    """The request was not sent: it meets a known bug that would end the cluster, this run does without its
-    kind, or it reaches beyond what the run may touch."""
+    """Raised when a client deliberately does not send a request.
+
+    The request would trigger a known bug that brings the cluster down, is of a kind that this run excludes,
+    or reaches beyond what the run may touch.
+    """
 
 
 class Client:
-    """A client of one member, which records its calls. `number` is its name in the history, where each has
-    one call at a time."""
+    """A client of one member, which records its calls in the history.
+
+    `number` identifies it in the history, where each client has at most one call in flight.
+    """
 
     def __init__(
         self,
@@ -140,9 +155,12 @@ class Client:
         screen: Callable[[str, bytes], None] | None = None,
         logins: Logins | None = None,
     ) -> None:
-        """`witnessed` waits until the run knows what a revision did, before a compaction takes it away.
-        `screen` raises Avoided for the path and the bytes of a request that the connection would not send.
-        `logins` has the tokens that it shares with other clients."""
+        """Creates a client that sends its calls to `member` over `connection`, and records them in `history`.
+
+        `witnessed` is awaited before a compaction, and waits until the run has recorded what that revision
+        changed. `screen` gets a request's path and bytes, and raises Avoided if the connection would not send
+        it. `logins` holds the auth tokens that this client shares with others.
+        """
         self.number = number
         self.member = member
         self.timeout = timeout
@@ -166,13 +184,15 @@ class Client:
         self._changed = 0  # calls that changed something, or may have
 
     def require_leader(self) -> None:
-        """From now on, a member without a leader is to refuse this client's calls and end its new streams."""
+        """Makes this client's later calls and new streams fail at a member that has no leader."""
         if self.by_gateway:
             raise ValueError("require_leader is for gRPC clients, not for those of the JSON gateway")
         self.requires_leader = self._connection.requires_leader = True
 
     def move_to(self, member: str, connection: Connection) -> None:
-        """Sends its later calls to another member, as a client does whose own has left the cluster."""
+        """Sends this client's later calls to `member`, as a real client does when its own member leaves the
+        cluster.
+        """
         connection.requires_leader = self.requires_leader
         self.member, self._connection = member, connection
         self._token, self.needs_token = NO_TOKEN, bool(self.user)
@@ -180,7 +200,7 @@ class Client:
     # ---- what all calls go through ----
 
     async def call(self, rpc: str, request: Message, *, timeout: float | None = None) -> Any:
-        """A unary call by its name, `KV/Put`."""
+        """Makes and records a unary call, named as in `KV/Put`. Returns the response, or raises RpcError."""
         if isinstance(request, pb.CompactionRequest) and self._witnessed is not None:
             self.screen(rpc, request)
             await self._witnessed(request.revision)
@@ -246,7 +266,9 @@ class Client:
         return answer
 
     async def insist(self, rpc: str, request: Message) -> Any:
-        """The same, and a few times more while it is not answered in time. Each is a call of its own."""
+        """Like `call`, but retries a few times after a timeout. Each attempt is recorded as a separate
+        call.
+        """
         for _ in range(ATTEMPTS - 1):
             try:
                 return await self.call(rpc, request)
@@ -256,8 +278,10 @@ class Client:
         return await self.call(rpc, request)
 
     async def open(self, rpc: str, *requests: Message, timeout: float | None = None) -> Stream:
-        """A streaming call by its name, `Watch/Watch`, with its first requests. timeout: seconds for all of
-        it."""
+        """Opens a streaming call, named as in `Watch/Watch`, and sends its first requests.
+
+        `timeout` is in seconds and covers the whole stream.
+        """
         if not self._may(rpc):
             raise Avoided
         await self.keep_logged_in()
@@ -267,7 +291,9 @@ class Client:
         return stream
 
     async def collect(self, rpc: str, request: Message, *, timeout: float | None = None) -> list[Any]:
-        """All answers of a call that streams to us: RangeStream, Snapshot."""
+        """Makes a server-streaming call, such as RangeStream or Snapshot, and returns all of its
+        responses.
+        """
         stream = await self.open(rpc, request, timeout=self.timeout if timeout is None else timeout)
         try:
             answers = []
@@ -279,13 +305,15 @@ class Client:
 
     @asynccontextmanager
     async def operation(self, kind: str, key: str, *call: Any) -> AsyncIterator[Composed]:
-        """What its calls do together, as one operation on an object: `kind` names the model that judges it.
+        """Records the calls in the block as one operation on an object. `kind` names the model that checks
+        it.
 
             async with etcd.operation("queue", key, "dequeue") as taken:
                 ...
                 taken.answer = value
 
-        An error makes it failed when nothing of it can have changed anything, and else unknown.
+        After an error, the operation counts as failed if none of its calls can have changed anything, and
+        otherwise as unknown.
         """
         history, before, composed = self._history, self._changed, Composed()
         line: dict[str, Any] = {
@@ -311,7 +339,9 @@ class Client:
             history.write(line)
 
     def screen(self, rpc: str, *requests: Message) -> None:
-        """Avoided if one of the requests would not be sent, so that the history does not have it either."""
+        """Raises Avoided if the connection would refuse to send one of `requests`, so that it is never
+        recorded.
+        """
         if self._screen is not None:
             for request in requests:
                 self._screen(PATHS[rpc], request.SerializeToString())
@@ -322,7 +352,7 @@ class Client:
         return not self.only or rpc in self.only or rpc == "Auth/Authenticate" or _is_setup()
 
     async def close(self) -> None:
-        """Ends what it keeps open; the connection is the caller's."""
+        """Closes this client's keep-alive stream. Closing the connection is left to the caller."""
         if self._renewals is not None:
             await self._renewals.close()
             self._renewals = None
@@ -330,7 +360,9 @@ class Client:
     # ---- keys. Whatever is not named here goes in by its name in the protocol. ----
 
     async def range(self, key: Data, range_end: Data = b"", **fields: Any) -> pb.RangeResponse:
-        """Reads `key`, or the keys from it up to but excluding `range_end`. `fields`: of RangeRequest."""
+        """Reads `key`, or the keys from it up to but excluding `range_end`. `fields` are those of
+        RangeRequest.
+        """
         request = pb.RangeRequest(key=data(key), range_end=data(range_end), **fields)
         answer: pb.RangeResponse = await self.call("KV/Range", request)
         return answer
@@ -368,7 +400,7 @@ class Client:
     # ---- leases ----
 
     async def grant(self, ttl: int, lease: int = 0) -> int:
-        """A lease of `ttl` seconds; 0 lets the server choose its id."""
+        """Grants a lease of `ttl` seconds and returns its ID. If `lease` is 0, the server chooses the ID."""
         answer = await self.call("Lease/LeaseGrant", pb.LeaseGrantRequest(TTL=ttl, ID=lease))
         return int(answer.ID)
 
@@ -377,14 +409,17 @@ class Client:
         await self.call("Lease/LeaseRevoke", pb.LeaseRevokeRequest(ID=lease))
 
     async def time_to_live(self, lease: int, *, keys: bool = False) -> pb.LeaseTimeToLiveResponse:
-        """The lease's remaining seconds in `TTL` (-1 if it is gone) and, with `keys`, its keys."""
+        """Returns the lease's remaining seconds in `TTL` (-1 if it is gone) and, with `keys`, its keys."""
         request = pb.LeaseTimeToLiveRequest(ID=lease, keys=keys)
         answer: pb.LeaseTimeToLiveResponse = await self.call("Lease/LeaseTimeToLive", request)
         return answer
 
     async def renew(self, lease: int) -> int:
-        """One keep-alive on the stream that this client keeps for them: the seconds it has now, 0 for a lease
-        that is not there."""
+        """Sends one keep-alive for `lease` and returns its new TTL in seconds, or 0 if the lease does not
+        exist.
+
+        The client reuses one stream for all of its keep-alives.
+        """
         stream = self._renewals
         if stream is None:
             stream = self._renewals = await self.open("Lease/LeaseKeepAlive")
@@ -411,9 +446,11 @@ class Client:
         seen: Callable[[pb.WatchResponse], None] | None = None,
         **fields: Any,
     ) -> None:
-        """Watches for ever, as etcd's clients do: after a cut it goes on behind the last revision that it was
-        told of, and after a compaction at the oldest that is left, and after a refusal of its token with a
-        new one. `seen` gets every answer."""
+        """Watches a key or range until cancelled, and passes every response to `seen`.
+
+        Like etcd's clients, it resumes after the last revision received when the stream breaks, at the oldest
+        remaining revision after a compaction, and with a new token when its token is rejected.
+        """
         wanted = {"key": data(key), "range_end": data(range_end), **fields}
         revision, pause = start_revision, AGAIN
 
@@ -440,15 +477,19 @@ class Client:
     # ---- who it is ----
 
     async def login(self, name: str, password: str) -> None:
-        """Every later call is this user's; where the token runs out, the next call begins with another
-        login."""
+        """Logs in, so that all later calls are made as this user. If the token expires, the next call logs in
+        again.
+        """
         self.logout()
         login = self._logins[name, password, self.member]
         self._take(await login.new_token(partial(self._authenticate, name, password)))
         self.user, self._password = name, password
 
     async def try_login(self, name: str, password: str) -> None:
-        """Like `login`, but at once and with a token of its own. A failure delays no later login."""
+        """Like `login`, but authenticates immediately and does not share the token with other clients.
+
+        A failure does not delay later logins.
+        """
         self.logout()
         self._take(await self._authenticate(name, password))
         self.user, self._password = name, password
@@ -466,16 +507,21 @@ class Client:
         return self._logins[self.user, self._password, self.member]
 
     def use_token_of(self, other: Client) -> None:
-        """Goes on as the other's user, without a login at this member."""
+        """Adopts the user and token of the client `other`, without logging in at this client's member."""
         self._take(other._token)
         self.user, self._password, self.needs_token = other.user, other._password, other.needs_token
 
     def be(self, name: str, password: str) -> None:
-        """The next call is this user's, with the token that other clients of the member have, or a login."""
+        """Switches to the user `name` without making a call.
+
+        The next call uses the token that other clients of the member have for that user, or else logs in.
+        """
         self.user, self._password, self.needs_token = name, password, True
 
     async def keep_logged_in(self) -> None:
-        """Gets another token if it has none that members take. Every call begins with this."""
+        """Obtains a new auth token if this client's token is missing or was rejected. Every call begins with
+        this.
+        """
         while self.needs_token:
             login, self._connection.token = self._login, None  # some releases refuse a login with an old one
             token = await login.token(partial(self._authenticate, self.user, self._password))
@@ -483,19 +529,26 @@ class Client:
                 self._take(token)
 
     def refused(self, why: str, token: Token | None = None) -> None:
-        """A call or a stream was told no. If that was for its token, the next call gets another.
-        token: the one that was shown, if it may have been replaced since."""
+        """Handles the error message `why` of a call or stream. If it blames the token, the next call gets a
+        new one.
+
+        `token` is the token that the request carried, in case the client's token has been replaced since.
+        """
         if token in (None, self._token) and self._wants_login(why):
             self.needs_token = True
             self._login.forget(self._token)
 
     def _wants_login(self, why: str) -> bool:
-        """Who has no token is taken for the user that its certificate names, who may have no rights."""
+        """Returns whether the error message `why` means that this client must log in for a new token.
+
+        That includes "permission denied" for a client without a token, since etcd then takes the user from
+        the client certificate, and that user may have no permissions.
+        """
         by_certificate = self._token is NO_TOKEN and why.endswith(PERMISSION_DENIED.message)
         return bool(self.user) and (by_certificate or why.endswith(tuple(OLD_TOKEN)))
 
     async def log_in_again(self) -> None:
-        """For a new token, where it is anybody."""
+        """Discards the current token and logs in for a new one. Does nothing if the client has no user."""
         if self.user:
             self.needs_token = True
             self._login.forget()
@@ -517,7 +570,9 @@ AGAIN_DENIED: Final = 2.0  # the same at the most, for one that the member cance
 
 
 async def _follow(stream: Stream, revision: int, seen: Callable[[pb.WatchResponse], None]) -> int:
-    """Until the stream ends: the revision to go on from."""
+    """Passes watch responses to `seen` until the stream ends, and returns the revision from which to
+    resume.
+    """
     while True:
         try:
             answer = await stream.receive()
@@ -537,7 +592,10 @@ async def _follow(stream: Stream, revision: int, seen: Callable[[pb.WatchRespons
 
 @dataclass(slots=True)
 class Composed:
-    """An operation under way. `happened`: set to False by who knows that it changed nothing."""
+    """The result of a multi-call operation, which the body of `Client.operation` fills in.
+
+    Set `happened` to False if the operation is known to have changed nothing.
+    """
 
     answer: Any = None
     happened: bool = True
@@ -563,7 +621,7 @@ class Stream:
         }
 
     async def start(self, connection: Connection, requests: Sequence[Message], timeout: float | None) -> None:
-        """Opens the stream, and records and sends its first requests. RpcError if that fails."""
+        """Opens the stream, and records and sends its first requests. Raises RpcError if that fails."""
         for request in requests:
             self._write("request", plain(request))
         try:
@@ -576,7 +634,7 @@ class Stream:
             raise
 
     async def send(self, request: Message) -> None:
-        """Records and sends one more request. RpcError if the stream is broken."""
+        """Records and sends one more request. Raises RpcError if the stream is broken."""
         assert self._raw is not None
         self._client.screen(self._about["rpc"], request)
         self._write("request", plain(request))
@@ -587,13 +645,18 @@ class Stream:
             raise
 
     async def half_close(self) -> None:
-        """Tells the server that no more requests follow. The stream's later lines have `half_closed`."""
+        """Tells the server that no more requests follow. The stream's later history lines are marked
+        `half_closed`.
+        """
         assert self._raw is not None
         self._about["half_closed"] = True
         await self._raw.half_close()
 
     async def receive(self, timeout: float | None = None) -> Any:
-        """The next message; None when the server ended the call. timeout: seconds, then TimeoutError."""
+        """Returns the next message, or None if the server ended the call.
+
+        Raises TimeoutError after `timeout` seconds.
+        """
         assert self._raw is not None
         try:
             answer = await self._raw.receive(timeout)
@@ -609,7 +672,9 @@ class Stream:
         return answer
 
     async def close(self) -> None:
-        """Lets go of it, at any time and more than once."""
+        """Closes the stream and records that in the history. It is safe to call at any time, and more than
+        once.
+        """
         raw, self._raw = self._raw, None
         if raw is not None:
             if self._broken is not None:
@@ -628,7 +693,7 @@ class Stream:
 
 
 def reads_only(rpc: str, request: Message) -> bool:
-    """Can the call have changed nothing, whatever became of it?"""
+    """Returns whether the call is read-only, so that it changes nothing whatever its outcome."""
     return rpc in READS or (rpc == "KV/Txn" and not _writes(request))
 
 

@@ -1,4 +1,4 @@
-"""contention: locks whose holders and waiters are disturbed by other clients."""
+"""The `contention` workload, in which other clients interfere with the holders and waiters of locks."""
 
 from __future__ import annotations
 

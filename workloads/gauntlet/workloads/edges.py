@@ -1,4 +1,6 @@
-"""edges: unusual requests, each followed by the read that shows its effect. Every seed takes every step."""
+"""The `edges` workload: unusual requests, each followed by a read of its effect. Every seed takes every
+step.
+"""
 
 from __future__ import annotations
 
@@ -25,11 +27,11 @@ class Edges(Workload):
 
     @property
     def own(self) -> bytes:
-        """A key that no other client writes, so that nobody hides a wrong result."""
+        """A key that only this client writes, so that other clients' writes cannot hide a wrong result."""
         return f"{self.prefix}/own/{self.place.number}/".encode()
 
     async def write(self, key: bytes, value: bytes, depth: int, **fields: Any) -> int:
-        """A put inside `depth` transactions. Returns its revision."""
+        """Puts `key`, nested inside `depth` transactions, and returns the revision of the write."""
         if not depth:
             return (await self.etcd.put(key, value, **fields)).header.revision
         operation = put(key, value, **fields)
@@ -58,7 +60,10 @@ class Edges(Workload):
 
     @step(2)
     async def compare_missing(self) -> None:
-        """A missing key has 0 for each number, but no value: every comparison of its value fails."""
+        """Sends txns that compare a key that does not exist.
+
+        A missing key has 0 for each numeric field, but no value, so every comparison of its value fails.
+        """
         key = self.own + b"missing"
         target = self.pick("version", "create", "mod", "lease")
         of_value = compare(key, "value", *self.pick(("=", ""), ("!=", "x"), ("<", "x")))
@@ -69,7 +74,10 @@ class Edges(Workload):
 
     @step(2)
     async def change_lease(self) -> None:
-        """A lease takes only the keys with it that are still attached."""
+        """Detaches keys from a lease or moves them to another in several ways, then revokes both leases.
+
+        A revocation must delete only the keys that are still attached to the lease.
+        """
         old, new = await self.etcd.grant(TTL), await self.etcd.grant(TTL)
         begin, end = self.own + b"leased/", self.own + b"leased0"
         keys = plain, in_txn, moved, kept, recreated = [begin + b"%d" % number for number in range(5)]
@@ -89,7 +97,10 @@ class Edges(Workload):
 
     @step(2)
     async def watch_ahead(self) -> None:
-        """One watcher gets previous values. The other starts in the future, and must get nothing before."""
+        """Writes a key under two watches: one with previous values, and one that starts at a future revision.
+
+        The second watch must receive nothing before its start revision.
+        """
         revision = await self.write(self.own, self.fresh_bytes(), 0)
         async with watching(self.etcd) as ahead, watching(self.etcd) as present:
             await ahead.add(self.own, start_revision=revision + self.pick(3, 50, 100_000, 100_000))

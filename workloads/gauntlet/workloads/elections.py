@@ -1,4 +1,4 @@
-"""election: one leads, the others wait and look on."""
+"""The `election` workload, in which one client leads an election while the others wait or observe."""
 
 from __future__ import annotations
 

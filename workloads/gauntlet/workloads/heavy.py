@@ -1,4 +1,4 @@
-"""heavy: as many calls as the machine can make and check."""
+"""The `heavy` workload, which makes as many calls as the machine can send and check."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Heavy(Workload):
 
     @classmethod
     def needs_whole_cluster(cls) -> bool:
-        """Other users of the cluster would be slowed down."""
+        """Returns True, because this load would slow down other users of the cluster."""
         return True
 
     async def begin(self) -> None:
