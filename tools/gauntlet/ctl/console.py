@@ -23,8 +23,9 @@ def _encoded(lines: Iterable[str]) -> bytes:
 
 class Console:
     def __init__(self, stdin: BinaryIO, stdout: int, stderr: int, environment: Mapping[str, str]) -> None:
-        """Takes `stdout` and `stderr` as file descriptors. Output is unbuffered, since child processes share
-        them.
+        """Takes `stdout` and `stderr` as file descriptors.
+
+        Output is unbuffered, since child processes share them.
         """
         self.stdin = stdin
         self.environment = environment

@@ -36,8 +36,9 @@ class Invocation:
         self._clients: list[Client] = []
 
     def arguments(self, count: int, complaint: str) -> list[str]:
-        """Returns the positional arguments. Raises Failure with `complaint` unless there are exactly
-        `count`.
+        """Returns the positional arguments.
+
+        Raises Failure with `complaint` unless there are exactly `count`.
         """
         require(len(self.line.words) == count, complaint)
         return self.line.words
@@ -48,8 +49,9 @@ class Invocation:
         return self.connect(self.endpoints)
 
     def connect(self, endpoints: Sequence[str], access: Access | None = None) -> Client:
-        """Returns a new client for `endpoints`. It connects on its first call and is closed when the command
-        ends.
+        """Returns a new client for `endpoints`.
+
+        It connects on its first call and is closed when the command ends.
         """
         with failing(Exit.BAD_CONNECTION, "bad endpoint: {}"):
             client = Client(

@@ -43,8 +43,9 @@ C = TypeVar("C", bound=Channel)
 
 class Runtime(Protocol[C]):
     def channel(self, url: str, dialing: Dialing) -> C:
-        """Returns a channel to `url` that is not connected yet. Raises ValueError if the URL is not an
-        address.
+        """Returns a channel to `url` that is not connected yet.
+
+        Raises ValueError if the URL is not an address.
         """
 
     async def first_ready(self, channels: Sequence[C], seconds: float, unconnected: Callable[[], None]) -> C:

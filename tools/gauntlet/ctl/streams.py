@@ -36,8 +36,9 @@ class Watch:
                 self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
     async def responses(self) -> AsyncGenerator[pb.WatchResponse, None]:
-        """Yields responses with events or progress notifications. If the watch ends, the last has `canceled`
-        set.
+        """Yields responses with events or progress notifications.
+
+        If the watch ends, the last has `canceled` set.
         """
         request, leaderless = self._request, 0
         while True:

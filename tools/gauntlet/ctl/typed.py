@@ -13,8 +13,9 @@ _ESCAPE = rb"\\(x[0-9a-fA-F]{2}|[0-3][0-7]{2}|u[0-9a-fA-F]{4}|U00[0-9a-fA-F]{6}|
 
 
 def split(line: str) -> list[str]:
-    """Splits a line into words and unquotes them. Raises ValueError for an unknown escape or an unclosed
-    quote.
+    """Splits a line into words and unquotes them.
+
+    Raises ValueError for an unknown escape or an unclosed quote.
     """
     words = []
     for string, bare in re.findall(rf"({STRING}|'[^']*')|(\S+)", line, re.ASCII):

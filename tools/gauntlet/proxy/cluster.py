@@ -73,8 +73,9 @@ class Cluster:
                     self.url = other
 
     async def problem(self, url: str) -> str:
-        """Probes the member at `url` with a linearizable read. Returns why it is unhealthy, or "" if it is
-        healthy.
+        """Probes the member at `url` with a linearizable read.
+
+        Returns why it is unhealthy, or "" if it is healthy.
         """
         if url not in self._channels:
             return "it is no longer an endpoint"

@@ -39,10 +39,10 @@ def as_url(address: str, flag: str, scheme: str = "http") -> str:
 
 
 async def find(flags: FlagValues, scheme: str, tls: ssl.SSLContext | None, log: Logger) -> list[Endpoint]:
-    """Returns the endpoints that the flags list or that DNS discovery finds. Raises UsageError if there are
-    none.
+    """Returns the endpoints that the flags list or that DNS discovery finds.
 
-    `scheme` is added to addresses that lack one. `tls` verifies the certificates of discovered endpoints.
+    Raises UsageError if there are none. `scheme` is added to addresses that lack one. `tls` verifies the
+    certificates of discovered endpoints.
     """
     if domain := flags.text("discovery-srv"):
         try:

@@ -1,5 +1,6 @@
-"""The flags of etcd 3.7.4's proxies, in the same table format as a member's flags. Also the text of
-`--help`.
+"""The flags of etcd 3.7.4's proxies, in the same table format as a member's flags.
+
+Also the text of `--help`.
 """
 
 from __future__ import annotations

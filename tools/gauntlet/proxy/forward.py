@@ -34,8 +34,9 @@ class Forwarder:
         metrics.cache_keys.set_function(self._cache.__len__)
 
     def admit(self, request: Message) -> None:
-        """Raises RpcError if `request` exceeds --max-send-bytes. Call this before any code traverses the
-        request.
+        """Raises RpcError if `request` exceeds --max-send-bytes.
+
+        Call this before any code traverses the request.
         """
         _check_size(request, self._max_request, "trying to send")
 

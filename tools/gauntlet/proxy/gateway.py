@@ -64,8 +64,9 @@ class Gateway:
         self._log = log
 
     async def serve(self, client: Connection) -> None:
-        """Relays a client's connection to a member. Returns when the caller should close the client's
-        connection.
+        """Relays a client's connection to a member.
+
+        Returns when the caller should close the client's connection.
         """
         untried = list(self._endpoints)
         while untried:

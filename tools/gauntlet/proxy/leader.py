@@ -21,8 +21,9 @@ class LeaderMonitor:
         self._needed = asyncio.Event()
 
     async def guard(self, serve: Streaming, client: Client) -> None:
-        """Runs `serve(client)`. If the client requires a leader, its stream fails when the member has
-        none.
+        """Runs `serve(client)`.
+
+        If the client requires a leader, its stream fails when the member has none.
         """
         if REQUIRE_LEADER in client.metadata:
             self._clients.add(client)

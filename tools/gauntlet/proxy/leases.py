@@ -61,8 +61,9 @@ class Renewer:
         self._task = tasks.start(self._run())
 
     async def renew(self, lease: int) -> bytes:
-        """Renews `lease` in the next round. Returns the encoded LeaseKeepAliveResponse, or raises
-        RpcError.
+        """Renews `lease` in the next round.
+
+        Returns the encoded LeaseKeepAliveResponse, or raises RpcError.
         """
         if lease not in self._next:
             self._next[lease] = asyncio.get_running_loop().create_future()

@@ -276,8 +276,9 @@ class Leasing:
         await asyncio.sleep(RECONNECT_SECONDS)
 
     async def _renew(self, session: _Session, tasks: Tasks) -> None:
-        """Keeps the session's lease alive. Returns when the lease is lost, a renewal is refused or the cache
-        is full.
+        """Keeps the session's lease alive.
+
+        Returns when the lease is lost, a renewal is refused or the cache is full.
         """
         with closing(Renewer(self._cluster, (), tasks)) as renewer:
             while monotonic() < session.expires:

@@ -15,8 +15,9 @@ from gauntlet.reference.server.settings import FlagValues
 
 
 def main(command: str, arguments: Sequence[str]) -> int:
-    """Runs a proxy until SIGTERM or SIGINT, and returns the exit status. Raises UsageError for bad
-    arguments.
+    """Runs a proxy until SIGTERM or SIGINT, and returns the exit status.
+
+    Raises UsageError for bad arguments.
     """
     table = COMMANDS[command]
     starts = list(arguments[:1]) == ["start"]

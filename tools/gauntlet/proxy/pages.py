@@ -22,8 +22,9 @@ _METRICS = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class Pages:
-    """The HttpHandler for the proxy's metrics and health pages. `tls` is for HTTP/1.1 requests to the
-    member.
+    """The HttpHandler for the proxy's metrics and health pages.
+
+    `tls` is for HTTP/1.1 requests to the member.
     """
 
     def __init__(self, cluster: Cluster, tls: ssl.SSLContext | None, metrics: Metrics, tasks: Tasks) -> None:

@@ -42,16 +42,18 @@ Samples = Counter[tuple[Location, ...]]  # by stack, innermost first
 
 
 class Profiles:
-    """Serves the /debug/pprof pages. Its event loop must run in the main thread, which alone receives
-    signals.
+    """Serves the /debug/pprof pages.
+
+    Its event loop must run in the main thread, which alone receives signals.
     """
 
     def __init__(self) -> None:
         self._measuring = asyncio.Lock()
 
     async def serve(self, request: HttpRequest, responder: HttpResponder) -> None:
-        """Handles a request below /debug/pprof, taking a profile if needed. Cancelling the task stops the
-        profiling.
+        """Handles a request below /debug/pprof, taking a profile if needed.
+
+        Cancelling the task stops the profiling.
         """
         name = request.path.removeprefix(PATH).removeprefix("/")
         if not name:
@@ -139,8 +141,9 @@ def _send(
 
 
 def _encode(samples: Samples, kind: str, unit: str, seconds: float) -> bytes:
-    """Encodes the samples as a pprof Profile message. Each location gets its own function, with the same
-    ID.
+    """Encodes the samples as a pprof Profile message.
+
+    Each location gets its own function, with the same ID.
     """
     strings = {"": 0}
     locations: dict[Location, int] = {}

@@ -26,8 +26,9 @@ RETRY_SECONDS = 1.0
 
 class Registration:
     def __init__(self, forwarder: Forwarder, flags: FlagValues, log: Logger) -> None:
-        """Reads the --advertise-client-url and --resolver-* flags. Raises UsageError if they are
-        inconsistent.
+        """Reads the --advertise-client-url and --resolver-* flags.
+
+        Raises UsageError if they are inconsistent.
         """
         self.address = flags.text("advertise-client-url")
         self.prefix = flags.text("resolver-prefix")
@@ -54,8 +55,9 @@ class Registration:
         return response
 
     async def keep(self, renewer: Renewer) -> None:
-        """Registers this proxy's address under a lease and renews it. Registers again whenever the lease is
-        lost.
+        """Registers this proxy's address under a lease and renews it.
+
+        Registers again whenever the lease is lost.
         """
         key = f"{self.prefix}/{self.address}".encode()
         name = json.dumps({"name": socket.gethostname()})

@@ -1,5 +1,6 @@
-"""Builds SSL contexts from the gRPC proxy's TLS flags, with a member's TLS code. Bad flags raise
-UsageError.
+"""Builds SSL contexts from the gRPC proxy's TLS flags, with a member's TLS code.
+
+Bad flags raise UsageError.
 """
 
 from __future__ import annotations

@@ -116,8 +116,9 @@ class Watches:
     async def open(
         self, topic: Topic, revision: int, client: Client
     ) -> tuple[ClientStream, pb.WatchResponse]:
-        """Creates a watch at the member. Returns its stream and the first response, which may be a
-        refusal.
+        """Creates a watch at the member.
+
+        Returns its stream and the first response, which may be a refusal.
         """
         create = pb.WatchCreateRequest(
             key=topic.key,
@@ -158,8 +159,9 @@ class Broadcast:
         self._merge(revision)
 
     def remove(self, watcher: Watcher) -> None:
-        """Detaches `watcher` from this shared watch. Removing the last watcher closes the stream to the
-        member.
+        """Detaches `watcher` from this shared watch.
+
+        Removing the last watcher closes the stream to the member.
         """
         del self.watchers[watcher]
         watcher.broadcast = None

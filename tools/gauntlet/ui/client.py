@@ -47,8 +47,9 @@ class Cluster:
     """The web UI's connections to the cluster's members, which all browsers share."""
 
     def __init__(self, *, read_only: bool, discover: bool) -> None:
-        """Starts without endpoints. With `discover`, members beyond the endpoints are also asked for their
-        status.
+        """Starts without endpoints.
+
+        With `discover`, members beyond the endpoints are also asked for their status.
         """
         self.read_only = read_only
         self.discover = discover
@@ -115,8 +116,9 @@ class Client:
     readable: Sequence[KeyRange] = (ALL_KEYS,)
 
     async def call(self, method: str, request: Message, *, needs_leader: bool = True) -> Any:
-        """Calls a method such as `KV/Range` at any available endpoint. Returns the response, or raises
-        RpcError.
+        """Calls a method such as `KV/Range` at any available endpoint.
+
+        Returns the response, or raises RpcError.
         """
         return await self.cluster.at_any(
             lambda endpoint: self.call_at(endpoint, method, request, needs_leader=needs_leader),
@@ -169,8 +171,9 @@ class Watch:
     created_at: int = 0  # the member's revision at the time
 
     async def receive(self) -> pb.WatchResponse:
-        """Returns the next response. Raises RpcError if the watch has ended for any reason but a
-        compaction.
+        """Returns the next response.
+
+        Raises RpcError if the watch has ended for any reason but a compaction.
         """
         message = await self.stream.receive()
         if message is None:

@@ -29,8 +29,9 @@ _MALFORMED = (DecodeError, ValueError, TypeError, LookupError, AttributeError, O
 
 
 def as_yaml(value: bytes) -> str | None:
-    """Decodes a stored Kubernetes object to YAML. Returns None for other values, or if the YAML would be
-    huge.
+    """Decodes a stored Kubernetes object to YAML.
+
+    Returns None for other values, or if the YAML would be huge.
     """
     with suppress(*_MALFORMED):
         if (found := decode(value)) and _indents(found) <= _MOST_INDENTS:
@@ -70,8 +71,9 @@ def _schema() -> dict[str, dict[str, str]]:
 
 
 def _fields(data: bytes) -> list[tuple[int, Any]]:
-    """Parses a protobuf message without a schema into (field number, value) pairs. Values are integers or
-    bytes.
+    """Parses a protobuf message without a schema into (field number, value) pairs.
+
+    Values are integers or bytes.
     """
     unknown: Any = UnknownFieldSet(Empty.FromString(data))
     fields = [(each.field_number, each.data) for each in unknown]

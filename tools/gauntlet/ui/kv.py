@@ -101,8 +101,9 @@ async def _last_deletion(client: Client, key: bytes, before: int, start: int = 1
 
 
 async def put(client: Client, key: str, value: str, revision: str) -> Json:
-    """Writes the base64 `value` if the key's mod revision is `revision` (0 if absent). The key keeps its
-    lease.
+    """Writes the base64 `value` if the key's mod revision is `revision` (0 if absent).
+
+    The key keeps its lease.
     """
     request = pb.PutRequest(
         key=unescape(key), value=base64.b64decode(value, validate=True), ignore_lease=int(revision) != 0

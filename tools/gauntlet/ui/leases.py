@@ -20,8 +20,9 @@ def lease_name(lease: int) -> str:
 
 
 async def leases(client: Client, page: int = 0, only: str = "") -> Json:
-    """Returns one page of `leases` sorted by ID, or just the lease whose hex ID is `only`. Times are in
-    seconds.
+    """Returns one page of `leases` sorted by ID, or just the lease whose hex ID is `only`.
+
+    Times are in seconds.
     """
     if only:
         ids = [int(only, 16)]

@@ -65,10 +65,10 @@ class PageServer:
         read_only: bool = False,
         run: Run | None = None,
     ) -> None:
-        """Prepares a server on `listen` (HOST:PORT). `hosts` are further host names that browsers may use for
-        it.
+        """Prepares a server on `listen` (HOST:PORT).
 
-        With `run`, the cluster is always read-only, since a write would falsify the run's history.
+        `hosts` are further host names that browsers may use for it. With `run`, the cluster is always
+        read-only, since a write would falsify the run's history.
         """
         self.url = f"{'https' if tls else 'http'}://{listen}"
         self.cluster = Cluster(read_only=read_only or run is not None, discover=run is None)

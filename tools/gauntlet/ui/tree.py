@@ -18,11 +18,11 @@ BATCH = PAGE + 1  # keys of one read
 
 
 async def children(client: Client, prefix: str, start: str = "") -> Json:
-    """Returns a page of the keys with `prefix` from `start` on. Keys that share a further `/` form one
-    folder.
+    """Returns a page of the keys with `prefix` from `start` on.
 
-    `entries` have a `key`, and folders a `count` of keys. `next` is the start of the next page, or None.
-    `count` is the number of keys on this page and all later ones.
+    Keys that share a further `/` form one folder. `entries` have a `key`, and folders a `count` of keys.
+    `next` is the start of the next page, or None. `count` is the number of keys on this page and all later
+    ones.
     """
     stem = unescape(prefix)
     wanted = KeyRange.of_prefix(stem).intersection(KeyRange(unescape(start), NO_END))

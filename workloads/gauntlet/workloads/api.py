@@ -116,8 +116,9 @@ class Api(Workload):
 
     @classmethod
     def flags(cls, swarm: Swarm) -> Sequence[str]:
-        """Returns extra command-line flags for the members. Some runs get a small quota, so the store soon
-        fills.
+        """Returns extra command-line flags for the members.
+
+        Some runs get a small quota, so the store soon fills.
         """
         full = swarm.share("little space", (0.0, 0.0, 0.0, 1.0))
         return [

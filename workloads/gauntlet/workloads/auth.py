@@ -76,8 +76,9 @@ class Auth(Workload):
         return flags
 
     async def begin(self) -> None:
-        """Sets up this client. The first client acts as root and creates the users and roles; the others log
-        in.
+        """Sets up this client.
+
+        The first client acts as root and creates the users and roles; the others log in.
         """
         self.is_root = self.place.shared.setdefault("root", self.place.number) == self.place.number
         self.leases: list[int] = self.place.shared.setdefault("leases", [])

@@ -1,5 +1,6 @@
-"""The `bulk` workload, which uses sizes at which stores truncate, page or batch. Every seed reaches them
-all.
+"""The `bulk` workload, which uses sizes at which stores truncate, page or batch.
+
+Every seed reaches them all.
 """
 
 from __future__ import annotations

@@ -206,8 +206,9 @@ class Chaser(Workload):
         self._tasks.create_task(_ignoring_errors(partial(self._at, member, call)))
 
     async def _change(self, call: Callable[[Client], Awaitable[T]]) -> T:
-        """Makes the write `call` at this probe's member. Half of the time, the other members get a read just
-        before.
+        """Makes the write `call` at this probe's member.
+
+        Half of the time, the other members get a read just before.
         """
         if self.one_in(2):
             for member in self._other_than(self._home):
@@ -381,8 +382,9 @@ class Chaser(Workload):
             await self._ask(questions)
 
     async def _administer(self, call: str, request: Any) -> None:
-        """Calls `Auth/<call>` at this probe's member. UserAdd gets a login's timeout, as its password takes
-        as long.
+        """Calls `Auth/<call>` at this probe's member.
+
+        UserAdd gets a login's timeout, as its password takes as long.
         """
         timeout = LOGIN_SECONDS if call == "UserAdd" else None
         await self._at(self._home, lambda etcd: etcd.call(f"Auth/{call}", request, timeout=timeout))
@@ -410,8 +412,9 @@ class Chaser(Workload):
 
 
 async def _ignoring_errors(work: Callable[[], Awaitable[object]]) -> None:
-    """Awaits `work()` and ignores RpcError, TimeoutError and Avoided. The history already records failed
-    calls.
+    """Awaits `work()` and ignores RpcError, TimeoutError and Avoided.
+
+    The history already records failed calls.
     """
     with suppress(RpcError, TimeoutError, Avoided):
         await work()

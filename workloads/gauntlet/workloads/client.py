@@ -90,8 +90,9 @@ class RawStream(Protocol):
 
 
 class Connection(Protocol):
-    """A connection to one member. Each call is one attempt, any failure raises RpcError, timeouts are in
-    seconds.
+    """A connection to one member.
+
+    Each call is one attempt, any failure raises RpcError, timeouts are in seconds.
     """
 
     token: str | None
@@ -102,8 +103,9 @@ class Connection(Protocol):
 
 
 class History(Protocol):
-    """The log to which clients write their calls and stream messages. `now` returns ns since the run
-    began.
+    """The log to which clients write their calls and stream messages.
+
+    `now` returns ns since the run began.
     """
 
     def now(self) -> int: ...
@@ -266,8 +268,9 @@ class Client:
         return answer
 
     async def insist(self, rpc: str, request: Message) -> Any:
-        """Like `call`, but retries a few times after a timeout. Each attempt is recorded as a separate
-        call.
+        """Like `call`, but retries a few times after a timeout.
+
+        Each attempt is recorded as a separate call.
         """
         for _ in range(ATTEMPTS - 1):
             try:
@@ -305,8 +308,9 @@ class Client:
 
     @asynccontextmanager
     async def operation(self, kind: str, key: str, *call: Any) -> AsyncIterator[Composed]:
-        """Records the calls in the block as one operation on an object. `kind` names the model that checks
-        it.
+        """Records the calls in the block as one operation on an object.
+
+        `kind` names the model that checks it.
 
             async with etcd.operation("queue", key, "dequeue") as taken:
                 ...
@@ -360,8 +364,9 @@ class Client:
     # ---- keys. Whatever is not named here goes in by its name in the protocol. ----
 
     async def range(self, key: Data, range_end: Data = b"", **fields: Any) -> pb.RangeResponse:
-        """Reads `key`, or the keys from it up to but excluding `range_end`. `fields` are those of
-        RangeRequest.
+        """Reads `key`, or the keys from it up to but excluding `range_end`.
+
+        `fields` are those of RangeRequest.
         """
         request = pb.RangeRequest(key=data(key), range_end=data(range_end), **fields)
         answer: pb.RangeResponse = await self.call("KV/Range", request)
@@ -477,8 +482,9 @@ class Client:
     # ---- who it is ----
 
     async def login(self, name: str, password: str) -> None:
-        """Logs in, so that all later calls are made as this user. If the token expires, the next call logs in
-        again.
+        """Logs in, so that all later calls are made as this user.
+
+        If the token expires, the next call logs in again.
         """
         self.logout()
         login = self._logins[name, password, self.member]
@@ -519,8 +525,9 @@ class Client:
         self.user, self._password, self.needs_token = name, password, True
 
     async def keep_logged_in(self) -> None:
-        """Obtains a new auth token if this client's token is missing or was rejected. Every call begins with
-        this.
+        """Obtains a new auth token if this client's token is missing or was rejected.
+
+        Every call begins with this.
         """
         while self.needs_token:
             login, self._connection.token = self._login, None  # some releases refuse a login with an old one
@@ -529,10 +536,10 @@ class Client:
                 self._take(token)
 
     def refused(self, why: str, token: Token | None = None) -> None:
-        """Handles the error message `why` of a call or stream. If it blames the token, the next call gets a
-        new one.
+        """Handles the error message `why` of a call or stream.
 
-        `token` is the token that the request carried, in case the client's token has been replaced since.
+        If it blames the token, the next call gets a new one. `token` is the token that the request carried,
+        in case the client's token has been replaced since.
         """
         if token in (None, self._token) and self._wants_login(why):
             self.needs_token = True
@@ -645,8 +652,9 @@ class Stream:
             raise
 
     async def half_close(self) -> None:
-        """Tells the server that no more requests follow. The stream's later history lines are marked
-        `half_closed`.
+        """Tells the server that no more requests follow.
+
+        The stream's later history lines are marked `half_closed`.
         """
         assert self._raw is not None
         self._about["half_closed"] = True
@@ -672,8 +680,9 @@ class Stream:
         return answer
 
     async def close(self) -> None:
-        """Closes the stream and records that in the history. It is safe to call at any time, and more than
-        once.
+        """Closes the stream and records that in the history.
+
+        It is safe to call at any time, and more than once.
         """
         raw, self._raw = self._raw, None
         if raw is not None:

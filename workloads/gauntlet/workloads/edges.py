@@ -1,5 +1,6 @@
-"""The `edges` workload: unusual requests, each followed by a read of its effect. Every seed takes every
-step.
+"""The `edges` workload: unusual requests, each followed by a read of its effect.
+
+Every seed takes every step.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""kubernetes: what an API server asks of its etcd."""
+"""The `kubernetes` workload, which imitates the requests of a Kubernetes API server."""
 
 from __future__ import annotations
 
@@ -18,9 +18,10 @@ LARGE = 600_000  # bytes
 
 
 async def _stream(etcd: Client, place: Place, read: pb.RequestOp) -> None:
-    """Repeats a list as RangeStream, by which Kubernetes 1.37 lists, until the member turns out to lack it.
+    """Repeats the list request `read` as RangeStream, which Kubernetes 1.37 uses, unless the member lacks
+    that RPC.
 
-    Only a run with a profile does so. In `mixed`, the workload `kv` sends that call.
+    Only a run with a store profile does so. In `mixed`, the workload `kv` sends that call.
     """
     lacking = place.shared.setdefault("members without RangeStream", set())
     if not place.traits or etcd.member in lacking:
@@ -57,7 +58,10 @@ class Kubernetes(Workload):
         return b"k8s\0" + as_meant(self).fresh_bytes(self.pick(1100, 2200, 4400) if full else 0)
 
     async def a_lease(self) -> int:
-        """Of an object that expires. Those with a long TTL share it."""
+        """Grants a lease for an expiring object and returns its ID.
+
+        Later updates reuse a lease with a long TTL.
+        """
         ttl = self.pick(2, 60)
         lease = await self.etcd.grant(ttl)
         as_meant(self).lease = lease if ttl == 60 and "leases-are-ttls" not in self.place.traits else 0
@@ -65,7 +69,11 @@ class Kubernetes(Workload):
 
     @step(0.3)
     async def expire_or_renew(self) -> None:
-        """An event expires. A server's own record is written again with a new lease, and outlasts the old."""
+        """Creates an object with a short lease, and half of the time rewrites it with a new lease.
+
+        Without the rewrite it expires, like a Kubernetes event. With it, it outlives the old lease, like an
+        API server's own record.
+        """
         key = f"{self.prefix}/leased-{self.fresh()}"
         written = [put(key, as_meant(self).an_object(), lease=await self.etcd.grant(2))]
         answer = await self.etcd.txn([compare(key, "mod", "=", 0)], written)
@@ -99,7 +107,10 @@ class Kubernetes(Workload):
         self.learn(key, False, answer)
 
     def learn(self, key: str, written: bool, answer: object) -> None:
-        """After a conflict the server goes on from what there is."""
+        """Updates the known revision of `key` from a txn's response.
+
+        After a conflict, adopts the key's current state.
+        """
         kvs = () if answer.succeeded else answer.responses[0].response_range.kvs  # type: ignore[attr-defined]
         if written:
             self.known[key] = answer.header.revision  # type: ignore[attr-defined]  # a TxnResponse
@@ -129,7 +140,7 @@ class Kubernetes(Workload):
         await self.etcd.range(f"{self.prefix}/", f"{self.prefix}0", count_only=True)
 
     async def pages(self, etcd: Client) -> int:
-        """The whole list as of one revision."""
+        """Lists all objects page by page at a single revision, and returns that revision."""
         start, revision = f"{self.prefix}/".encode(), 0
         while True:
             page = await etcd.range(start, f"{self.prefix}0", limit=PAGE, revision=revision)
@@ -141,7 +152,9 @@ class Kubernetes(Workload):
 
     @beside
     async def look_on(self, etcd: Client) -> None:
-        """List, then watch from there: the reflector of every controller."""
+        """Lists all objects, then watches from the list's revision, as a Kubernetes controller's reflector
+        does.
+        """
         revision = await self.pages(etcd)
         reflector = etcd.watch(
             f"{self.prefix}/",
@@ -158,7 +171,9 @@ class Kubernetes(Workload):
 
     @beside
     async def serve_from_cache(self, etcd: Client) -> None:
-        """A consistent read from the watch cache: get the current revision, then ask for progress."""
+        """Imitates a consistent read from the watch cache: gets the current revision, then requests watch
+        progress.
+        """
         await asyncio.sleep(self.pick(0.2, 1.0, 3.0))
         key, end = self.pick((self.a_key(), ""), (f"{self.prefix}/", f"{self.prefix}0"))
         start = (await etcd.range(key, limit=1)).header.revision + 1
@@ -172,7 +187,10 @@ class Kubernetes(Workload):
 
     @beside
     async def compact(self, etcd: Client) -> None:
-        """Each server tries; the one whose txn goes through compacts at what was noted last time."""
+        """Imitates the API server's compactor, in which clients race to record the current revision in a key.
+
+        The client whose txn succeeds compacts at the revision that was recorded before.
+        """
         key = f"{self.prefix}-compact"
         noted = await etcd.range(key)
         version, before = (noted.kvs[0].version, int(noted.kvs[0].value)) if noted.kvs else (0, 0)

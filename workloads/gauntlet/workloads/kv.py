@@ -1,4 +1,4 @@
-"""kv: the whole KV API mixed on a few keys."""
+"""The `kv` workload, which exercises the whole KV API on a few keys."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ STREAMED = ("limit", "revision", "serializable", "keys_only", "count_only")
 
 
 def range_options(of: Workload, revision: int) -> dict[str, Any]:
-    """Some of them, so that they meet in every combination. revision: the newest that is known."""
+    """Returns a random subset of RangeRequest options with random values, so that every combination occurs.
+
+    `revision` is the newest revision that the client knows.
+    """
     revisions = range(max(1, revision - 40), revision + 1)
     drawn: dict[str, Any] = {
         "limit": of.random.randint(1, len(of.keys)),
@@ -41,7 +44,9 @@ class KV(Workload):
         self.streams = True  # until a server says that it has none
 
     def some_range(self) -> tuple[str, str]:
-        """One key, several or all."""
+        """Returns a random key and range end that select one key, several, or up to all of the workload's
+        keys.
+        """
         key = self.a_key()
         return key, self.pick("", "", max(key, self.a_key()) + "0", f"{self.prefix}0")
 
@@ -56,7 +61,10 @@ class KV(Workload):
 
     @step(1)
     async def list_in_pieces(self) -> None:
-        """Only in the order of keys, and without filters. Servers before 3.7 cannot at all."""
+        """Reads a random range with RangeStream, which supports only key order and no filters.
+
+        Servers before 3.7 lack that RPC.
+        """
         self.pick(*([True] if self.streams else []))
         key, end = (each.encode() for each in self.some_range())
         options = range_options(self, self.revision)
@@ -74,7 +82,7 @@ class KV(Workload):
 
     @step(1)
     async def touch(self) -> None:
-        """A put that keeps the value, or the lease."""
+        """Sends a put that keeps the key's value (`ignore_value`) or its lease (`ignore_lease`)."""
         kept: dict[str, Any] = self.pick(
             {"ignore_value": True}, {"value": self.fresh(), "ignore_lease": True}
         )

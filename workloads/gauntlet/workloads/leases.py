@@ -1,4 +1,4 @@
-"""lease: keys that live as long as their lease."""
+"""The `lease` workload, which tests that keys live exactly as long as their lease."""
 
 from __future__ import annotations
 
@@ -26,7 +26,9 @@ class Lease(Workload):
 
     @beside
     async def keep_a_session(self, etcd: Client) -> None:
-        """One lease with a key, renewed at one member for as long as it lives: it outlasts leaders."""
+        """Grants a lease with one key, and renews it at one member for as long as it lives, across leader
+        changes.
+        """
         lease = self.sessions[self.place.number] = await etcd.grant(self.pick(3, 10))
         await etcd.put(f"{self.prefix}/session/{self.place.number}", self.fresh(), lease=lease)
         while True:
@@ -37,7 +39,10 @@ class Lease(Workload):
 
     @step(2)
     async def grant(self) -> None:
-        """Others may use an id that was chosen while it is being granted."""
+        """Grants a lease and immediately uses it at every member.
+
+        If the client chooses the ID, other clients may use that ID while the grant is still in flight.
+        """
         chosen = as_meant(self).fresh_lease() if self.often("chosen id") else 0
         if chosen:
             self.held.append(chosen)
@@ -48,7 +53,10 @@ class Lease(Workload):
         await self.use_at_once(lease)
 
     async def use_at_once(self, lease: int) -> None:
-        """Sessions renew through any member, and that may not know yet what this one has answered."""
+        """Renews or queries `lease` at all members concurrently.
+
+        Real sessions renew through any member, which may not yet know what another has just acknowledged.
+        """
         asks = self.one_in(4)
         await together(etcd.time_to_live(lease) if asks else etcd.renew(lease) for etcd in self.everywhere)
 
@@ -66,7 +74,9 @@ class Lease(Workload):
 
     @step(0.5)
     async def renew_many(self) -> None:
-        """A program with many sessions sends all their keep-alives on one stream, and then reads."""
+        """Sends many keep-alives on one stream before reading any response, like a program with many
+        sessions.
+        """
         count = int(self.swarm.share("sessions", (0, 0, 10, 150)))
         if not count:
             self.pick()
@@ -80,7 +90,7 @@ class Lease(Workload):
 
     @step(1)
     async def revoke(self) -> None:
-        """Others who hold it do not know, and may renew it at once."""
+        """Revokes a lease and immediately renews or queries it at every member, as unaware holders might."""
         lease = self.pick(*self.held)
         await self.etcd.revoke(lease)
         await self.use_at_once(lease)
@@ -88,7 +98,11 @@ class Lease(Workload):
 
     @step(4)
     async def come_and_go(self) -> None:
-        """A session for one piece of work: its keep-alives are still under way when it is closed."""
+        """Grants a lease, attaches a key and soon revokes the lease, like a session for one piece of work.
+
+        It renews or queries the lease right after the grant and the revocation, since such a session's
+        keep-alives are still in flight when it is closed.
+        """
         if not self.often("short sessions"):
             self.pick()
         lease = await self.etcd.grant(60)
@@ -100,8 +114,10 @@ class Lease(Workload):
 
     @step(0.5)
     async def revoke_after_detaching(self) -> None:
-        """A key leaves its lease in one of the ways that there are, and has to outlive it. Sometimes a new
-        lease gets the same ID, and must not inherit the key."""
+        """Detaches a key from its lease in one of several ways, then revokes the lease. The key must survive.
+
+        Sometimes a new lease gets the same ID, and must not inherit the key.
+        """
         chosen = as_meant(self).fresh_lease() if self.often("chosen id") else 0
         lease, key = await self.etcd.grant(60, chosen), self.a_key()
         await self.etcd.put(key, self.fresh(), lease=lease)
@@ -126,7 +142,9 @@ class Lease(Workload):
 
     @step(0.5)
     async def leave(self) -> None:
-        """A key that nobody writes again, on a lease that nobody renews."""
+        """Writes a key that is never written again, on a short lease that is never renewed, so that it
+        expires.
+        """
         lease = await self.etcd.grant(self.pick(1, 2, 3))
         await self.etcd.put(f"{self.prefix}/left/{self.fresh()}", lease=lease)
 

@@ -1,4 +1,6 @@
-"""append, wr: transactions over lists and registers, whose values tell what each transaction saw."""
+"""The `append` and `wr` workloads: transactions over lists and registers, whose values show what each one
+read.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,11 @@ class Append(Workload):
 
     @step(1)
     async def transact(self) -> None:
-        """Reads the keys, and writes if none has changed since: then its reads are the txn's own."""
+        """Runs a random transaction of reads and writes, using optimistic concurrency.
+
+        It reads the keys first and commits only if none has changed since, so the reads are atomic with the
+        writes.
+        """
         micros: list[list[Any]] = []
         series = Retiring.of(self, WRITES)
         for _ in range(self.random.randint(1, 4)):

@@ -1,4 +1,4 @@
-"""lock: whoever holds it writes, and nobody else."""
+"""The `lock` workload, which tests mutual exclusion: clients write only while they hold a lock."""
 
 from __future__ import annotations
 

@@ -1,9 +1,11 @@
-"""Tokens that clients share. A login costs a member 50 ms of CPU or more, even if its caller has given up.
+"""Auth tokens that clients share, since a login costs a member 50 ms of CPU or more, even if it is abandoned.
 
 Rules:
-1. A user has one token at each member, and one login there at a time. Whoever needs it waits for that login.
-2. A login outlives those who wait for it, and gets LOGIN_SECONDS whatever their timeout.
-3. The next login waits as long as the last one took, and after failures ever longer.
+1. A user has one token at each member, and one login there at a time. All clients that need the token wait
+   for that login.
+2. A login continues even if the waiting clients give up, and its timeout is LOGIN_SECONDS regardless of
+   theirs.
+3. The next login is delayed by as long as the last one took, with exponential backoff after failures.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ LONGEST_PAUSE_UNSERVED: Final = 0.5  # after a failure that checked no password
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Token:
-    """`number` stands for it in the history."""
+    """An auth token. The history records its `number` in place of the secret `value`."""
 
     value: str | None = field(repr=False)
     number: int = 0
@@ -35,7 +37,7 @@ Authenticate = Callable[[], Awaitable[Token]]
 
 
 class Login:
-    """Of one user at one member."""
+    """The shared auth token of one user at one member, and the login attempt that obtains it."""
 
     def __init__(self) -> None:
         self._token: Token | None = None
@@ -44,7 +46,10 @@ class Login:
         self._not_before = 0.0
 
     async def token(self, authenticate: Authenticate) -> Token:
-        """The current one, or else a new one; NO_TOKEN while authentication is off. RpcError."""
+        """Returns the current token, or logs in for a new one. Returns NO_TOKEN while authentication is off.
+
+        Raises RpcError if the login fails.
+        """
         try:
             return self._token or await self.new_token(authenticate)
         except RpcError as error:
@@ -53,19 +58,25 @@ class Login:
             return NO_TOKEN
 
     async def new_token(self, authenticate: Authenticate) -> Token:
-        """RpcError."""
+        """Logs in, or joins a login in progress, and returns the new token.
+
+        Raises RpcError if the login fails.
+        """
         if self._attempt is None or self._attempt.done():
             self._attempt = asyncio.create_task(self._log_in(authenticate), name="login")
             self._attempt.add_done_callback(lambda task: task.cancelled() or task.exception())
         return await asyncio.shield(self._attempt)
 
     def forget(self, refused: Token | None = None) -> None:
-        """The token; if one is given, only that one."""
+        """Discards the cached token.
+
+        If `refused` is given, does so only if that is still the cached token.
+        """
         if refused in (None, self._token):
             self._token = None
 
     async def wait(self) -> None:
-        """Waits for the end of a login that is under way, whatever becomes of it."""
+        """Waits until the login in progress, if any, has succeeded or failed."""
         if self._attempt is not None and not self._attempt.done():
             await asyncio.wait([self._attempt])
 
@@ -92,7 +103,9 @@ class Login:
 
 
 class Logins(defaultdict[tuple[str, str, str], Login]):
-    """By user, password and member."""
+    """Maps (user, password, member) to the `Login` that holds the shared token, and creates it on first
+    use.
+    """
 
     def __init__(self) -> None:
         super().__init__(Login)

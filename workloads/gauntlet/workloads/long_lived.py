@@ -1,4 +1,4 @@
-"""What a program does that stays connected for hours, beside any workload of a long run."""
+"""A background workload for long runs that imitates a program that stays connected for hours."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ VISITS: Final = 15.0  # seconds between two
 
 
 class LongLived(Workload):
-    """One session holds a lock and writes under it, and one watch follows that, for the whole run."""
+    """For the whole run, one session holds a lock and writes a key, and one watch follows that key."""
 
     checks = ("watch", "lease", "lock")
     mixes = False  # it is there already
@@ -43,8 +43,12 @@ class LongLived(Workload):
 
     @beside
     async def visit(self, etcd: Client) -> None:
-        """A newcomer must not get the lock, and its watch shows what the old one is owed. It leaves a
-        lease behind, and sees whether earlier ones have ended."""
+        """Periodically acts as a new client, to test that the long-lived watch, lock and leases still work.
+
+        Its own watch shows which events the long-lived watch must receive, and its attempt to take the lock
+        must fail. It also leaves a lease behind, and lists the leases to see whether earlier ones have
+        expired.
+        """
         await asyncio.sleep(VISITS)
         with suppress(TimeoutError):
             async with asyncio.timeout(2 * EVERY):
@@ -58,7 +62,9 @@ class LongLived(Workload):
             await etcd.call("Lease/LeaseLeases", pb.LeaseLeasesRequest())
 
     async def finish(self, etcd: Client) -> None:
-        """The session ends with the run."""
+        """Makes the final read of the keys, then revokes the lock holder's lease, so the session ends with
+        the run.
+        """
         await super().finish(etcd)
         holder, self.holder = self.holder, None
         if holder is not None:

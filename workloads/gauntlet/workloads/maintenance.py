@@ -1,4 +1,4 @@
-"""What administrators do beside any workload."""
+"""A background workload of administrative calls, which can run beside any other workload."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ PRESSING = (  # what works on the database as a whole
 
 
 class Maintenance(Workload):
-    """Members are asked how they are, compacted, defragmented, copied, and given the lead."""
+    """Members are asked for their status, compacted, defragmented, snapshotted, and made the leader."""
 
     checks = ("cluster",)
     mixes = False  # it is there already
@@ -40,7 +40,9 @@ class Maintenance(Workload):
         self.revision = self.oldest = self.compacted = 1
 
     async def a_member(self) -> Client:
-        """One after a while: these calls are few."""
+        """Sleeps briefly, to keep maintenance calls infrequent, then returns the client of a random
+        member.
+        """
         await asyncio.sleep(self.pick(0.05, 0.2, 0.5))
         return self.pick(*self.clients)
 
@@ -51,8 +53,12 @@ class Maintenance(Workload):
 
     @step(4)
     async def compare(self) -> None:
-        """Their terms, leaders and hashes have to fit together. Two are asked for the same hash: under
-        load the revision moves on before another call could ask for it."""
+        """Gets a member's status and two members' hashes, so that terms, leaders and hashes can be
+        cross-checked.
+
+        Both hashes are requested in this one step, because under load the revision moves on before a later
+        step could ask for the same one.
+        """
         etcd = await self.a_member()
         await self.asked(etcd)
         common = max(1, self.revision // ROUND * ROUND)
@@ -61,8 +67,10 @@ class Maintenance(Workload):
 
     @step(1)
     async def compact(self) -> None:
-        """Then the edge is looked at: the oldest revision that is left can be read, and watched from. In some
-        runs the history is left to grow, up to a bound."""
+        """Compacts, then reads at and watches from the oldest remaining revision, which must still work.
+
+        In some runs it compacts only when the store's history has grown beyond a limit.
+        """
         overgrown = self.revision - self.compacted > LONGEST_HISTORY
         if not (self.swarm.share("compact", (0.0, 1.0, 1.0, 1.0)) or overgrown):
             self.pick()
@@ -78,8 +86,11 @@ class Maintenance(Workload):
 
     @beside
     async def catch_up(self, _etcd: Client) -> None:
-        """In some runs a key is watched from the oldest revision again and again, so that members go through
-        all their history while other things happen to it. Nobody writes the key: that costs us nothing."""
+        """In some runs, repeatedly watches a key from the oldest revision at every member.
+
+        That makes members scan their whole history while it is being changed. The key is never written, so
+        the watches cost the harness nothing.
+        """
         if not self.swarm.share("go through the history", (0.0, 1.0)):
             await asyncio.Event().wait()
 
@@ -103,8 +114,11 @@ class Maintenance(Workload):
 
     @step(3)
     async def hold_back(self) -> None:
-        """A member that is defragmented carries nothing out, so again and again it falls behind the others,
-        as long as they write. That comes by itself to followers, and hardly ever to the leader."""
+        """Defragments the leader repeatedly, so that it falls behind its followers in applying entries.
+
+        A member applies nothing during a defragmentation, so it lags as long as clients write. Followers lag
+        naturally, but the leader hardly ever does.
+        """
         if not self.swarm.share("hold the leader back", (0.0, 1.0, 1.0)):
             self.pick()
         now = asyncio.get_running_loop().time
@@ -117,8 +131,11 @@ class Maintenance(Workload):
 
     @step(3)
     async def press(self) -> None:
-        """A member that is away or behind is asked one thing again and again, until it has caught up. So the
-        call meets its start, the replay of its log, or the installation of a snapshot."""
+        """Repeats one Defragment, Hash or HashKV call at a member that is down or behind, until it has caught
+        up.
+
+        The aim is for the call to coincide with the member's startup, log replay or snapshot installation.
+        """
         if not self.swarm.share("press who is behind", (0.0, 1.0, 1.0)):
             self.pick()
         etcd, (rpc, request) = await self.a_member(), self.pick(*PRESSING)
@@ -133,13 +150,17 @@ class Maintenance(Workload):
                 await asyncio.sleep(REST)
 
     async def pile_up(self, member: str, rpc: str, request: Message) -> None:
-        """Several clients ask the same at once, so that the member has no gap between one and the next."""
+        """Sends the same request to `member` from several clients at once, so that it handles them back to
+        back.
+        """
         if member not in self.piles:
             self.piles[member] = [self.place.connect(member) for _ in range(PILE)]
         await together(etcd.call(rpc, request) for etcd in self.piles[member])
 
     async def the_leader(self) -> Client:
-        """Or any member, when none says that it leads."""
+        """Returns the client of the member that reports itself as leader, or of a random member if none
+        does.
+        """
         etcd = await self.a_member()
         for each in self.clients:
             status = await self.asked(each)
@@ -159,7 +180,7 @@ class Maintenance(Workload):
 
     @step(0.5)
     async def give_the_lead(self) -> None:
-        """To any other member, if the one that is asked leads."""
+        """Picks a random member and, if it is the leader, transfers leadership to another voting member."""
         etcd = await self.a_member()
         status = await self.asked(etcd)
         if self.often("leave the lead") or status.leader != status.header.member_id:
@@ -169,7 +190,10 @@ class Maintenance(Workload):
         await etcd.call("Maintenance/MoveLeader", pb.MoveLeaderRequest(targetID=self.pick(*others)))
 
     async def finish(self, etcd: Client) -> None:
-        """It has no keys. But an alarm says why a cluster does not serve, and who is a member now shows what
-        became of those that were added."""
+        """Reads the alarms and the member list at the end of the run, since this workload has no keys to
+        read.
+
+        An alarm explains why a cluster does not serve, and the list shows what became of added members.
+        """
         await etcd.call("Maintenance/Alarm", pb.AlarmRequest())
         await etcd.call("Cluster/MemberList", pb.MemberListRequest(linearizable=True))

@@ -1,4 +1,4 @@
-"""membership: members come and go while others serve."""
+"""The `membership` workload, which adds and removes members while the cluster serves clients."""
 
 from __future__ import annotations
 
@@ -14,18 +14,24 @@ from gauntlet.workloads.workload import Spare, Swarm, Workload, step
 
 
 def at_once(swarm: Swarm) -> bool:
-    """Does this run change members at any time? Else that waits until all have been connected for five
-    seconds, which under faults is hardly ever."""
+    """Returns whether this run turns off etcd's strict reconfiguration check, so members can change at any
+    time.
+
+    With the check, a change needs all members connected for five seconds, which hardly happens under faults.
+    """
     return bool(swarm.share("members change at once", (0.0, 1.0)) or in_vain(swarm))
 
 
 def in_vain(swarm: Swarm) -> float:
-    """How many of the members that are added never start. That takes no time, so there are very many."""
+    """Returns the fraction of added members that this run never starts.
+
+    Adding a member without starting it takes no time, so such a run adds very many.
+    """
     return swarm.share("add in vain", (0.0, 0.98))
 
 
 def changing_members(swarm: Swarm) -> Sequence[str]:
-    """What members are started with, where others come and go."""
+    """Returns the command-line flags that members need in a run that adds and removes members."""
     return ["--strict-reconfig-check=false"] if at_once(swarm) else []
 
 
@@ -48,7 +54,10 @@ class Membership(Workload):
         return [*super().flags(swarm), *changing_members(swarm)]
 
     async def begin(self) -> None:
-        """One client administers. Who joins while the cluster changes again is turned away."""
+        """Makes the first client the only one that changes the membership.
+
+        A member that joins while the membership changes again would be rejected.
+        """
         first = self.place.shared.setdefault("administrator", self.place.number)
         self.mine = self.place.spares if first == self.place.number else ()
         self.through: dict[str, Client] = {}
@@ -56,7 +65,11 @@ class Membership(Workload):
 
     @step(5)
     async def change(self) -> None:
-        """The next thing in the life of a member. An answer may have been lost, so the list says what is."""
+        """Takes a spare member one stage further: adds, starts, promotes, updates or removes it.
+
+        The current stage is read from the member list, because the response to an earlier change may have
+        been lost.
+        """
         spare = self.pick(*self.mine)
         request = pb.MemberListRequest(linearizable=True)
         members = (await self.etcd.call("Cluster/MemberList", request)).members
@@ -83,7 +96,7 @@ class Membership(Workload):
 
     @step(1)
     async def update(self) -> None:
-        """A member that has started gets a second peer URL, where nobody listens, or loses it again."""
+        """Gives a started member a second peer URL at which nothing listens, or removes that URL again."""
         self.pick(*self.mine)
         request = pb.MemberListRequest(linearizable=True)
         members = (await self.etcd.call("Cluster/MemberList", request)).members
@@ -98,8 +111,12 @@ class Membership(Workload):
         await self.pick(*self.everywhere).call("Cluster/MemberUpdate", update)
 
     def next_in_a_wave(self, there: Mapping[str, Any]) -> list[Spare]:
-        """In half of the runs the cluster grows until all that stand by vote, and then shrinks again.
-        In the others it is left to chance, which keeps it between. there: the members, by their URLs."""
+        """Returns the spare members to change next, so that the cluster grows until all spares vote, then
+        shrinks.
+
+        In half of the runs it returns [], which leaves the choice to chance and keeps the size in between.
+        `there` has the current members by peer URL.
+        """
         if not self.swarm.share("grow and shrink in waves", (0.0, 1.0)):
             return []
         inside = [each for each in self.mine if each.peer_url in there]
@@ -109,7 +126,11 @@ class Membership(Workload):
         return (learning or outside) if self.growing else inside
 
     async def add(self, spare: Spare) -> None:
-        """A voter takes a small cluster its quorum until it has started."""
+        """Adds `spare` to the cluster as a learner or a voter, and possibly starts it.
+
+        A small cluster gets only learners, because a new voter would cost it its quorum until that voter
+        starts.
+        """
         learner = len(self.place.members) < 3 or at_once(self.swarm) or self.often("learner")
         request = pb.MemberAddRequest(peerURLs=[spare.peer_url], isLearner=learner)
         added = await self.pick(*self.everywhere).call("Cluster/MemberAdd", request)
@@ -124,16 +145,23 @@ class Membership(Workload):
         return self.random.random() < in_vain(self.swarm)
 
     async def promote(self, number: int) -> None:
-        """Through any member: it is the leader who knows how far a learner is."""
+        """Promotes the learner with ID `number` through a random member.
+
+        Only the leader knows how far the learner has caught up.
+        """
         await self.pick(*self.everywhere).insist("Cluster/MemberPromote", pb.MemberPromoteRequest(ID=number))
 
     async def start(self, spare: Spare, members: Iterable[Any]) -> None:
-        """It is written down: before that, the member cannot have caught up."""
+        """Starts the process of `spare` and records that in the history, since it cannot have caught up any
+        earlier.
+        """
         async with self.etcd.operation(PROCESS, spare.peer_url, "start"):
             await spare.join(cluster(members, spare))
 
     async def remove(self, spare: Spare, number: int) -> None:
-        """One that serves, or one that is dead."""
+        """Removes `spare`, whose member ID is `number`, from the cluster, and kills it before or
+        afterwards.
+        """
         if len(self.place.members) > 2 and self.often("die first"):
             await spare.leave()
         await self.etcd.call("Cluster/MemberRemove", pb.MemberRemoveRequest(ID=number))
@@ -151,7 +179,10 @@ class Membership(Workload):
 
     @step(4)
     async def ask_a_newcomer(self) -> None:
-        """Learners answer reads of what they have, and how they are, and nothing else."""
+        """Sends a read, a write or a status request to a running spare member.
+
+        If that member is a learner, it may serve only serializable reads and status requests.
+        """
         name = self.pick(*(each.name for each in self.place.spares if each.running))
         if name not in self.through:
             self.through[name] = self.place.connect(name)
@@ -164,7 +195,10 @@ class Membership(Workload):
 
 
 def cluster(members: Iterable[Any], spare: Spare) -> str:
-    """What --initial-cluster has to say: every URL of every member. Those that never started have no name."""
+    """Returns the --initial-cluster value for starting `spare`: every peer URL of every member.
+
+    Members that never started have no name, so their ID is used.
+    """
     others = [each for each in members if spare.peer_url not in each.peerURLs]
     known = [f"{each.name or f'{each.ID:x}'}={url}" for each in others for url in each.peerURLs]
     return ",".join([*known, f"{spare.name}={spare.peer_url}"])

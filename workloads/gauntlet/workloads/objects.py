@@ -1,4 +1,6 @@
-"""set, counter, queue: built from keys and transactions as people build them."""
+"""The `set`, `counter` and `queue` workloads, which build these objects from keys and txns as applications
+do.
+"""
 
 from __future__ import annotations
 
@@ -66,12 +68,19 @@ class Queue(Workload):
 
     @property
     def __queues(self) -> tuple[str, ...]:
-        """All who take from a queue aim at one element, and each lost response can explain a loss."""
+        """The keys of the queues in use. There are more queues when there are more clients.
+
+        All consumers of a queue compete for one element, and each lost response could explain away a lost
+        element.
+        """
         return self.keys[: max(2, self.settings.clients // TAKERS)]
 
     @step(1)
     async def enqueue(self) -> None:
-        """Not into one that is long: those who take get in each other's way, and would never see its end."""
+        """Appends a unique value to a queue that is below this run's length limit.
+
+        Consumers conflict with each other, so they would never reach the end of a long queue.
+        """
         most = self.swarm.share("longest queue", (1, 10, 100))
         key = self.pick(*(each for each in self.__queues if self.lengths.get(each, 0) < most))
         value = self.fresh()

@@ -1,4 +1,4 @@
-"""overload: more work than a member can do in time, and then ordinary traffic again.
+"""The `overload` workload: more work than a member can do in time, and then ordinary traffic again.
 
 Probe clients make all calls that are expected to fail. The others pause during a burst, so that their calls
 show whether the cluster has recovered.
@@ -34,7 +34,7 @@ class Overload(Stress):
 
     @classmethod
     def needs_whole_cluster(cls) -> bool:
-        """Other users of the cluster would be slowed down."""
+        """Returns True, because this load would slow down other users of the cluster."""
         return True
 
     @classmethod
@@ -67,7 +67,10 @@ class Overload(Stress):
             await together(map(self.flood, self.place.shared[name]))
 
     async def flood(self, etcd: Client) -> None:
-        """The first call connects, and the last waits for the backlog."""
+        """Sends a burst of expensive txns through `etcd`, with timeouts so short that they are abandoned.
+
+        A read before the burst opens the connection, and a put after it waits for the member's backlog.
+        """
         await etcd.range(self.a_key())
         sorts = [get(*self.span("sorted"), limit=1, sort_target="VALUE", sort_order="DESCEND")] * SORTS
         now = asyncio.get_running_loop().time
@@ -93,7 +96,11 @@ class Overload(Stress):
     @step(5)
     @limited(1)
     async def fill_a_log_segment(self) -> None:
-        """In a quarter of the runs. The branch that is not taken reaches the log, but not the database."""
+        """Sends enough large txns to fill a segment of the write-ahead log.
+
+        This happens in a quarter of the runs. The padding is in the branch that is not taken, so it reaches
+        the log but not the database.
+        """
         if small_requests(self.swarm) or not self.swarm.share("log segment", (0.0, 1.0)):
             return
         etcd, padding = self.probe(), put(self.a_key(), "v" * SEGMENT_BYTES)

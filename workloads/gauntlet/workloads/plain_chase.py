@@ -1,7 +1,7 @@
-"""Plain probes, for stores that need not have all of etcd's calls, or behave like etcd in them.
+"""Simple probes for stale reads, for stores that may lack some of etcd's calls or behave differently in them.
 
-They keep the rules of chase.py, but have one chase: they write a fresh value, and read its key at once at the
-other members. So a stale response shows in its value alone.
+They follow the rules of chase.py, but make only one kind of test: they write a unique value, and immediately
+read its key at the other members. So a stale response shows in its value alone.
 """
 
 from __future__ import annotations
@@ -30,7 +30,11 @@ class PlainChaser(Chaser):
         return self._write_and_read
 
     async def _write_and_read(self) -> None:
-        """A key has one write at a time, so that the probe's own writes never conflict."""
+        """Writes a unique value at this probe's member and, if that succeeds, reads the key at all other
+        members.
+
+        A key has one write at a time, so that the probe's own writes never conflict.
+        """
         key = self._a_key()
         if key in self._being_written or not self._probing.plain_writes:
             return
@@ -45,7 +49,7 @@ class PlainChaser(Chaser):
                     self._tasks.create_task(self._read_key(member, key))
 
     async def _write(self, key: str) -> bool:
-        """Returns whether the key has got a fresh value."""
+        """Writes a unique value to `key` by a put or a txn, and returns whether it was written."""
         writes = self._probing.plain_writes
         rpc = writes[0]
         try:

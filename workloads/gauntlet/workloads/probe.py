@@ -1,4 +1,7 @@
-"""A workload that programs of earlier releases may name or extend. The probes of a run are in chase.py."""
+"""The legacy `Probe` workload, kept for programs written for earlier releases that name or extend it.
+
+The probes that a run uses are in chase.py.
+"""
 
 from __future__ import annotations
 
@@ -16,9 +19,9 @@ PATIENCE: Final = 0.2  # seconds for a call
 class Probe(Workload):
     """Each member is written to, and what it acknowledges is read at once from all others.
 
-    When a leader is lost, the other clients soon all wait for a write, until their time-out. So they sleep
-    through the moment in which two members believe that they lead. These give a call up soon, and the one who
-    reads never writes.
+    When a leader is lost, ordinary clients soon all block on a write until their timeout, and so miss the
+    moment in which two members believe that they lead. These clients use short timeouts, and their readers
+    never write.
     """
 
     mixes = False  # it is there already, once for each member

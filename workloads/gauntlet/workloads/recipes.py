@@ -1,12 +1,14 @@
-"""The two ways to a lock or to leadership: etcd's services, and the recipe that its Go client carries out
-itself, with txns and watches. Both make the same keys, so contenders of both kinds stand in one queue.
+"""The two ways to acquire a lock or leadership: etcd's services, and the client-side recipe of its Go client.
+
+The recipe uses txns and watches. Both ways create the same keys, so contenders of both kinds share one queue.
 
 The recipe (package `concurrency` of etcd's client):
-1. Put the key `name/lease`, unless it is there. Its create revision is the token.
-2. While there is an older key below the name, watch the youngest of them until it is deleted.
-3. For a lock, read the own key: it may have gone with its lease meanwhile.
 
-Each of its calls is in the history, and so is what they mean together (`gauntlet.checkers.lock.records`).
+1. Put the key `name/lease`, unless it exists. Its create revision is the fencing token.
+2. While there is an older key below the name, watch the newest such key until it is deleted.
+3. For a lock, read the contender's own key, which may have expired with its lease meanwhile.
+
+The history records each call, and also the operation that they form (`gauntlet.checkers.lock.records`).
 """
 
 from __future__ import annotations
@@ -27,7 +29,10 @@ RECIPE: Final = "recipe"
 
 
 async def revoke_abandoned(etcd: Client, lease: int) -> None:
-    """Takes out of the queue what a failed step may have left there. Fails only if a retry could help."""
+    """Revokes `lease`, to remove a key that a failed step may have left in a lock's or an election's queue.
+
+    Raises RpcError only if a retry could help.
+    """
     try:
         await etcd.revoke(lease)
     except Avoided:
@@ -39,7 +44,11 @@ async def revoke_abandoned(etcd: Client, lease: int) -> None:
 
 @dataclass(slots=True)
 class Contender:
-    """One lease under one name. `token` is 0 until it has had its turn."""
+    """A client that competes with one lease for the lock or election `name`.
+
+    `token` is its fencing token, the create revision of its key. It is 0 until the contender has had its
+    turn.
+    """
 
     etcd: Client
     name: str
@@ -52,13 +61,15 @@ class Contender:
 
     @property
     def holds(self) -> pb.Compare:
-        """What fences a write."""
+        """The txn comparison that fences a write: it holds while this contender's key has its original create
+        revision.
+        """
         return compare(self.key, "create", "=", self.token)
 
 
 class ByService(Contender):
     async def lock(self) -> bool:
-        """False if its lease was over when its turn came."""
+        """Acquires the lock through etcd's Lock service. Returns False if the lease had ended by then."""
         wanted = v3lockpb.LockRequest(name=self.name.encode(), lease=self.lease)
         held = await self.etcd.call("Lock/Lock", wanted, timeout=PATIENCE)
         for own in (await self.etcd.range(held.key)).kvs:
@@ -89,7 +100,7 @@ class ByService(Contender):
 
 class ByRecipe(Contender):
     async def lock(self) -> bool:
-        """False if its lease was over when its turn came."""
+        """Acquires the lock with the Go client's recipe. Returns False if the lease had ended by then."""
         async with self.etcd.operation(RECIPE, self.name, "lock", self.lease) as done:
             await self._wait_for_its_turn("")
             own = await self.etcd.range(self.key)
@@ -115,7 +126,12 @@ class ByRecipe(Contender):
             done.answer = [(await self.etcd.txn([self.holds], [delete(self.key)])).header.revision]
 
     async def _wait_for_its_turn(self, value: str) -> int:
-        """Steps 1 and 2; gives the revision of the first. Who gives up leaves the queue."""
+        """Puts this contender's key with `value`, then waits until all older keys of the lock or election are
+        gone.
+
+        Returns the revision of the txn that put the key. If the wait fails or times out, it deletes the key
+        to leave the queue.
+        """
         deadline = asyncio.get_running_loop().time() + PATIENCE
         absent = compare(self.key, "create", "=", 0)
         made = await self.etcd.txn([absent], [put(self.key, value, lease=self.lease)], [get(self.key)])
@@ -138,7 +154,10 @@ class ByRecipe(Contender):
         )
 
     async def _deleted(self, key: bytes, revision: int, deadline: float) -> None:
-        """Also returns when the watch ends. TimeoutError."""
+        """Watches `key` from `revision` until it is deleted or the watch ends.
+
+        Raises TimeoutError at `deadline`.
+        """
         now = asyncio.get_running_loop().time
         if now() >= deadline:
             raise TimeoutError

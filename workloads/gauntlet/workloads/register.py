@@ -1,4 +1,4 @@
-"""register: what there is now, on single keys."""
+"""The `register` workload, which reads and writes the current values of single keys."""
 
 from __future__ import annotations
 

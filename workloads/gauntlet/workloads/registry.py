@@ -1,5 +1,4 @@
-"""The workloads by name: those that come with Gauntlet, those that are installed, and those in anybody's
-module."""
+"""Looks up workloads by name: built-in ones, those of installed plugins, and classes in a user's module."""
 
 from __future__ import annotations
 
@@ -41,12 +40,15 @@ MIXED = "mixed"
 
 
 class UnknownWorkload(ValueError):
-    """A name that no workload has; the message says which was meant, or which there are."""
+    """The error for a name that matches no workload.
+
+    The message suggests a similar name or lists the known ones.
+    """
 
 
 @cache
 def workloads() -> dict[str, type[Workload]]:
-    """All that can be named by one word."""
+    """Returns the built-in workload classes and those of installed plugins, by name."""
     found = {each.name(): each for each in BUILT_IN}
     for point in entry_points(group=GROUP):
         found.setdefault(point.name, point.load())
@@ -54,8 +56,11 @@ def workloads() -> dict[str, type[Workload]]:
 
 
 def find(name: str) -> Sequence[type[Workload]]:
-    """What the clients of a run are, in turn: one class, or several for a mixed run. `module:Class` names
-    any, and commas name several."""
+    """Returns the workload classes that `name` selects: one, or several for a mixed run.
+
+    Clients are assigned to them in turn. `module:Class` names any importable class, and commas separate
+    several names.
+    """
     known = workloads()
     if "," in name:
         kinds = [*dict.fromkeys(kind for each in name.split(",") for kind in find(each.strip()))]
@@ -80,25 +85,32 @@ def find(name: str) -> Sequence[type[Workload]]:
 
 
 def taken(name: str, clients: int, seed: int) -> list[type[Workload]]:
-    """What each client of a run is. Where there are more kinds than clients, the seed says which take
-    part."""
+    """Returns the workload class of each client of a run.
+
+    If `name` selects more workloads than there are clients, the seed decides which take part.
+    """
     kinds = find(name)
     return [kinds[(seed + number) % len(kinds)] for number in range(clients)]
 
 
 def checks(kinds: Iterable[type[Workload]]) -> tuple[str, ...]:
-    """What judges a run of them."""
+    """Returns the names of the checks that judge a run of the workloads `kinds`, without duplicates."""
     return tuple(dict.fromkeys(check for kind in kinds for check in kind.checks))
 
 
 def subjects(kinds: Sequence[type[Workload]]) -> frozenset[str]:
-    """The checks that a run of them is for, and that must have had something to look at: the first of a
-    workload's own, and of several together that of the whole store."""
+    """Returns the checks that must find something to judge in a run of the workloads `kinds`.
+
+    That is the first check of a single workload, or `etcd`, the check of the whole store, for a mix of
+    several.
+    """
     return frozenset(kinds[0].checks[:1] if len(set(kinds)) == 1 else ("etcd",))
 
 
 class Judged(NamedTuple):
-    """The `checks` and `subjects` of a run's workloads."""
+    """The names of the `checks` that judge a run's workloads, and of those that must find evidence
+    (`subjects`).
+    """
 
     checks: tuple[str, ...]
     subjects: tuple[str, ...]

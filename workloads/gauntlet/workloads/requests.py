@@ -1,13 +1,12 @@
-"""Any request of etcd, filled from its description: every field of every message, with values that mean
-something.
+"""Generates any etcd request from its protobuf descriptor, with meaningful random values for every field.
 
-Fields come in kinds (a key, a revision, a lease ...), and a kind has classes of values: what was used a
-moment ago, what exists, edges, nonsense. Values are related to each other and to what the cluster just said;
-independent draws never meet. How often a field is set and which classes come up is drawn for the run
-(`Swarm`).
+Each field has a kind (a key, a revision, a lease ...), and each kind has classes of values: recently used,
+existing, boundary and invalid ones. Values are related to each other and to the cluster's latest responses,
+because independent draws would never collide. How often a field is set and which classes occur is drawn once
+per run (`Swarm`).
 
-`kind_of` says for each field which kind it is, and a field that is none is an error: a new version of the API
-shows itself in a test, not in silence.
+`kind_of` gives each field's kind, and raises an error for a field without one. So a new version of the API
+makes a test fail instead of going unnoticed.
 """
 
 from __future__ import annotations
@@ -35,7 +34,11 @@ NOWHERE: Final = tuple(f"127.0.0.{number}:0" for number in range(1, 9))
 
 @dataclass(slots=True)
 class World:
-    """What the clients of a run know together. `begin` and `end` hold all keys that may be touched."""
+    """The clients' shared knowledge of the cluster (keys, revisions, leases, members), used to generate
+    requests.
+
+    The range from `begin` to `end` holds all keys that may be touched.
+    """
 
     begin: bytes = b"\0"
     end: bytes = b"\0"
@@ -53,7 +56,10 @@ class World:
 
 
 class Class(NamedTuple):
-    """Values of one sort within a kind; weight: beside the others."""
+    """A category of values for one kind of request field, such as "in the future" for revisions.
+
+    `weight` is its probability relative to the other categories of that kind, and `draw` generates a value.
+    """
 
     name: str
     weight: float
@@ -61,7 +67,7 @@ class Class(NamedTuple):
 
 
 class Requests:
-    """Draws requests for one client."""
+    """Generates random etcd requests for one client."""
 
     def __init__(self, world: World, swarm: Swarm, source: random.Random) -> None:
         self.world = world
@@ -76,8 +82,12 @@ class Requests:
         self._classes: dict[str, tuple[tuple[Class, ...], list[float]]] = {}
 
     def fill(self, message: Message, topic: str | None = None) -> Any:
-        """Sets fields of the message as often as this run does. topic: one of `topics`, which the request is
-        to be about as well."""
+        """Sets random fields of `message` to random values, at this run's frequencies, and returns the
+        message.
+
+        `topic` is a key of `self.topics`, such as "lease", whose value from the last call the request should
+        reuse.
+        """
         self._near, self._topic, self._put = None, topic, set()
         self._fill(message, 0)
         if message.DESCRIPTOR.name == "TxnRequest":
@@ -88,8 +98,11 @@ class Requests:
         return message
 
     def _lengthen(self, txn: Any) -> None:
-        """Makes it read many keys again and again: that takes its time, and needs no entry in the log. A
-        filter keeps them out of the answer, which could have hundreds of megabytes."""
+        """Replaces the contents of `txn` with many copies of one range read, which is slow but needs no raft
+        entry.
+
+        A filter keeps the keys out of the response, which could otherwise have hundreds of megabytes.
+        """
         txn.Clear()
         read = {"key": self.a_key(), "range_end": self.world.end, "min_mod_revision": LARGEST}
         serializable = self.random.random() < 0.5
@@ -97,8 +110,10 @@ class Requests:
             txn.success.add(request_range={**read, "serializable": serializable})
 
     def _deepen(self, txn: Any) -> None:
-        """Adds empty txns within each other. The deepest lie on the way that is not taken: nobody could
-        decode their answer."""
+        """Adds a deep chain of nested empty txns to `txn`.
+
+        The deepest chains go in the branch that is not taken, because their response could not be decoded.
+        """
         depth = self.random.choice((10, 30, ENCODABLE - 1, ENCODABLE))
         txn.ClearField("compare")
         way = "success" if depth < ENCODABLE - 1 else "failure"
@@ -107,7 +122,9 @@ class Requests:
             txn.SetInParent()
 
     def note(self, request: Message) -> None:
-        """The request is sent: it is what the next one can be about."""
+        """Remembers the key, lease and other values of a request being sent, so that the next request can
+        reuse them.
+        """
         descriptor: Any = request.DESCRIPTOR
         self.topics = {"key": self._near} if self._near is not None else {}
         for each in descriptor.fields:
@@ -133,8 +150,11 @@ class Requests:
         return self._topic is not None and topic_of(each) == self._topic
 
     def _be_accepted(self, put: Any) -> None:
-        """A put is refused that says to keep what is there, and what to put, and a txn that puts a key
-        twice."""
+        """Adjusts a put so that etcd accepts it.
+
+        etcd refuses a put that sets a value or lease along with its `ignore_` flag, and a txn that puts a key
+        twice.
+        """
         others = [key for key in self.world.keys if key not in self._put]
         if put.key in self._put and others:
             put.key = self.random.choice(others)
@@ -202,7 +222,10 @@ class Requests:
         return self.draw(kind_of(each))
 
     def _about(self, topic: str) -> Any:
-        """What the last call was about; of a revision also the one before and behind it."""
+        """Returns the last call's value for `topic`, such as its key or lease.
+
+        A revision is sometimes shifted by 1.
+        """
         value = self.topics[topic]
         if topic == "revision":
             return min(max(0, value + self.random.choice((0, 0, 0, 0, -1, 1))), LARGEST)
@@ -211,8 +234,11 @@ class Requests:
         return value
 
     def draw(self, kind: str) -> Any:
-        """A value of the kind. Each class but the first is switched off in some runs, and a rare one in most:
-        such values end clusters, or have everything refused, and would hide what else there is."""
+        """Returns a random value for a field of the given kind, such as "key" or "revision".
+
+        Each class of values but the first is disabled in some runs, and a rare class in most. Such values can
+        crash clusters or get every request refused, which would hide other bugs.
+        """
         if kind not in self._classes:
             first, *others = KINDS[kind]
             rare = 0.1 * sum(each.weight for each in KINDS[kind])
@@ -229,13 +255,17 @@ class Requests:
         return chosen.draw(self)
 
     def draw_edge(self, kind: str) -> Any:
-        """Returns a value of any class of the kind but its usual one."""
+        """Returns an unusual value for a field of the given kind, drawn from any class of values but the
+        usual one.
+        """
         return self.random.choice(KINDS[kind][1:]).draw(self)
 
     # ---- keys ----
 
     def a_key(self) -> bytes:
-        """Often the one that the request is about already."""
+        """Returns one of the known keys at random, often the same one that the current request already
+        uses.
+        """
         if self._near is None or self.random.random() >= self.swarm.share("same key", (0.0, 0.2, 0.5)):
             self._near = self.random.choice(self.world.keys)
         return self._near
@@ -244,7 +274,7 @@ class Requests:
         return self.a_key() + bytes([self.random.randrange(4)])
 
     def edge_key(self) -> bytes:
-        """The first and the last key there can be, and none."""
+        """Returns a boundary key at random: the first possible key, the last, or the empty key."""
         return self.random.choice(
             (self.world.begin, b"" if self.world.end == b"\0" else self.world.begin, LAST)
         )
@@ -397,7 +427,10 @@ _KIND_BY_FIELD: Final = {
 
 
 def kind_of(each: FieldDescriptor) -> str:
-    """ValueError for a field that nobody has thought of."""
+    """Returns the kind of value that a request field holds, such as "key" or "lease".
+
+    Raises ValueError for a field whose kind is not known.
+    """
     name = each.full_name.partition(".")[2]
     kind = _KIND_BY_FIELD.get(name) or _KIND_BY_FIELD.get(each.name)
     if kind is None and "revision" in each.name:
@@ -420,14 +453,20 @@ _TOPICS: Final = {
 
 @cache
 def topic_of(each: FieldDescriptor) -> str | None:
-    """What is asked for by the field, if calls can have it in common."""
+    """Returns the kind of value, such as "key" or "lease", that this field can share between consecutive
+    calls.
+
+    Returns None for a field whose value is never reused.
+    """
     plain = each.message_type is None and each.enum_type is None and each.type != FieldDescriptor.TYPE_BOOL
     return _TOPICS.get(kind_of(each)) if plain and not each.is_repeated else None
 
 
 @cache
 def topics_in(message: Descriptor) -> frozenset[str]:
-    """Of all fields of a request, those of its operations included."""
+    """Returns the kinds of reusable values, such as "key", in all fields of a request type, nested ones
+    included.
+    """
     found, left = set(), [message]
     seen = {message.full_name}
     while left:

@@ -1,4 +1,4 @@
-"""Keys whose values grow are retired, so that an operation costs the same at the end of a run as at first."""
+"""Replaces keys whose values grow with new ones, so that operations cost the same throughout a run."""
 
 from __future__ import annotations
 
@@ -10,14 +10,18 @@ from gauntlet.workloads.workload import Workload
 
 @dataclass(slots=True)
 class Retiring:
-    """Each shared key stands for a series: KEY, KEY.1, KEY.2 ... Retired keys stay, for the final reads."""
+    """Maps each shared key to the current key of a series, KEY, KEY.1, KEY.2 ..., advancing after `writes`
+    writes.
+
+    Retired keys stay in the store for the final reads.
+    """
 
     writes: int  # that a key gets
     _attempts: Counter[str] = field(default_factory=Counter)
 
     @staticmethod
     def of(workload: Workload, writes: int) -> Retiring:
-        """The one that all clients of the workload share."""
+        """Returns the `Retiring` instance that all clients of `workload` share, creating it on first use."""
         shared: Retiring = workload.place.shared.setdefault("retiring", Retiring(writes))
         return shared
 
@@ -26,7 +30,9 @@ class Retiring:
         return f"{key}.{generation}" if generation else key
 
     def to_write(self, key: str) -> str:
-        """The current key of the series. The write counts, whatever becomes of it."""
+        """Returns the current key of the series for `key`, and counts one write to it, whatever that write's
+        outcome.
+        """
         current = self.current(key)
         self._attempts[key] += 1
         return current

@@ -1,4 +1,6 @@
-"""sizes: every size, count and offset is drawn across orders of magnitude, so that they combine."""
+"""The `sizes` workload, which draws every size, count and offset across orders of magnitude, to combine
+them.
+"""
 
 from __future__ import annotations
 
@@ -31,16 +33,20 @@ class Sizes(Workload):
         self.known.setdefault("oldest", first)
 
     def up_to(self, most: float) -> int:
-        """From 1 on; each order of magnitude is as likely as the next."""
+        """Returns a random integer from 1 to `most`, with every order of magnitude equally likely."""
         return int(((min(most, CONFINED) if self.place.confined else most) + 1) ** self.random.random())
 
     def near(self, most: int = MOST_REVISIONS) -> int:
-        """The newest or the oldest revision, or one before or after it."""
+        """Returns a random revision at, or up to `most` away from, the newest or the oldest known
+        revision.
+        """
         offset = self.pick(-1, 0, 1) * self.up_to(most)
         return max(1, self.known[self.pick("newest", "oldest")] + offset)
 
     def some_keys(self) -> tuple[str, str]:
-        """A key, that key with those below it, or all."""
+        """Returns a random key and range end that select one key, that key and those below it, or all
+        keys.
+        """
         key = self.a_key()
         return self.pick((key, ""), (key, f"{key}0"), (f"{self.prefix}/", f"{self.prefix}0"))
 
@@ -49,7 +55,10 @@ class Sizes(Workload):
         return int(response.header.revision)
 
     async def write(self, key: str, **fields: Any) -> int:
-        """The key, and in the same revision some below it. The run decides how many and how large."""
+        """Writes `key` and possibly some keys below it in one revision, and returns that revision.
+
+        The limits on their number and size are drawn once per run.
+        """
         count = self.up_to(self.swarm.share("most keys", (1, 1, 1, 1, 10, 10, 100)))
         size = self.up_to(self.swarm.share("most bytes", (10, 10, 10, 1000, 1000, 100_000)) / count + 1)
         keys = [key, *(f"{key}/{number}" for number in range(1, count))]
@@ -68,7 +77,10 @@ class Sizes(Workload):
 
     @step(0.7)
     async def lease(self) -> None:
-        """With keys, some of which may leave it again. It is revoked, or left to expire."""
+        """Grants a lease and attaches keys, some of which may be detached again.
+
+        Then revokes it or lets it expire.
+        """
         lease = await self.etcd.grant(self.up_to(100))
         await self.write(key := self.a_key(), lease=lease)
         if self.one_in(3):
@@ -103,7 +115,10 @@ class Sizes(Workload):
 
     @step(0.5)
     async def watch(self) -> None:
-        """Equal watchers on one stream. A write follows, because only a later event proves a lost one."""
+        """Creates a number of identical watchers on one stream, then writes a key that they watch.
+
+        The write is needed because only a later event proves that an earlier one was lost.
+        """
         count = self.up_to(self.swarm.share("most watchers", (3, 3, 30, 700)))
         key, end = self.some_keys() if count < CONFINED else (self.a_key(), "")
         async with watching(self.etcd) as group:
@@ -114,7 +129,7 @@ class Sizes(Workload):
 
     @beside
     async def keep_watching(self, etcd: Client) -> None:
-        """Until the member ends the watch, or for up to some seconds."""
+        """Keeps one watch open for a few seconds, or until the member ends it."""
         async with watching(etcd) as group:
             await self.add(group, *self.some_keys(), 1)
             for _ in range(3 + self.up_to(10)):

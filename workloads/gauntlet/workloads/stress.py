@@ -1,4 +1,6 @@
-"""How heavy steps are bounded, so that a history does not grow with the speed of the store."""
+"""The base of the stress workloads, which limits heavy steps so that a faster store gives no larger
+history.
+"""
 
 from __future__ import annotations
 
@@ -32,8 +34,12 @@ class _Progress:
 
 
 def limited(times: int) -> Callable[[Step], Step]:
-    """Below `@step`: one client at a time takes the step, until it has completed so many times in a round
-    (`Swarm.round`). After a failure, the next client whose member serves tries again."""
+    """Returns a decorator, for use below `@step`, that limits a step to `times` completions per
+    `Swarm.round`.
+
+    Only one client at a time takes the step. After a failure, the next client whose member is serving retries
+    it.
+    """
 
     def limit(method: Step) -> Step:
         @wraps(method)
@@ -67,39 +73,53 @@ def limited(times: int) -> Callable[[Step], Step]:
 
 
 def small_requests(swarm: Swarm) -> Sequence[str]:
-    """Flags that lower the request limit in half of the runs, and with it the size of watch fragments."""
+    """Returns member flags that, in half of the runs, lower the request size limit and so the watch fragment
+    size.
+    """
     return ["--max-request-bytes=32768"] if swarm.share("small requests", (0.0, 1.0)) else []
 
 
 class Stress(Workload):
-    """Heavy steps, with light traffic from the clients that have none to take."""
+    """The base class of workloads with heavy steps.
+
+    Clients that have no heavy step to take send light traffic.
+    """
 
     checks: ClassVar[tuple[str, ...]] = ("etcd", "watch")
     stress = True
     completes_steps: ClassVar[bool] = True
 
     def scaled(self, size: int) -> int:
-        """A count or a number of bytes, reduced where others use the cluster."""
+        """Returns `size`, a count or a number of bytes, scaled down if the cluster is shared with other
+        users.
+        """
         return max(1, size // CONFINED_DIVISOR) if self.place.confined else size
 
     def span(self, name: str) -> tuple[str, str]:
-        """The range of the keys below a name."""
+        """Returns the key and range end that cover all keys below `<prefix>/<name>/`."""
         return f"{self.prefix}/{name}/", f"{self.prefix}/{name}0"
 
     def probe(self) -> Client:
-        """A new probe client of this client's member."""
+        """Returns a new client of the same member, for calls that are expected to fail or are read slowly on
+        purpose.
+        """
         etcd = self.place.probe(self.etcd.member)
         etcd.only = self.etcd.only
         return etcd
 
     async def fill(self, prefix: str, count: int, **fields: Any) -> None:
-        """Writes so many keys, in transactions of the largest size. `fields`: of PutRequest."""
+        """Writes `count` keys under `prefix`, in txns of the maximum size.
+
+        `fields` are those of PutRequest.
+        """
         puts = [put(f"{prefix}{number}", self.fresh(), **fields) for number in range(self.scaled(count))]
         for first in range(0, len(puts), TXN_OPERATIONS):
             await self.etcd.insist("KV/Txn", pb.TxnRequest(success=puts[first : first + TXN_OPERATIONS]))
 
     async def finish(self, etcd: Client) -> None:
-        """First takes the limited steps that faults or a slow machine kept from ever completing."""
+        """Runs the `@limited` steps that faults or a slow machine kept from ever completing, then reads all
+        keys.
+        """
         if self.completes_steps and etcd.member == self.etcd.member:
             for method in filter(None, (getattr(each, "__wrapped__", None) for each in self._steps)):
                 progress: _Progress = self.place.shared.setdefault(method.__qualname__, _Progress())

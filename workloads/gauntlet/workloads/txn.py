@@ -1,4 +1,4 @@
-"""txn: transactions over many keys."""
+"""The `txn` workload, which sends random transactions over many keys."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ class Txn(Workload):
         self.lease = await self.etcd.grant(600) if self.often("leases") else 0
 
     def a_compare(self) -> Any:
-        """Half of them are about what was read, so that `=` can hold."""
+        """Returns a random txn comparison.
+
+        Half of them use the key-value pair read last, so that `=` can hold.
+        """
         seen, target = self.seen, self.pick("version", "create", "mod", "value", "lease")
         recent = self.random.randint(max(0, self.revision - 20), self.revision)
         operands: dict[str, Any] = {"value": seen.value, "lease": self.pick(seen.lease, self.lease)}
@@ -36,7 +39,11 @@ class Txn(Workload):
         return etcd.compare(key, target, self.pick("=", "!=", ">", "<"), operands[target], ends)
 
     def an_operation(self, free: list[str], depth: int) -> Any:
-        """No key is written twice on one way; inner txns on other ways can meet, and have to be refused."""
+        """Returns a random txn operation: a get, a put, a delete or a nested txn.
+
+        A write takes its key out of `free`, so no key is written twice in one branch. Nested txns on other
+        branches can still overlap, and etcd must refuse those.
+        """
         if depth < 2 and self.often("nested"):
             return etcd.txn(*self.a_txn(free, depth + 1))
         if free and self.one_in(2):
@@ -69,7 +76,10 @@ class Txn(Workload):
 
     @step(0.5)
     async def compare_what_is_written(self) -> None:
-        """An inner txn compares with the state before the outer one, not with what that has written."""
+        """Sends a txn that puts a key and then compares that key in a nested txn.
+
+        The comparison must see the state before the outer txn, not the value just written.
+        """
         key, value = self.a_key(), self.fresh()
         inner = etcd.txn([etcd.compare(key, "value", self.pick("=", "!="), value)], [etcd.get(key)])
         self.revision = (await self.etcd.txn((), [etcd.put(key, value), inner])).header.revision

@@ -15,7 +15,10 @@ ALL_WATCHERS: Final = -1  # the watch ID of the response to a progress request
 
 
 class WatchGroup:
-    """Every wait raises TimeoutError when the stream has ended, or is silent for `timeout` seconds."""
+    """A group of watchers on one stream, which tracks the revision that each has received.
+
+    Every wait raises TimeoutError when the stream has ended, or is silent for `timeout` seconds.
+    """
 
     def __init__(self, stream: Stream, timeout: float) -> None:
         self.stream = stream
@@ -30,7 +33,10 @@ class WatchGroup:
         self._changed = asyncio.Event()
 
     async def add(self, key: Data, end: Data = b"", count: int = 1, **fields: Any) -> None:
-        """Creates `count` equal watchers and waits for the responses. `fields`: of WatchCreateRequest."""
+        """Creates `count` identical watchers and waits for the responses.
+
+        `fields` are those of WatchCreateRequest.
+        """
         request = pb.WatchCreateRequest(key=data(key), range_end=data(end), **fields)
         self._unanswered += count
         for _ in range(count):
@@ -41,7 +47,7 @@ class WatchGroup:
         await self.stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
     async def cancel(self) -> None:
-        """Every active watcher, and waits for the responses."""
+        """Cancels every active watcher and waits for the responses."""
         for number in list(self.revisions):
             await self.stream.send(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=number)))
         await self._until(lambda: not self.revisions)
@@ -51,7 +57,10 @@ class WatchGroup:
         await self._until(lambda: min(self.revisions.values(), default=revision) >= revision)
 
     async def follow(self, seconds: float) -> None:
-        """Waits for so long, whatever comes."""
+        """Lets the watchers run for `seconds`, whatever arrives.
+
+        Raises TimeoutError if the stream has ended by then.
+        """
         await asyncio.sleep(seconds)
         if self._ended:
             raise TimeoutError
@@ -65,7 +74,7 @@ class WatchGroup:
                 await self._changed.wait()
 
     async def read(self) -> None:
-        """Until the stream ends."""
+        """Reads the stream's responses and tracks each watcher's revision, until the stream ends."""
         with suppress(RpcError):
             while await self.reading.wait() and (response := await self.stream.receive()) is not None:
                 self._note(response)
@@ -87,7 +96,10 @@ class WatchGroup:
 
 @asynccontextmanager
 async def watching(etcd: Client) -> AsyncIterator[WatchGroup]:
-    """A new watch stream, closed when the block ends."""
+    """Opens a watch stream and yields a `WatchGroup` that reads it in the background.
+
+    Closes it after the block.
+    """
     group = WatchGroup(await etcd.open("Watch/Watch"), etcd.timeout)
     reader = asyncio.create_task(group.read())
     try:

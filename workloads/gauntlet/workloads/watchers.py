@@ -1,4 +1,6 @@
-"""watchers: streams that are crowded, unread, half-closed, or require a leader."""
+"""The `watchers` workload: watch streams that have many watchers, go unread, are half-closed or need a
+leader.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +46,11 @@ class Watchers(Stress):
         return int((await self.etcd.insist("KV/Put", request)).header.revision)
 
     async def catch_up(self, groups: Sequence[WatchGroup], key: str, revision: int) -> None:
-        """A lost event is proven only by a later event or progress notification, so this causes both."""
+        """Waits for the watchers to reach `revision`, then requests progress, writes `key` and waits for that
+        event.
+
+        A lost event is proven only by a later event or progress notification, so this causes both.
+        """
         with suppress(TimeoutError):
             await together(group.reach(revision) for group in groups)
         await together(group.request_progress() for group in groups)
@@ -52,7 +58,11 @@ class Watchers(Stress):
         await together(group.reach(later) for group in groups)
 
     async def crowd(self, name: str, count: int) -> None:
-        """Streams are filled in parallel, because each sends one request at a time."""
+        """Creates about `count` watchers of one key on several streams, writes the key and waits for their
+        events.
+
+        The streams are filled in parallel, because each sends one request at a time.
+        """
         key, end = self.span(name)
         half = self.scaled(count // STREAMS // 2)
         async with AsyncExitStack() as stack:
@@ -69,7 +79,7 @@ class Watchers(Stress):
     @step(20)
     @limited(3)
     async def small_crowd(self) -> None:
-        """Short enough to fit between two faults."""
+        """Delivers a write to a few hundred watchers, which is quick enough to fit between two faults."""
         await self.crowd("small", SMALL_CROWD)
 
     @step(40)
@@ -89,7 +99,10 @@ class Watchers(Stress):
 
     @step(5)
     async def start_far_behind(self) -> None:
-        """All clients write the backlog, and the one that completes it watches it."""
+        """Adds one revision to a backlog that all clients write.
+
+        The client that completes it watches from its start.
+        """
         key, revisions = f"{self.prefix}/backlog", self.place.shared.setdefault("backlog", [])
         if len(revisions) >= self.scaled(BACKLOG):
             self.pick()
@@ -102,7 +115,7 @@ class Watchers(Stress):
 
     @step(0.2)
     async def half_close_a_watch(self) -> None:
-        """Events keep coming."""
+        """Half-closes a watch stream, then writes the watched key. The events must still arrive."""
         key = self.a_key()
         async with watching(self.etcd) as group:
             await group.add(key)
@@ -112,7 +125,10 @@ class Watchers(Stress):
 
     @step(0.1)
     async def half_close_renewals(self) -> None:
-        """The server answers what it has received, and then ends the stream."""
+        """Sends two keep-alives and half-closes the stream.
+
+        The server must answer both, and then end the stream.
+        """
         request = pb.LeaseKeepAliveRequest(ID=await self.etcd.grant(5))
         stream = await self.etcd.open("Lease/LeaseKeepAlive", request, request)
         try:
@@ -124,7 +140,7 @@ class Watchers(Stress):
 
     @beside
     async def require_a_leader(self, etcd: Client) -> None:
-        """At each member, one client keeps such a watch open."""
+        """Keeps open a watch that requires a leader. Only one client for each member does so."""
         if self.place.shared.setdefault(f"streams of {etcd.member}", self) is not self:
             await asyncio.Event().wait()
         etcd.require_leader()

@@ -1,4 +1,4 @@
-"""watch: those who look on while keys change."""
+"""The `watch` workload, in which clients watch keys while those keys are written and deleted."""
 
 from __future__ import annotations
 
@@ -23,11 +23,16 @@ class Watch(Workload):
 
     @classmethod
     def flags(cls, swarm: Swarm) -> Sequence[str]:
-        """Else members tell of their progress unasked only every ten minutes."""
+        """Returns member flags that shorten the progress notification interval from ten minutes, in half of
+        the runs.
+        """
         return ["--watch-progress-notify-interval=500ms"] if swarm.share("progress", (0.0, 1.0)) else []
 
     async def begin(self) -> None:
-        """For a watch from revision 1, the members of an external cluster would read all its history."""
+        """Sets the oldest revision to watch from: 1, or the current revision on an external cluster.
+
+        A watch from revision 1 would make an external cluster's members read its whole history.
+        """
         self.revision = 1 if self.place.ours else (await self.etcd.range(self.keys[0])).header.revision
         self.place.shared.setdefault("oldest", self.revision)
 
@@ -42,7 +47,10 @@ class Watch(Workload):
 
     @step(0.1)
     async def compact(self) -> None:
-        """In some runs seldom: a watch from the oldest revision takes time to begin."""
+        """Compacts at or near the latest revision that this client has seen.
+
+        Some runs do so rarely, because a watch from the oldest revision takes time to begin.
+        """
         if not self.often("compact"):
             self.pick()
         revision = self.revision - self.pick(0, 0, 1, 30)
@@ -50,7 +58,11 @@ class Watch(Workload):
         self.place.shared["oldest"] = revision
 
     def a_watch(self) -> dict[str, Any]:
-        """From now on, or from a revision: of the past as far as the store still knows it, or to come."""
+        """Returns random fields for a WatchCreateRequest.
+
+        The watch starts now, at a past revision as far back as the oldest retained one, or at a future
+        revision.
+        """
         key = self.a_key()
         oldest = self.place.shared["oldest"]
         if (behind := self.revision - oldest) > PAST and not self.one_in(behind / PAST):
@@ -70,14 +82,18 @@ class Watch(Workload):
 
     @beside
     async def one_for_long(self, etcd: Client) -> None:
-        """As a client's library does it: taken up again behind what it was told last."""
+        """Keeps one random watch open, and resumes it after the last revision received, as client libraries
+        do.
+        """
         wanted = self.a_watch()
         key, end, start = (wanted.pop(name) for name in ("key", "range_end", "start_revision"))
         await etcd.watch(key, end, start_revision=start, **wanted)
 
     @beside
     async def many_on_a_stream(self, etcd: Client) -> None:
-        """Made, asked for progress, and ended again, while others on the stream go on."""
+        """Creates and cancels watches and requests progress at random on one stream, while its other watches
+        continue.
+        """
         stream = await etcd.open("Watch/Watch")
         made: list[int] = []
         reading = asyncio.create_task(self.read(stream, made))

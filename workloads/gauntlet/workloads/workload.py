@@ -1,4 +1,4 @@
-"""What a workload is: steps that its clients take, one after the other, and what goes on beside them.
+"""The base class and decorators for workloads: steps that clients take one at a time, and background tasks.
 
     class Counter(Workload):
         "Counters that clients raise by compare-and-swap."
@@ -14,8 +14,8 @@
             await self.etcd.put(self.a_key(), self.fresh())
 
 Every client of a run is an instance of the class. It takes one step at a time, drawn by weight from the run's
-seed. What a step asks through `self.etcd` is written down by that client; a step needs to record nothing and
-judge nothing. An `RpcError` may leave a step: the client rests for a moment and goes on with the next.
+seed. Calls made through `self.etcd` are recorded automatically, so a step need not record or check anything.
+A step may raise `RpcError`: the client then pauses briefly and goes on with the next step.
 """
 
 from __future__ import annotations
@@ -50,7 +50,10 @@ _OF_WRONG_RESPONSES: Final = (
 
 
 class NothingToDo(Exception):
-    """A step has nothing to work on now; another one is drawn."""
+    """Raised by a workload step that has nothing to work on at the moment.
+
+    The client then draws another step.
+    """
 
 
 def step(weight: float) -> Callable[[Step], Step]:
@@ -85,7 +88,7 @@ async def together(calls: Iterable[Awaitable[object]]) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What the clients of a run have in common. `prefix` begins every key, without a slash at its end."""
+    """The settings that all clients of a run share. `prefix` begins every key, and has no trailing slash."""
 
     seed: int
     clients: int
@@ -94,7 +97,10 @@ class Settings:
 
 
 class Spare(Protocol):
-    """A member that is none yet: it can be added, started, and removed again."""
+    """A standby server that is not yet a member.
+
+    A workload can add it to the cluster, start it and remove it.
+    """
 
     name: str
     peer_url: str
@@ -103,19 +109,28 @@ class Spare(Protocol):
     def running(self) -> bool: ...
 
     async def join(self, cluster: str) -> None:
-        """Starts it with an empty disk. cluster: all members, itself too, as --initial-cluster has them."""
+        """Starts the spare server with an empty data directory.
+
+        `cluster` lists all members, including this one, in the format of --initial-cluster.
+        """
 
     async def leave(self) -> None:
-        """Kills it, unless it has ended."""
+        """Kills the spare server's process, unless it has already exited."""
 
 
 @dataclass(slots=True)
 class Place:
-    """Where one client stands. `connect` gives another client, of any member or spare, and `gateway` one that
-    speaks JSON, where there is such a door; `shared` is one dictionary for all clients of the workload.
-    `ours`: was the cluster started for this run? `whole`: has it all of etcd's API? `new_lease` gives a
-    lease ID where the run may use only some. `addresses` gives so many `HOST:PORT` that the run has reserved,
-    if it can reserve any. `pace` waits until a `beside` method may begin again."""
+    """The environment of one workload client: its number, the cluster's members, and ways to connect to them.
+
+    - `connect` returns another client, of any member or spare.
+    - `gateway` returns a client of the JSON gateway, if there is one.
+    - `shared` is one dictionary for all clients of the workload.
+    - `ours` is true if the cluster was started for this run.
+    - `whole` is true if the store has all of etcd's API.
+    - `new_lease` returns a lease ID, if the run may use only certain IDs.
+    - `addresses` returns the given number of `HOST:PORT` that the run has reserved, if it can reserve any.
+    - `pace` waits until a `beside` method may begin again.
+    """
 
     number: int
     members: Sequence[str]
@@ -135,26 +150,35 @@ class Place:
 
     @property
     def confined(self) -> bool:
-        """Do others use the cluster, so that the run has a write budget and must keep its load small?"""
+        """Whether the cluster is shared with other users, so that the run has a write budget and a small
+        load.
+        """
         return self.new_lease is not None
 
     def probe(self, member: str) -> Client:
-        """A client whose calls are expected to fail, or that reads slowly on purpose. Its responses are
-        checked, but it says nothing about availability. Made by `connect_probe`, or else by `connect`."""
+        """Returns a client of `member` whose calls are expected to fail, or that reads slowly on purpose.
+
+        Its responses are checked, but do not count towards availability. It is made by `connect_probe`, or
+        else by `connect`.
+        """
         return (self.connect_probe or self.connect)(member)
 
     def lanes(self, member: str, count: int) -> Sequence[Client]:
-        """So many clients that share one connection of Gauntlet's own HTTP/2 client, which costs less than
-        grpcio. Made by `connect_lanes`, or else each by `connect`."""
+        """Returns `count` clients of `member` that share one connection.
+
+        The connection uses Gauntlet's own HTTP/2 client, which costs less than grpcio. The clients are made
+        by `connect_lanes`, or else each by `connect`.
+        """
         if self.connect_lanes is None:
             return [self.connect(member) for _ in range(count)]
         return self.connect_lanes(member, count)
 
 
 class Swarm:
-    """How often each thing comes in this run: never, rarely, sometimes or mostly, drawn once by its name.
+    """Per-run probabilities for swarm testing: each named feature occurs never, rarely, sometimes or mostly.
 
-    With the same shares in every run, rare things never meet, and one deadly request would end every cluster.
+    Each probability is drawn once, from the seed and the name. With the same probabilities in every run, rare
+    features would never coincide, and one fatal request would crash every cluster.
     """
 
     def __init__(self, seed: int) -> None:
@@ -175,9 +199,9 @@ class Swarm:
 
 
 class Workload:
-    """The base class of workloads, which say what each client does.
+    """The base class of workloads, which define what each client does.
 
-    Subclasses have a sentence for a docstring, which is what people are shown.
+    A subclass's docstring should be one sentence, which is shown to users as its description.
     """
 
     checks: ClassVar[tuple[str, ...]] = ("etcd",)
@@ -229,18 +253,23 @@ class Workload:
 
     @classmethod
     def name(cls) -> str:
-        """The name in plans and reports: the class name in lower case."""
+        """Returns the workload's name in plans and reports, which is the class name in lower case."""
         return cls.__name__.lower()
 
     @classmethod
     def needs_whole_cluster(cls) -> bool:
-        """Does it change other keys than its own, users or members? Then an external cluster has to be
-        disposable."""
+        """Returns whether the workload changes users, members, or keys other than its own.
+
+        If so, it can run on an external cluster only if that cluster is disposable.
+        """
         return not cls.mixes or cls.makes_users or cls.spares > 0
 
     @classmethod
     def mistake(cls) -> str | None:
-        """What is wrong with the class, if that can be told before a cluster is started."""
+        """Validates the workload class before a cluster is started.
+
+        Returns a description of an error, or None.
+        """
         steps = _marked(cls, "weight")
         if not steps:
             return "it has no method that is marked with @step(WEIGHT)"
@@ -269,19 +298,22 @@ class Workload:
 
     @classmethod
     def about(cls) -> str:
-        """What its clients do, in a sentence: the first of its docstring."""
+        """Returns the workload's description for users, which is the first paragraph of its docstring."""
         return " ".join((cls.__doc__ or cls.__name__).split("\n\n")[0].split())
 
     @classmethod
     def flags(cls, swarm: Swarm) -> Sequence[str]:
-        """What the members of this run are started with."""
+        """Returns the extra command-line flags with which the members of this run are started."""
         # Else a password costs a member a second; none is a secret here.
         return ["--bcrypt-cost=4"] if cls.makes_users else []
 
     @property
     def elsewhere(self) -> Client:
-        """Another client, of the next member: what one was just told, the other may not know yet. Some speak
-        JSON."""
+        """A second client, connected to the next member, which may not yet know what this client's member
+        just did.
+
+        Some of these clients use the JSON gateway.
+        """
         if self._elsewhere is None:
             members, connect = self.place.members, self.place.connect
             if self.place.gateway is not None and self.often("speak JSON"):
@@ -292,7 +324,9 @@ class Workload:
 
     @property
     def everywhere(self) -> Sequence[Client]:
-        """A client of each member, its own first, for what is asked of all `together`."""
+        """A client for each member, starting with `self.etcd`, for sending a request to all of them with
+        `together`.
+        """
         if not self._everywhere:
             others = [self.place.connect(each) for each in self.place.members if each != self.etcd.member]
             for other in others:
@@ -303,56 +337,78 @@ class Workload:
     # ---- what steps draw from ----
 
     def a_key(self) -> str:
-        """One of the shared keys, chosen at random."""
+        """Returns one of the keys that all clients of the workload share, chosen at random."""
         return self.random.choice(self.keys)
 
     def fresh(self) -> str:
-        """A value that nobody else writes in this run."""
+        """Returns a new value to write, unique among this workload's clients in this run."""
         self._written += 1
         return f"{self.place.number}.{self._written}"
 
     def fresh_bytes(self, size: int = 0) -> bytes:
-        """Like `fresh`, but with a NUL, not UTF-8, and padded with random bytes to `size`."""
+        """Returns a unique binary value that contains a NUL, is not UTF-8, and is padded with random bytes to
+        `size`.
+        """
         head = self.fresh().encode() + b"\0\xff"
         return head + self.random.randbytes(max(0, size - len(head)))
 
     def fresh_lease(self) -> int:
-        """An ID for a lease that this client is about to grant."""
+        """Returns an ID for a lease that this client is about to grant."""
         return self.random.randrange(1, 1 << 40) if self.place.new_lease is None else self.place.new_lease()
 
     def pick(self, *items: T) -> T:
-        """One of them; with none at all the step ends, and another is drawn."""
+        """Returns one of `items` at random.
+
+        Without items, raises NothingToDo, so that another step is drawn.
+        """
         if not items:
             raise NothingToDo
         return self.random.choice(items)
 
     def one_in(self, number: float) -> bool:
-        """True with a probability of 1 / `number`."""
+        """Returns True with a probability of 1 / `number`."""
         return self.random.random() * number < 1
 
     def with_users(self) -> bool:
-        """For `needs_auth`: true in a third of the runs, where the cluster is ours and can have any."""
+        """Returns whether this run should enable authentication, as a value for `needs_auth`.
+
+        It is true in a third of the runs, provided that the cluster was started for the run and has all of
+        etcd's API.
+        """
         drawn = self.swarm.share(f"{self.name()} with users", (0.0, 0.0, 1.0))
         return bool(drawn) and self.place.ours and self.place.whole
 
     def often(self, what: str) -> bool:
-        """True as often as this run does `what`: in one run never, in another mostly."""
+        """Returns True with the probability that this run has drawn for the feature named `what`.
+
+        In one run that may be never, and in another most of the time.
+        """
         return self.random.random() < self.swarm.share(f"{self.name()}.{what}{self.swarm.round or ''}")
 
     # ---- what subclasses may add ----
 
     async def begin(self) -> None:
-        """Before the first step, and before what goes on beside the steps; done again until it succeeds."""
+        """Sets up the client before its first step and its `beside` methods start.
+
+        It is retried until it succeeds.
+        """
 
     async def finish(self, etcd: Client) -> None:
-        """When all faults are over, once for each member, with a client of that member: reads everything, so
-        that a loss shows that nobody read yet."""
+        """Reads all of the workload's keys after the faults have ended, to reveal losses that no read has
+        shown yet.
+
+        It is called once for each member, with a client of that member.
+        """
         await etcd.range(f"{self.prefix}/", f"{self.prefix}0")
 
     # ---- a client's life ----
 
     async def live(self, turn: Callable[[], Awaitable[bool]]) -> None:
-        """Until `turn`, which waits for the run's pace, says no."""
+        """Runs this client: calls `begin`, starts the `beside` methods, and takes steps until `turn` returns
+        False.
+
+        `turn` is awaited before each step, and enforces the run's rate.
+        """
         around: list[asyncio.Task[None]] = []
         try:
             while await turn():
@@ -397,12 +453,16 @@ class Workload:
 
 
 def steps_of(kind: type[Workload]) -> dict[str, Step]:
-    """By the name of the workload and of the method, as `lease.revoke`."""
+    """Returns the steps of a workload class, keyed by workload and method name, as in `lease.revoke`."""
     return {f"{kind.name()}.{method.__name__}": method for method in _marked(kind, "weight")}
 
 
 def declared_needs(kind: type[Workload]) -> tuple[str, ...]:
-    """Returns the `needs` of the class. A value that mentions no service of etcd is its user's own."""
+    """Returns the RPCs that the workload class lists in `needs`.
+
+    If the value names no etcd service, it is taken for an unrelated attribute of a user's class, and () is
+    returned.
+    """
     needs: object = kind.needs
     listed = needs if isinstance(needs, tuple | list | set | frozenset) else [needs]
     services = tuple(rpc.partition("/")[0] + "/" for rpc in PATHS)
@@ -414,17 +474,20 @@ def has_begun(workload: Workload) -> bool:
 
 
 def last_step(workload: Workload) -> str:
-    """Returns the name of the step that the client has drawn last, or an empty text before the first."""
+    """Returns the name of the step that the client drew last, or "" before the first."""
     return workload._gauntlet_last_step
 
 
 def survive_wrong_responses(workload: Workload, note: Callable[[Exception], None]) -> None:
-    """From now on, a step that fails on a response passes its exception to `note`, and the client goes on."""
+    """Makes the client survive steps that raise on a malformed response, and pass the exception to `note`."""
     workload._gauntlet_on_error = note
 
 
 async def take_step(workload: Workload, method: Step | None = None) -> bool:
-    """This step or a drawn one, after the one that the client is taking. False if it has nothing to do."""
+    """Makes the client take the step `method`, or a random one, after its current step has finished.
+
+    Returns False if the client is not set up yet, or if `method` had nothing to do.
+    """
     if not workload._gauntlet_has_begun:
         return False
     if method is None:
@@ -440,8 +503,10 @@ async def take_step(workload: Workload, method: Step | None = None) -> bool:
 
 @contextmanager
 def exits_as_errors() -> Iterator[None]:
-    """Raises RuntimeError in place of what would end a client or the process without a word: `sys.exit`, and
-    a CancelledError although nobody has cancelled this task."""
+    """Converts exceptions that would silently end a client or the process into RuntimeError.
+
+    These are SystemExit, and a CancelledError in a task that was not cancelled.
+    """
     try:
         yield
     except (SystemExit, asyncio.CancelledError) as error:
@@ -452,8 +517,12 @@ def exits_as_errors() -> Iterator[None]:
 
 
 async def _attempt(workload: Workload, method: Callable[..., Awaitable[object]], *arguments: object) -> bool:
-    """False, after a rest, for one that the cluster refused or did not answer. A member that is down refuses
-    at once, and its clients would take the turns of those that can get something done."""
+    """Calls `method` and returns True, or pauses and returns False if the cluster refused a call or timed
+    out.
+
+    The pause is needed because a member that is down refuses at once, so its clients would use up the turns
+    of clients that can make progress.
+    """
     try:
         with exits_as_errors():
             await method(*arguments)
@@ -470,7 +539,9 @@ async def _attempt(workload: Workload, method: Callable[..., Awaitable[object]],
 
 
 async def _if_possible(method: Callable[..., Awaitable[object]], *arguments: object) -> None:
-    """Nothing to do yet is like no answer: it is tried again."""
+    """Calls `method`, and turns NothingToDo and Avoided into TimeoutError so that it is retried after a
+    pause.
+    """
     try:
         await method(*arguments)
     except (NothingToDo, Avoided) as early:
@@ -479,11 +550,16 @@ async def _if_possible(method: Callable[..., Awaitable[object]], *arguments: obj
 
 @cache
 def _keys(prefix: str, count: int) -> tuple[str, ...]:
-    """The same for all clients: a benchmark has a thousand of them, and many keys."""
+    """Returns the `count` key names under `prefix`.
+
+    The result is cached, because a benchmark has a thousand clients that all use the same, many keys.
+    """
     return tuple(f"{prefix}/{number}" for number in range(count))
 
 
 def _marked(kind: type[Workload], mark: str) -> list[Any]:
-    """The methods with the mark, in an order that follows from the class alone."""
+    """Returns the methods of `kind` that have the attribute `mark`, in an order that depends only on the
+    class.
+    """
     found = {name: getattr(kind, name) for each in reversed(kind.__mro__) for name in vars(each)}
     return [method for method in found.values() if getattr(method, mark, None)]

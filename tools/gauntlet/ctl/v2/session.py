@@ -72,8 +72,9 @@ class Session:
     async def request(
         self, method: str, path: str, body: Body = None, *, waits: bool = False
     ) -> HttpResponse:
-        """Sends a request for /v2/`path` to the cluster and returns the response. `waits` disables the
-        timeouts.
+        """Sends a request for /v2/`path` to the cluster and returns the response.
+
+        `waits` disables the timeouts.
         """
         if self.syncs:
             self.syncs = False
@@ -119,8 +120,9 @@ class Session:
     async def fetch(
         self, url: str, method: str, target: str, body: Body = None, *, waits: bool = False
     ) -> HttpResponse:
-        """Sends one request to the member at `url` and returns the response. Raises HttpClientError on
-        failure.
+        """Sends one request to the member at `url` and returns the response.
+
+        Raises HttpClientError on failure.
         """
         headers, form = dict(self._authorization), isinstance(body, str)
         data = None if body is None else (body if isinstance(body, str) else json.dumps(body)).encode()

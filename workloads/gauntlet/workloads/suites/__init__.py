@@ -1,4 +1,4 @@
-"""Suites for the CI of those who build or run an etcd, or what claims to be one:
+"""Ready-made pytest suites for the CI of projects that build or operate etcd or an etcd-compatible store.
 
     pytest --pyargs gauntlet.workloads.suites --gauntlet-target etcd:/path/to/etcd --gauntlet-suite standard
 

@@ -1,4 +1,4 @@
-"""Where the suites keep their runs, unless somebody says."""
+"""Makes the suites keep their runs in `gauntlet-runs`, unless the user configures another directory."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""What each suite runs: a workload under a group of faults, for so many seconds, as a test.
+"""Defines the suites. Each test runs one workload under a group of faults for a given number of seconds.
 
-Beside the load a run takes some fifteen seconds: faults heal, every key is read again, every answer is
-judged. The fixture is that of Gauntlet's pytest plugin.
+A run takes about fifteen seconds beyond its load, to heal the faults, read every key again and check every
+response. The fixture comes from Gauntlet's pytest plugin.
 """
 
 from __future__ import annotations
@@ -16,7 +16,11 @@ GROUPS = ("peer", "client", "process", "machine", "admin")  # of faults
 
 
 def smoke() -> Iterator[dict[str, Any]]:
-    """Everything that mixes, under what breaks most; then users, members and alarms: three minutes."""
+    """Yields the settings of each run of the `smoke` suite, which takes three minutes.
+
+    It runs the mixed workload under the fault groups that break the most, then tests users, membership and
+    alarms.
+    """
     for faults in GROUPS[:3]:
         yield {"faults": faults, "duration": 12}
     yield {"workload": "auth", "faults": "process", "duration": 10}
@@ -29,7 +33,11 @@ def smoke() -> Iterator[dict[str, Any]]:
 
 
 def standard() -> Iterator[dict[str, Any]]:
-    """The same for longer, then each workload alone under everything: about 20 minutes."""
+    """Yields the settings of each run of the `standard` suite, which takes about 20 minutes.
+
+    It runs the mixed workload under each fault group for longer than `smoke`, then each workload alone under
+    all faults.
+    """
     for faults in GROUPS:
         yield {"faults": faults, "duration": 30}
     for kind in BUILT_IN:
@@ -45,7 +53,9 @@ def _in_no_group(duration: int) -> Iterator[dict[str, Any]]:
 
 
 def long() -> Iterator[dict[str, Any]]:
-    """Each workload under each group, and larger clusters: two hours."""
+    """Yields the runs of the two-hour `long` suite: each workload under each fault group, and larger
+    clusters.
+    """
     for nodes in (3, 5):
         for faults in GROUPS:
             yield {"faults": faults, "duration": 100, "nodes": nodes}
