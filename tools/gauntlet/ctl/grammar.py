@@ -175,7 +175,8 @@ class Line:
             elif word.startswith("--"):
                 name, equals, value = word.partition("=")
                 if name not in self._known:
-                    raise UsageError(f"unknown flag: {name}" + "; use -w json" * (name == "--json"))
+                    hint = "; use -w json" if name == "--json" else ""
+                    raise UsageError(f"unknown flag: {name}{hint}")
                 self._set(self._known[name], value if equals else None, rest, name)
             elif word.startswith("-") and word != "-":
                 self._set_short(word[1:], rest)

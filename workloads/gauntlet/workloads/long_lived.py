@@ -35,7 +35,8 @@ class LongLived(Workload):
             self.holder = None
         elif self.holder.token or await self.holder.lock():
             done = await etcd.txn([self.holder.holds], [put(f"{self.prefix}/guarded", self.fresh())])
-            self.holder.token *= done.succeeded
+            if not done.succeeded:
+                self.holder.token = 0
 
     @beside
     async def follow(self, etcd: Client) -> None:

@@ -100,7 +100,7 @@ class Sizes(Workload):
 
     @step(1)
     async def compact(self) -> None:
-        self.pick(*[True] * (not self.place.confined))
+        self.pick(*([] if self.place.confined else [True]))
         newest = self.note(await self.etcd.range(self.keys[0]))
         if newest <= self.known["oldest"]:
             newest = await self.write(self.a_key())
@@ -110,7 +110,7 @@ class Sizes(Workload):
 
     @step(0.2)
     async def defragment(self) -> None:
-        self.pick(*[True] * self.place.ours)
+        self.pick(*([True] if self.place.ours else []))
         await self.etcd.call("Maintenance/Defragment", pb.DefragmentRequest())
 
     @step(0.5)
