@@ -24,11 +24,12 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from gauntlet.api.errors import Code, RpcError
+from gauntlet.api.errors import RpcError
 from gauntlet.api.messages import authpb
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads.client import Avoided, Client, compare, delete, get, put
 from gauntlet.workloads.logins import LOGIN_SECONDS
+from gauntlet.workloads.range_stream import RangeStreams
 from gauntlet.workloads.workload import Workload, beside, step, together
 
 T = TypeVar("T")
@@ -91,7 +92,7 @@ class Chaser(Workload):
         self._probing: Probing = self.place.shared.setdefault(PROBING, Probing())
         self._idle: dict[str, list[Client]] = defaultdict(list)  # by member
         self._users: dict[str, Client] = {}  # by member: has the token of the user whose permissions change
-        self._without_range_stream: set[str] = set()
+        self.__range_streams = RangeStreams()
         self._allowed: Sequence[Chase] = ()
         self._deck: list[Chase] = []  # those of them that are still to come
         self._under_way = 0
@@ -260,15 +261,10 @@ class Chaser(Workload):
 
     async def _stream(self, etcd: Client, key: str) -> None:
         """Reads by RangeStream, or by Range at a member that lacks that, as all before 3.7 do."""
-        if etcd.member in self._without_range_stream:
+        if self.__range_streams.may_be_offered(etcd):
+            await self.__range_streams.read(etcd, pb.RangeRequest(key=key.encode()))
+        else:
             await etcd.range(key)
-            return
-        try:
-            await etcd.collect("KV/RangeStream", pb.RangeRequest(key=key.encode()))
-        except RpcError as error:
-            if error.code is Code.UNIMPLEMENTED:
-                self._without_range_stream.add(etcd.member)
-            raise
 
     async def _put(self) -> None:
         key = self._a_key()

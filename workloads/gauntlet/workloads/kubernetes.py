@@ -7,6 +7,7 @@ import asyncio
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.workloads.client import Avoided, Client, compare, delete, get, put
+from gauntlet.workloads.range_stream import RangeStreams
 from gauntlet.workloads.watch_group import watching
 from gauntlet.workloads.workload import Place, Workload, beside, step
 from porcupine.subclasses import as_meant
@@ -23,17 +24,16 @@ async def _stream(etcd: Client, place: Place, read: pb.RequestOp) -> None:
 
     Only a run with a store profile does so. In `mixed`, the workload `kv` sends that call.
     """
-    lacking = place.shared.setdefault("members without RangeStream", set())
-    if not place.traits or etcd.member in lacking:
+    streams = place.shared.setdefault("range streams", RangeStreams())
+    if not place.traits or not streams.may_be_offered(etcd):
         return
     try:
-        await etcd.collect("KV/RangeStream", read.request_range)
+        await streams.read(etcd, read.request_range)
     except Avoided:
         return
     except RpcError as error:
         if error.code is not Code.UNIMPLEMENTED:
             raise
-        lacking.add(etcd.member)
 
 
 class Kubernetes(Workload):
