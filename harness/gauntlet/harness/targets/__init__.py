@@ -57,7 +57,7 @@ __all__ = [
 ]
 
 _MODULES = {"create_target": "factory", "Links": "links"}
-_MODULES |= dict.fromkeys(("Clock", "Disk", "DiskCounts", "Process"), "parts")
+_MODULES |= dict.fromkeys(("Clock", "Disk", "DiskCounts", "Process"), "member_parts")
 
 if not TYPE_CHECKING:  # a type checker would accept any name
 
