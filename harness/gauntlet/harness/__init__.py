@@ -1,6 +1,6 @@
-"""Makes clusters, breaks them, and records what they said.
+"""The test harness, which starts clusters, injects faults and records the responses.
 
-Modules that a release had in another place can still be imported from there. They load on first use.
+Modules that have moved since a release can still be imported by their old names. They load on first use.
 """
 
 from __future__ import annotations

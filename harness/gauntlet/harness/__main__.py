@@ -1,7 +1,7 @@
-"""The command `gauntlet`, also as `python -m gauntlet.harness`.
+"""The entry point of the command `gauntlet`, which also runs as `python -m gauntlet.harness`.
 
-Next to nothing is imported here before Ctrl-C is answered: loading the rest takes a moment in which somebody
-may think better of it.
+Almost nothing is imported before the Ctrl-C handler is installed, because loading the rest takes long enough
+for the user to interrupt it.
 """
 
 from __future__ import annotations
@@ -45,15 +45,21 @@ def _exit_code(arguments: list[str]) -> int:
 
 
 def _skip_last_collections() -> None:
-    """Python's exit goes through all objects several times. It still has to if a file is open beside the
-    standard streams: a user's module may count on the collector to flush or delete it."""
+    """Speeds up Python's exit by freezing all objects, so that the last garbage collections skip them.
+
+    Does nothing if a file other than the standard streams is open: a user's module may rely on the collector
+    to flush or delete that file.
+    """
     files = (found for found in gc.get_objects() if type(found) is io.FileIO)
     if all(file.closed or file.fileno() <= 2 for file in files):
         gc.freeze()
 
 
 def _fail(error: Exception) -> int:
-    """For what the command line cannot report itself: a broken installation, or a failure of that report."""
+    """Prints the traceback of an error that the CLI could not report itself, and returns the exit code.
+
+    This happens if the installation is broken, or if the CLI's own error report fails.
+    """
     import traceback
     from contextlib import suppress
 

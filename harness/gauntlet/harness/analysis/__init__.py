@@ -1,1 +1,1 @@
-"""From what a run recorded to its verdict."""
+"""Analyzes the records of a run and decides its verdict."""

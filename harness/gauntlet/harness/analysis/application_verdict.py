@@ -1,4 +1,6 @@
-"""The three parts of the verdict on a run with an application: the store, its use, and the exit code."""
+"""The verdict on a run with a user's application, in three parts: the store, the application's use of the
+store, and the application's exit code.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +29,10 @@ def parts(checks: Sequence[CheckResult], required: Container[str], exits: Sequen
 
 
 def _command(exits: Sequence[Exit]) -> Part | None:
-    """Only a copy that ends by itself can fail: programs answer SIGTERM with all kinds of codes."""
+    """Returns the verdict on how the application's processes exited, or None if there are no exits.
+
+    Only a process that exits by itself can fail, because programs exit with all kinds of codes on SIGTERM.
+    """
     if failed := [each for each in exits if each.failed]:
         return Part(Verdict.INVALID, "; ".join(map(str, failed)))
     ends = [str(each) for each in exits if each.ending is not Ending.KILLED]
@@ -35,7 +40,7 @@ def _command(exits: Sequence[Exit]) -> Part | None:
 
 
 def exit_hints(plan: Plan, exits: Sequence[Exit], faults: Sequence[FaultRecord]) -> Iterator[str]:
-    """Yields advice on the first copy that failed, unless it did so before any fault."""
+    """Yields advice about the first application process that failed, unless it failed before any fault."""
     failed = [end for end in exits if end.failed and end.process in plan.copy_names]
     if not failed:
         return

@@ -1,4 +1,6 @@
-"""What a verdict does not cover, and what was wrong with an external cluster beside the history."""
+"""The caveats of a verdict: what it does not cover, and problems of an external cluster that were found
+outside the history.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,9 @@ from gauntlet.harness.records.schema import FaultRecord, Hashes, Members, Reques
 def reservations(
     members: Members, faults: Sequence[FaultRecord], requested: Sequence[RequestedFault] = ()
 ) -> list[str]:
-    """Returns the clauses that the line of the verdict needs, beside those of the requested faults."""
+    """Returns the caveats to append to the verdict line, except those about the faults in `requested`, which
+    are reported separately.
+    """
     said = list(members.workload.ignored) if members.workload else []
     said += dict.fromkeys(fault.ignored for fault in faults if fault.ignored)
     if members.scenario and members.scenario.left_down:

@@ -1,4 +1,4 @@
-"""The time and memory of checks, which have no clock or thread of their own."""
+"""Limits the time of checks and measures their memory. Checks have no clock or thread of their own."""
 
 from __future__ import annotations
 
@@ -20,16 +20,22 @@ _SOON = 0.01  # seconds until an alarm that is overdue; 0 would turn it off
 
 
 def limit(run: Run, seconds: float | None) -> None:
-    """Each check of the run gets so many seconds; None: any time."""
+    """Sets the time limit for each check of the run. None means no limit."""
     run.clock, run.seconds, run.memory, run.within = time.monotonic, seconds, peak_memory, _within
 
 
 class _OutOfTime(BaseException):
-    """No Exception, so that a check does not catch it by accident."""
+    """Interrupts a check that exceeds its time limit. It is not an Exception, so that the check does not
+    catch it by accident.
+    """
 
 
 def _within(seconds: float, work: Callable[[], T]) -> T | None:
-    """A search watches the clock itself, so it gets a little longer to say how far it came."""
+    """Returns the result of `work()`, or None if the call timed out and was interrupted.
+
+    The timeout is a little longer than `seconds`, because a search watches the clock itself and needs time to
+    report its progress.
+    """
     seconds = min(1.25 * seconds + 2, 1e8)
     other_alarm_is_first = 0 < signal.getitimer(signal.ITIMER_REAL)[0] <= seconds
     gets_signals = threading.current_thread() is threading.main_thread()
@@ -43,7 +49,11 @@ def _within(seconds: float, work: Callable[[], T]) -> T | None:
 
 @contextmanager
 def _by_signal(seconds: float) -> Iterator[None]:
-    """Also ends a sleep or a regular expression. A later alarm, such as pytest-timeout's, keeps its time."""
+    """Raises _OutOfTime in the block after `seconds`, by means of SIGALRM.
+
+    This also interrupts a sleep or a regular expression match. A pending later alarm, such as
+    pytest-timeout's, is restored with its original deadline.
+    """
     begun, handler = time.monotonic(), signal.getsignal(signal.SIGALRM)
 
     def ring(number: int, frame: FrameType | None) -> None:
@@ -64,7 +74,10 @@ def _by_signal(seconds: float) -> Iterator[None]:
 
 @contextmanager
 def _by_thread(seconds: float) -> Iterator[None]:
-    """Takes effect at the next line of Python."""
+    """Raises _OutOfTime in the block after `seconds`, by means of a timer thread.
+
+    The exception only takes effect at the next line of Python code.
+    """
     here = ctypes.c_ulong(threading.get_ident()), ctypes.py_object(_OutOfTime)
     (timer := threading.Timer(seconds, ctypes.pythonapi.PyThreadState_SetAsyncExc, here)).start()
     try:
@@ -74,7 +87,7 @@ def _by_thread(seconds: float) -> Iterator[None]:
 
 
 def peak_memory() -> int:
-    """The most bytes that this process has held so far. Linux counts in KiB, macOS in bytes."""
+    """Returns the peak resident memory of this process, in bytes. Linux reports KiB, and macOS bytes."""
     import resource  # Windows lacks it, and must be able to import this module.
 
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss

@@ -1,4 +1,4 @@
-"""What the checks of the harness know of a run, beside its history."""
+"""The information about a run, other than its history, that the harness passes to its checks."""
 
 from __future__ import annotations
 
@@ -11,10 +11,14 @@ from gauntlet.harness.records.schema import FaultRecord, Members
 
 @dataclass(frozen=True, slots=True)
 class Cluster:
-    """`left_out`: why, by the name of the fault. `checked`: the results so far, by the name of the check.
-    `idle_sites`: the named sites of lock delays, if none of them delayed.
-    `unmet_needs`: what workloads and faults had to do without, a sentence each.
-    `scripted`: whether a scenario injected the faults, and relies on each of them."""
+    """The information about a run's members and faults that the harness passes to its checks.
+
+    - `left_out`: why each omitted fault is not in the schedule, by fault name.
+    - `checked`: the results of the checks so far, by check name.
+    - `idle_sites`: the code locations that were named for lock delays, if no delay happened at any of them.
+    - `unmet_needs`: one sentence for each requirement of a workload or fault that was not met.
+    - `scripted`: whether a hand-written scenario injected the faults, and so relies on each of them.
+    """
 
     members: Members
     faults: list[FaultRecord]
@@ -25,8 +29,8 @@ class Cluster:
     unmet_needs: Sequence[str] = ()
     scripted: bool = False
     max_outage: float = 0.0
-    """The longest outage that the user allows, in seconds, if it is above 0."""
+    """The longest outage that the user allows, in seconds. 0 means no limit."""
     snapshots: Callable[[str], Sequence[int]] = lambda _member: ()
     """Returns the times at which a member installed a snapshot, if the run has its log."""
     epoch_seconds: float = 0.0
-    """The length of its load if the run is an epoch of a long one, and otherwise 0."""
+    """The duration of the load if this run is one epoch of a long run, and otherwise 0."""

@@ -31,20 +31,28 @@ DIAGNOSIS = "diagnosis"  # the key in results.json
 
 
 def diagnosis_in(results: Mapping[str, Any]) -> Diagnosis | None:
-    """Returns None for a run without a finding, and for one that an earlier release has checked."""
+    """Returns the diagnosis that is saved in a run's results.
+
+    Returns None if the run has no finding, or was checked by an earlier release that saved no diagnosis.
+    """
     return convert(results[DIAGNOSIS], Diagnosis) if results.get(DIAGNOSIS) else None
 
 
 class Crash(NamedTuple):
-    """When the process began whose log has a finding, and when it logged that, in ns; 0 where unknown."""
+    """The times of a crash found in a member's log: when the process started, and when it logged the crash.
+    Both are in ns, and 0 if unknown.
+    """
 
     started_ns: int
     at_ns: int
 
 
 def crash_of(finding: Explanation, logs: Logs, members: Members) -> Crash:
-    """Dates a finding of the check `logs`. Go's runtime prints no time. Then it is that of the member's death
-    if this was its last process, and otherwise that of the line before."""
+    """Returns when a finding of the check `logs` was logged, and when the logging process started.
+
+    Go's runtime prints no timestamps. For its output, the time is that of the member's death if this was the
+    member's last process, and otherwise that of the previous log line.
+    """
     member, record = finding.get("part"), next(iter(finding.get("records") or ()), {})
     lines = [line for line in logs.lines if line.member == member]
     stamp = f'"ts":"{record.get("logged_at") or record.get("logged_after")}"'.encode()
@@ -57,8 +65,11 @@ def crash_of(finding: Explanation, logs: Logs, members: Members) -> Crash:
 
 
 def lead_up(diagnosis: Diagnosis, members: Members, end_ns: int) -> tuple[int, int]:
-    """Returns the time that led to the first damage, in ns: from the episode of the last fault until the
-    damage showed. end_ns: of the run, for damage that has no time of its own."""
+    """Returns the start and end, in ns, of the period that led up to the first damage to the store.
+
+    The period starts with the episode of the last fault, and ends when the damage showed. `end_ns` is the end
+    of the run, and is used if the damage has no time of its own.
+    """
     at_ns = diagnosis.at_ns or next((death.at_ns for death in members.died), end_ns)
     cause = diagnosis.last_fault.start_ns if diagnosis.harm and diagnosis.last_fault else at_ns
     begun = [played.start_ns for played in members.episodes if played.start_ns <= cause]
@@ -66,7 +77,9 @@ def lead_up(diagnosis: Diagnosis, members: Members, end_ns: int) -> tuple[int, i
 
 
 def diagnose_run(directory: RunDirectory, run: Run, checks: Sequence[CheckResult]) -> Diagnosis | None:
-    """Returns the diagnosis of these checks, with what the directory has of the members' hashes and logs."""
+    """Returns the diagnosis for the results of the checks, using the members' hashes and logs in the run
+    directory.
+    """
     members = members_of(directory)
     logs = cache(lambda: read_logs(directory.path, members))
 
@@ -107,7 +120,10 @@ def add_diagnosis(directory: RunDirectory, results: Results, run: Run) -> None:
 
 
 def _add_last_error(found: Diagnosis, results: Results, members: Members) -> None:
-    """If a member does not serve, only its own log may say why."""
+    """If the diagnosed member did not recover, appends the last error in its log to the finding's headline.
+
+    Only that log may explain why the member does not serve.
+    """
     if members.unhealthy is None or members.unserved_member != found.member:
         return
     if error := last_error(members.unhealthy.log):
@@ -118,7 +134,8 @@ def _add_last_error(found: Diagnosis, results: Results, members: Members) -> Non
 
 
 def _damage_by_known_bug(directory: RunDirectory, record: Results, run: Run) -> Diagnosis | None:
-    """Returns the diagnosis of a store that a known bug has left wrong, or None if there is no such damage.
+    """Returns the diagnosis of a store whose data a known bug has corrupted, or None if there is no such
+    damage.
 
     The results keep only the first finding of each known bug. So the store is checked again, with no finding
     suppressed.

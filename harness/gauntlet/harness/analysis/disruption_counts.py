@@ -28,7 +28,7 @@ _TRANSFER: Final = "Maintenance/MoveLeader"
 
 
 class _Change(NamedTuple):
-    """`old` had led since `led_ns`, and `new` was first seen to lead at `at_ns`."""
+    """A change of leader: `old` had led since `led_ns`, and `new` was first seen to lead at `at_ns`."""
 
     old: str
     new: str
@@ -102,9 +102,10 @@ def in_total(epochs: Sequence[WentThrough]) -> WentThrough:
 
 
 def _absences(directory: RunDirectory, run: Run, cluster: Cluster) -> Iterator[tuple[str, float]]:
-    """Yields the member and the seconds of each time that one gave no status, without a fault of the run.
+    """Yields (member, seconds) for each period in which a member did not respond to status requests, and
+    which no fault injected by the run explains.
 
-    The silence of one connection to a load balancer is no member's absence.
+    An unresponsive connection to a load balancer does not count as the absence of a member.
     """
     endpoints = cluster.members.examination.endpoints if cluster.members.examination else ()
     balancers = {endpoint.name for endpoint in endpoints if endpoint.leads_to_several}
@@ -122,11 +123,14 @@ def _longest(absences: Iterable[tuple[str, float]]) -> dict[str, float]:
 
 
 def _failover_seconds(change: _Change, run: Run, cluster: Cluster) -> float | None:
-    """Returns the longest gap between acknowledged writes, from the fault until its quorum took one. If none
-    was being asked for, that time ends when the new leader was seen. A leader that shuts down goes on leading
-    for seconds after it has closed its port, so the whole time would overstate it.
+    """Returns the failover time of a leader change: the longest gap between acknowledged writes, from the
+    start of the fault until the remaining quorum accepted a write.
 
-    Returns None if nothing held the old leader, or the quorum failed.
+    If no write was being attempted, the period ends when the new leader was seen. The whole period would
+    overstate the failover, because a leader that shuts down keeps leading for seconds after it has closed its
+    port.
+
+    Returns None if no fault or stall disabled the old leader, or if the quorum failed to serve.
     """
     trials = cluster.members.quorums
     served = {
@@ -163,7 +167,11 @@ def _holds_the_leader(cause: Cause, change: _Change) -> bool:
 
 
 def _crashes(cluster: Cluster) -> int | None:
-    """Earlier releases recorded neither the crashes of a fault, nor when it came into force."""
+    """Returns the number of member crashes in the run, injected or not, or None if it is unknown.
+
+    It can be unknown for runs of earlier releases, which recorded neither the crashes that a fault caused nor
+    when the fault took effect.
+    """
     crashes = len(cluster.members.died)
     for fault in cluster.faults:
         if fault.carried or fault.evidence.refused or fault.evidence.error:
@@ -195,7 +203,7 @@ def _writes_before_a_crash(run: Run, cluster: Cluster) -> int | None:
 
 
 def _snapshots(directory: RunDirectory, facts: Facts) -> int | None:
-    """Returns None unless the members' logs have Raft's lines."""
+    """Returns how many snapshots the members installed, or None if their logs contain no Raft messages."""
     installed, has_raft_lines = 0, False
     for log in directory.members.glob("*.log"):
         if log.stem in facts.members:

@@ -1,4 +1,4 @@
-"""The details of a check over all epochs of a run: the same fields as for one."""
+"""Combines a check's details from all epochs of a long run into totals with the same fields."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ _BY_NAME: Final[Mapping[str, _Combine]] = {
 
 
 def added_up(details: Sequence[Mapping[str, Any]], numbers: _Combine | None = None) -> dict[str, Any]:
-    """Counts are added, lists joined, and of anything else the last stands."""
+    """Merges a check's details from several epochs into one dictionary.
+
+    Counts are added, lists are concatenated, and booleans must all be true. For other values, the last wins.
+    """
     if all(each.get("state") in _STATES for each in details):  # of a guarantee
         details = sorted(details, key=lambda each: -_STATES.index(each["state"]))
     total = {}

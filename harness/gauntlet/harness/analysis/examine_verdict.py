@@ -1,4 +1,6 @@
-"""The verdict of `gauntlet examine`, and the grave known bugs of the releases that it has found."""
+"""The verdict of `gauntlet examine`, and the serious known bugs of the etcd releases that the cluster
+runs.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +18,7 @@ from porcupine.search import Verdict
 
 
 class GraveBug(NamedTuple):
-    """`fixed_in` is empty while no release has a fix."""
+    """A serious known bug of an etcd version. `fixed_in` is empty if no release has a fix."""
 
     version: str
     reference: str
@@ -26,7 +28,9 @@ class GraveBug(NamedTuple):
 
 
 async def examine_alone(target: Target) -> tuple[Examination, list[str]]:
-    """Returns the examination of an attached cluster, and the versions that are identified as etcd's."""
+    """Examines an external cluster without sending load. Returns the result and the members' versions, which
+    are empty unless the store is identified as etcd.
+    """
     async with surveyed(target) as survey:
         found = target._gauntlet_examination = survey.found
         if survey.has_wrong_password:
@@ -50,7 +54,10 @@ def grave_bugs(versions: Sequence[str]) -> list[GraveBug]:
 
 
 def verdict_of(found: Examination) -> tuple[Verdict, str]:
-    """Returns the verdict with its sentence. Raises TargetError if no member has told anything."""
+    """Returns the verdict on an examined cluster and a sentence that explains it.
+
+    Raises TargetError if no member gave a usable response.
+    """
     comparison = found.comparison or Comparison()
     problems = [
         problem
@@ -91,7 +98,9 @@ def verdict_of(found: Examination) -> tuple[Verdict, str]:
 
 
 def _refusals_of_writes(found: Examination) -> list[str]:
-    """Returns why the cluster takes no write, as far as that shows without one."""
+    """Returns the cause and the remedy if alarms or quotas show that the cluster would refuse a write, and
+    otherwise an empty list.
+    """
     if any("NOSPACE" in alarms for alarms in found.alarms.values()):
         return ["the cluster refuses writes, because the alarm NOSPACE is raised", NO_SPACE_REMEDY]
     responders = (responder for endpoint in found.endpoints for responder in endpoint.responders)

@@ -1,7 +1,7 @@
-"""Says what the settings that Gauntlet cannot see mean for a result. Nothing here changes a verdict.
+"""Explains how member settings that Gauntlet cannot see affect a result. It never changes a verdict.
 
-An unknown setting weakens a rule. An assumed one may be the cause of a finding, so the user is told how to
-declare it.
+An unknown setting makes a rule less strict. A setting whose value was assumed may be the cause of a finding,
+so the user is told how to declare it.
 """
 
 from __future__ import annotations
@@ -94,9 +94,10 @@ def weakened_rules(facts: Facts, run: Run) -> list[WeakenedRule]:
 
 
 def advice_on_settings(facts: Facts, run: Run, findings: Iterable[Explanation]) -> list[str]:
-    """Returns how to declare each assumed setting that may be the cause of one of the findings.
+    """Returns advice on how to declare each assumed member setting that may have caused one of the findings.
 
-    etcd refuses a flag beside the variable of the same setting, so the user has to repeat the hidden form.
+    etcd refuses a setting that is given both as a flag and as an environment variable. So the user has to
+    declare it in the same form in which the members already get it.
     """
     assumed = set(filter(facts.is_assumed, _FLAGS))
     if assumed and facts.is_unknown("quota_backend_bytes"):
@@ -116,7 +117,9 @@ def advice_on_settings(facts: Facts, run: Run, findings: Iterable[Explanation]) 
 
 
 def _overridden_limits(facts: Facts) -> Iterator[str]:
-    """Yields advice on each lowered limit, such as a workload's, which a script's own flag may replace."""
+    """Yields advice for each request limit that was lowered, for example by a workload, because a launch
+    script may override that limit with its own flag.
+    """
     for setting in REQUEST_LIMITS:
         flag = _FLAGS[setting][0]
         values = {getattr(member, setting) for member in facts.members.values()} - {None}
@@ -128,7 +131,9 @@ def _overridden_limits(facts: Facts) -> Iterator[str]:
 
 
 def _relevant_settings(facts: Facts, run: Run) -> Iterator[str]:
-    """Yields the settings whose weakened rules had something to decide in this run."""
+    """Yields the member settings that mattered in this run: those whose less strict rule applied to some
+    request or error.
+    """
     yield "gateway"  # The workloads did without it.
     for message in {failure.message for failure in run.failures}:
         yield from filter(facts.is_unknown, _settings_behind(message))
@@ -145,7 +150,9 @@ def _relevant_settings(facts: Facts, run: Run) -> Iterator[str]:
 
 
 def _possible_causes(finding: Explanation, errors: dict[int, str]) -> Iterator[str]:
-    """Yields the settings that can lead to the finding. `errors` has messages by their IDs in the history."""
+    """Yields the member settings that can cause the finding. `errors` maps IDs in the history to error
+    messages.
+    """
     if finding.get("code") in _WITHOUT_CAUSE:
         for operation in finding.get("operations", ()):
             yield from _settings_behind(errors.get(operation, ""))

@@ -1,4 +1,6 @@
-"""The check `liveness`: the trials after the faults, and silence in the history."""
+"""The check `liveness`, which judges whether each member serves after the faults, and looks in the history
+for lost responses and stalled streams.
+"""
 
 from __future__ import annotations
 
@@ -86,7 +88,9 @@ def check_liveness(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
 
 
 def recovery_seconds(faults: list[FaultRecord]) -> dict[str, float]:
-    """By ID: from the end of the last fault of its phase until every member served."""
+    """Returns the recovery time by fault ID: the seconds from the end of the last fault in the same phase
+    until every member served again.
+    """
     done = [each for each in faults if not each.evidence.refused]
     healed = {each.served_ns: each.end_ns or 0 for each in sorted(done, key=lambda each: each.end_ns or 0)}
     return {
@@ -121,7 +125,10 @@ def _check_trial(trial: Trial, tally: Tally) -> None:
 
 
 def _check_outages(run: Run, cluster: Cluster, tally: Tally) -> None:
-    """Silence proves an outage only if the voters that are not behind the endpoints are no quorum."""
+    """Reports a violation if the cluster accepted no write for longer than --max-outage.
+
+    A gap in writes proves an outage only if the voters that the endpoints do not reach cannot form a quorum.
+    """
     limit, found = cluster.max_outage, cluster.members.examination or Examination()
     tally.saw("outage")
     too_long = [outage for outage in outages(run) if outage.seconds > limit]
@@ -168,7 +175,10 @@ def _check_quorum(trial: QuorumTrial, tally: Tally) -> None:
 
 
 def _check_leaderless(fault: FaultRecord, election_ms: int | None, tally: Tally) -> None:
-    """Without the election timeout, a stream that stays open proves nothing."""
+    """Reports a violation if a stream that requires a leader stayed open too long on a leaderless member.
+
+    If the election timeout is unknown, a stream that stays open proves nothing.
+    """
     if (seconds := fault.measured.get(OPEN)) is None or not (election_ms or fault.measured.get(ENDED)):
         return
     tally.saw("require_leader")

@@ -1,4 +1,4 @@
-"""The verdict on a long run: the worst of its epochs', with their counts added up."""
+"""The verdict on a long run, which is the worst verdict of its epochs. Their counts are added up."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ from porcupine.search import Verdict
 
 
 class Checked(NamedTuple):
-    """An epoch. `whole`: it ran to its end, and its files have all their lines."""
+    """A checked epoch of a long run. `whole` means that it ran to its end and its files lack no lines."""
 
     plan: Mapping[str, Any]
     results: Results
@@ -59,7 +59,10 @@ class Checked(NamedTuple):
 
 
 def checked(run: RunDirectory, number: int, check: Callable[[], None]) -> Checked:
-    """One that cannot be read is unknown, so that it does not hide a violation in another."""
+    """Runs `check` for the epoch with this number, and returns the epoch's saved plan, results and faults.
+
+    An unreadable epoch gets the verdict unknown, so that it does not hide a violation in another epoch.
+    """
     epoch = run.epoch(number)
     try:
         check()
@@ -155,7 +158,9 @@ def _properties(
 
 
 def _weakened(epochs: Sequence[Results]) -> list[WeakenedRule]:
-    """Returns each weakened rule once. It mattered if it did so in any epoch."""
+    """Returns each rule that was checked less strictly in some epoch, once. A rule is marked `mattered` if it
+    mattered in any epoch.
+    """
     rules: dict[str, WeakenedRule] = {}
     for epoch in epochs:
         for rule in epoch.weakened:
@@ -165,7 +170,7 @@ def _weakened(epochs: Sequence[Results]) -> list[WeakenedRule]:
 
 
 def _saw_nothing(check: CheckResult) -> bool:
-    """For want of an occasion: no call to check, or no fault that took effect."""
+    """Returns whether the check had nothing to judge: no call to check, or no fault that took effect."""
     no_effect = (
         check.name == "faults" and check.verdict is Verdict.UNKNOWN and "not_serving" not in check.details
     )
@@ -173,7 +178,7 @@ def _saw_nothing(check: CheckResult) -> bool:
 
 
 def _settled(epochs: Sequence[Results]) -> set[str]:
-    """The checks that some epoch passed, or did not need."""
+    """Returns the names of the checks that passed in some epoch, or that a valid epoch did not need."""
     return {
         check.name
         for epoch in epochs
@@ -184,8 +189,9 @@ def _settled(epochs: Sequence[Results]) -> set[str]:
 
 
 def _is_idle(epoch: Checked, settled: Container[str]) -> bool:
-    """Is it unknown only because checks saw nothing, which other epochs have settled? As one run, they would
-    be valid together."""
+    """Returns whether the epoch is unknown only because some checks had nothing to judge, and all of those
+    checks passed in other epochs (`settled`). Checked as a single run, these epochs would be valid.
+    """
     open_checks = [each for each in epoch.results.checks if each.verdict is not Verdict.VALID]
     excused = all(_saw_nothing(each) and each.name in settled for each in open_checks)
     excused &= all(SPOILS_THE_RUN.isdisjoint(each.known_bugs) for each in epoch.results.checks)
@@ -222,7 +228,12 @@ def _summary(number: int, epoch: Checked, counts: bool) -> EpochSummary:
 
 
 def _parts(epochs: Sequence[Parts], faults: Sequence[FaultRecord]) -> Parts | None:
-    """Of each, the first with the gravest verdict. The command ends in the last epoch."""
+    """Combines the epochs' verdicts on the store, the application and the command. Returns None without
+    epochs.
+
+    For the store and the application, the first of the worst verdicts is used. The command's verdict comes
+    from the last epoch, in which the command exits.
+    """
 
     def gravest(parts: Sequence[Part]) -> Part:
         verdict = worst(part.verdict for part in parts)
@@ -242,7 +253,9 @@ def _parts(epochs: Sequence[Parts], faults: Sequence[FaultRecord]) -> Parts | No
 
 
 def _checks(epochs: Sequence[tuple[int, Results]], settled: Container[str]) -> list[CheckResult]:
-    """In the order of the last epoch, which has them all."""
+    """Returns the combined result of each check over all epochs, in the order of the last epoch, which has
+    all the checks.
+    """
     by_name: dict[str, list[tuple[int, CheckResult]]] = {each.name: [] for each in epochs[-1][1].checks}
     for number, epoch in epochs:
         for check in epoch.checks:
@@ -251,7 +264,9 @@ def _checks(epochs: Sequence[tuple[int, Results]], settled: Container[str]) -> l
 
 
 def _check(results: Sequence[tuple[int, CheckResult]], settled: bool) -> CheckResult:
-    """The gravest result, with the details of all."""
+    """Combines one check's results from several epochs: the worst verdict, with the details of all added
+    up.
+    """
     counting = [each for each in results if not (settled and _saw_nothing(each[1]))] or results
     verdict = worst(check.verdict for _, check in counting)
     number, check = next(each for each in counting if each[1].verdict is verdict)

@@ -30,10 +30,10 @@ _MEASURED: Final = re.compile(r"\b\d[\d.,]*(?=%| (?:ms|s|times|[KMG]iB)\b)")
 
 @dataclass(frozen=True, slots=True)
 class Series:
-    """What the rules need to know of many runs.
+    """The counts and flags that decide the overall verdict on a series of runs.
 
-    `undecided` counts those that have no verdict. `is_incomplete` says that something which a pass needs is
-    missing, as after an interruption.
+    `undecided` counts the runs without a verdict. `is_incomplete` means that something required for a pass is
+    missing, for example after an interruption.
     """
 
     runs: int
@@ -58,7 +58,7 @@ class Series:
 
     @property
     def why_unknown(self) -> str:
-        """A clause for people. It is empty unless the verdict is unknown."""
+        """A human-readable reason why the verdict is unknown, or "" if the verdict is valid or invalid."""
         if self.has_violation:
             return ""
         if self.has_error:
@@ -71,8 +71,9 @@ class Series:
 
 
 def add_caveats(caveats: Counter[str], more: Mapping[str, int]) -> None:
-    """Adds numbers of runs by caveat. Caveats that differ only in a measured figure, such as the time of a
-    slow disk, count as one, and keep the words of the first."""
+    """Adds the run counts in `more` to `caveats`. Caveats that differ only in a measured figure, such as the
+    latency of a slow disk, are merged under the wording of the first.
+    """
     for text, runs in more.items():
         alike = (earlier for earlier in caveats if _without_figures(earlier) == _without_figures(text))
         caveats[next(alike, text)] += runs
@@ -84,11 +85,11 @@ def all_caveats(caveats: Counter[str]) -> list[str]:
 
 
 def brief_caveats(caveats: Counter[str]) -> list[str]:
-    """Returns the clauses for the line of a verdict.
+    """Returns a shortened list of the caveats of many runs, for the verdict line.
 
-    The properties that were violated but not required share the first clause. A long search misses many
-    faults now and then. They share the last clause, so that they hide no other caveat. Of many others, the
-    rarest are only counted.
+    Properties that were violated but not required are merged into the first clause. Faults that were planned
+    but never injected, which are common in a long search, are merged into the last clause so that they hide
+    no other caveat. If there are many other caveats, the rarest are only counted.
     """
     missed, unrequired, others = Counter[str](), Counter[str](), Counter[str]()
     of_missed = Counter[str]()

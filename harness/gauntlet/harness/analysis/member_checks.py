@@ -1,4 +1,4 @@
-"""The checks of every run that look at what became of the cluster, not at the history."""
+"""The checks of every run that judge the state of the cluster and its faults, rather than the history."""
 
 from __future__ import annotations
 
@@ -24,8 +24,9 @@ from porcupine.search import Verdict
 
 @checker("faults", "The fault schedule ran to its end, and at least one fault took effect.")
 def check_faults(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
-    """Unknown when the schedule broke off, or no fault took effect: this is not the run that was asked
-    for."""
+    """Checks that the faults were injected. The verdict is unknown if the schedule was aborted or no fault
+    took effect, because the run then did not test what the user requested.
+    """
     done, refused, in_vain = [], [], []
     for fault, whole in zip(cluster.faults, run.faults, strict=True):
         if fault.carried:
@@ -105,8 +106,11 @@ def _waited_in_vain(fault: FaultRecord) -> bool:
 
 @checker("members", "No member crashed, and every one served again after the faults.")
 def check_members(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
-    """Invalid when a member ended by itself, unless a known bug explains it: then the run proves little.
-    Unknown when one did not serve again."""
+    """Checks that no member crashed, and that every member served again after the faults.
+
+    An unexpected exit makes the verdict invalid. It is unknown if a known bug explains the exit, since the
+    run then proves little, or if a member did not serve again.
+    """
     members, logs = cluster.members, cluster.checked.get(check_logs.name)
     shown = ("died", "unhealthy", "recovery_seconds", "examined")
     details = {name: to_builtins(getattr(members, name)) for name in shown}
@@ -133,7 +137,9 @@ def check_members(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
 
 @checker("hashes", "All members hold the same data at the end.", STRICT)
 def check_hashes(run: Run, tally: Tally, cluster: Cluster) -> CheckResult:
-    """Invalid when two members that can be compared differ; unknown when some could not be compared."""
+    """Compares the members' data at the end of the run. The verdict is invalid if two comparable members
+    differ, and unknown if some members could not be compared.
+    """
     hashes, examined = cluster.members.hashes, cluster.members.examined
     examination = cluster.members.last_examination or cluster.members.examination
     comparison = examination.comparison if examination else None
@@ -195,7 +201,11 @@ def _outliers(hashes: Hashes) -> list[str]:
 
 @checker("guard", "On an external cluster Gauntlet had to block no request, and left no key or lease.")
 def check_guard(run: Run, _tally: Tally, cluster: Cluster) -> CheckResult:
-    """Unknown when requests were refused: the workload that ran is then not the one that was asked for."""
+    """Checks that the request filter for an external cluster blocked nothing, and that the run cleaned up.
+
+    The verdict is unknown if requests were blocked, because the workload then differed from the requested
+    one.
+    """
     account = cluster.members.guard
     assert account is not None
     kinds = "; ".join(f"{what} ({times:,})" for what, times in account.refusals.items())

@@ -1,9 +1,11 @@
-"""What members' logs say about themselves: panics, fatal lines, data races and tracebacks are findings, and
-two leaders in one term, and a wrong or forgotten vote (raft_votes.py).
+"""The check `logs`, which searches the members' logs for panics, fatal errors, data races, tracebacks, two
+leaders in one term, and wrong or forgotten votes (raft_votes.py).
 
-A member that somebody kills says nothing of the kind, and neither does one that is stopped. One that was
-told to end at a failpoint says that. One that joins may ask a member that is behind and knows nothing of it
-yet, or nobody answers: then it ends, and is started again. One whose disk fails has to say so, and to end.
+A member that is killed or stopped logs none of these. Some exits are expected:
+- A member that a failpoint crashes logs the failpoint's panic.
+- A joining member exits, and is restarted, if it contacts a lagging member that does not know it yet, or if
+  no member responds.
+- A member whose disk fails must log the error and exit.
 """
 
 from __future__ import annotations
@@ -89,7 +91,9 @@ def check_logs(_run: Run, tally: Tally, folder: Path) -> CheckResult:
 
 
 def _elections(lines: Iterable[str], leaders: dict[tuple[int, str], str], tally: Tally) -> Iterator[str]:
-    """The same lines; who became leader is noted."""
+    """Yields the lines unchanged, while recording the leader of each term in `leaders`. Reports a violation
+    if a term has two leaders.
+    """
     restores = 0
     for line in lines:
         restores += RESTORED in line
@@ -104,7 +108,9 @@ def _elections(lines: Iterable[str], leaders: dict[tuple[int, str], str], tally:
 
 
 def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
-    """One for each bad line that begins a story of its own: a stack's other lines belong to it."""
+    """Yields a finding for each panic, fatal error, data race or traceback in a member's log. The lines of a
+    stack trace belong to the finding that precedes them.
+    """
     last_timed = ""
 
     def noting_times() -> Iterator[str]:
@@ -136,10 +142,12 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
 
 
 def _without_refusals(lines: Iterable[str]) -> Iterator[str]:
-    """etcd refuses damaged files by a fatal line or a panic. A traceback is a defect even then.
+    """Yields the log lines, without the fatal errors and panics by which a member deliberately exits.
 
-    A process in which a trap has made a file operation fail may give up in the same way, and so may one that
-    a test has given other settings."""
+    etcd exits in this way when its files are damaged, although a Python traceback is a defect even then. A
+    process may also do so after an injected failure of a file operation, or after a test has changed its
+    settings.
+    """
     has_failed = False
     for line, damaged in _with_damage(lines):
         if OPERATION_FAILED in line or NEW_SETTINGS in line:
@@ -153,7 +161,7 @@ def _without_refusals(lines: Iterable[str]) -> Iterator[str]:
 
 
 def _with_damage(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
-    """Each line, and whether the member's files were damaged when it said that."""
+    """Yields each log line, and whether the member's files were damaged when the line was logged."""
     damaged = False
     for line in lines:
         damaged = DAMAGED in line or (damaged and MENDED not in line)
@@ -161,7 +169,9 @@ def _with_damage(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
 
 
 def took_damage_for_an_end(log: Path) -> bool:
-    """Has this member cut its write-ahead log while it was damaged, as it does with a write that was torn?"""
+    """Returns whether the member's log shows that it truncated its damaged write-ahead log, as it would after
+    a torn write.
+    """
     if not log.exists():
         return False
     with log.open(encoding="utf-8", errors="replace") as lines:
@@ -169,8 +179,9 @@ def took_damage_for_an_end(log: Path) -> bool:
 
 
 def skipped_a_lost_snapshot(log: Path) -> bool:
-    """Has this member lost the renaming of a snapshot to its database, and then started on the old one? A
-    start that notices opens two databases."""
+    """Returns whether a power loss undid the renaming of a snapshot to the member's database, and the member
+    then started with the old database. A member that notices the loss opens two databases as it starts.
+    """
     lost, opened = False, 0
     with log.open(encoding="utf-8", errors="replace") if log.exists() else nullcontext(()) as lines:
         for line in lines:
@@ -184,14 +195,16 @@ def skipped_a_lost_snapshot(log: Path) -> bool:
 
 
 def last_error(log: str) -> str:
-    """Returns the message and the error of the last line in JSON that has one, or an empty text."""
+    """Returns the message and error of the last JSON log line that has an error, or "" if there is none."""
     lines = (line for line in reversed(log.splitlines()) if line.startswith("{") and '"error":"' in line)
     return _said(next(lines, ""))[:200]
 
 
 def last_message(log: str) -> str:
-    """Returns what the last line says, without the other fields that it has in JSON. A routine line says
-    nothing about a crash, and gives an empty text."""
+    """Returns the message of the last log line, without its other JSON fields.
+
+    Returns "" if that line has the level debug, info or warn, since it then does not explain a crash.
+    """
     lines = [line for line in log.splitlines() if line.strip()]
     if not lines or _ROUTINE.match(lines[-1]):
         return ""
@@ -199,7 +212,9 @@ def last_message(log: str) -> str:
 
 
 def _of_a_crash(line: str, reading: Iterator[str]) -> tuple[str, list[str]]:
-    """What was said, and where; reads on."""
+    """Returns the message and the stack frames of the crash that starts at `line`. Consumes the lines of its
+    stack trace from `reading`.
+    """
     said, frames = _said(line), _frames_of(line)
     for _, follower in zip(range(_AFTER), reading, strict=False):
         if STARTED in follower:  # what follows is the next process's own story
@@ -212,7 +227,9 @@ def _of_a_crash(line: str, reading: Iterator[str]) -> tuple[str, list[str]]:
 
 
 def _of_a_logged_traceback(line: str) -> tuple[str, list[str]] | None:
-    """The same of Python's, where all of it is a text in one line of the log."""
+    """Returns the exception line and the stack frames of a Python traceback that is embedded as a JSON string
+    in one log line, or None if the line has no traceback.
+    """
     begin = line.find(f'"{_TRACEBACK}')
     if begin < 0:
         return None
@@ -239,7 +256,7 @@ def _said(line: str) -> str:
 
 
 def _frames_of(line: str) -> list[str]:
-    """Of a line in JSON that carries its stack."""
+    """Returns the function names in the `stacktrace` field of a JSON log line."""
     try:
         stack = json.loads(line).get("stacktrace", "")
     except (ValueError, AttributeError):

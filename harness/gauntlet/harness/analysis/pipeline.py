@@ -1,4 +1,6 @@
-"""From what a run left behind to its verdict: the same after the run, and at any later time, anywhere."""
+"""Checks the saved files of a run and decides its verdict. The result is the same directly after the run as
+at any later time, on any machine.
+"""
 
 from __future__ import annotations
 
@@ -100,8 +102,11 @@ def find_check(name: str) -> Checker:
 
 
 def planned(directory: RunDirectory, stored: Mapping[str, Any]) -> tuple[Plan, Judged]:
-    """The plan as it is stored in the directory, and what judges its workloads. The run's own note of that
-    stands in for a class that cannot be imported. RunDirectoryError for a plan that is none."""
+    """Returns the run's saved plan, and the checks that judge its workloads.
+
+    If a workload's class cannot be imported, the checks that the run saved are used. Raises RunDirectoryError
+    if the plan is invalid.
+    """
     try:
         plan = Plan.from_json(stored)
         try:
@@ -115,13 +120,15 @@ def planned(directory: RunDirectory, stored: Mapping[str, Any]) -> tuple[Plan, J
 
 
 def planned_checks(directory: RunDirectory) -> tuple[str, ...]:
-    """The checks of the history that its workloads and its plan ask for."""
+    """Returns the names of the history checks that the run's workloads and plan call for."""
     plan, judged = planned(directory, directory.read_plan())
     return _with_the_search(_with_the_plans_checks(judged.checks, plan, directory), plan, directory)
 
 
 def _with_the_search(checks: tuple[str, ...], plan: Plan, directory: RunDirectory) -> tuple[str, ...]:
-    """Adds the search by values to checks that ask for an order of the operations."""
+    """Returns `checks`, plus the linearizability search by values if the plan requires linearizability or one
+    of the checks concerns the order of operations.
+    """
     is_of_the_order = any(property_of(name) in _OF_THE_ORDER for name in checks)
     if (is_of_the_order or Property.LINEARIZABILITY in plan.require) and not directory.is_format_1():
         return (*checks, BY_VALUES)
@@ -163,7 +170,7 @@ def _with_the_plans_checks(names: Sequence[str], plan: Plan, directory: RunDirec
 
 
 def required_checks(directory: RunDirectory) -> set[str]:
-    """Those of them that must have had something to look at."""
+    """Returns the names of the checks that must have had something to judge for the run to be valid."""
     plan, judged = planned(directory, directory.read_plan())
     return {*judged.subjects, *plan.checks, *_of_an_application(plan), "stats"}
 
@@ -177,7 +184,7 @@ Tell = Callable[[str], None]  # is told what begins
 
 
 def quietly(_step: str) -> None:
-    """Where nobody wants to know."""
+    """Ignores a progress message. This is the default progress callback."""
 
 
 @interrupted_by_signal_errors()
@@ -188,11 +195,13 @@ def judge(
     keep_epochs: bool = False,
     lend: Callable[[Run], None] | None = None,
 ) -> dict[str, Any]:
-    """Checks everything, writes results.json and gives its content. RunDirectoryError for a broken file.
+    """Runs all checks on a run directory, writes results.json and returns its content.
 
-    strict: whether known bugs count like others; None: as the plan of the run says. keep_epochs: those of a
-    long run that were checked as they ended are not checked again. lend: gets the history, to save reading it
-    twice.
+    Raises RunDirectoryError if a file is damaged.
+
+    - `strict`: whether known bugs count as violations. None uses the setting in the run's plan.
+    - `keep_epochs`: do not recheck the epochs of a long run that were checked when they ended.
+    - `lend`: a callback that receives the history, so that the caller need not read it again.
     """
     stored, begin = directory.read_plan(), time.monotonic()
     plan, judged = planned(directory, stored)
@@ -347,14 +356,16 @@ def _needs_a_diagnosis(check: CheckResult) -> bool:
 
 
 def _command_of(plan: Plan, stored: Mapping[str, Any]) -> str:
-    """Returns the command that repeats the run. Only its test repeats a scenario."""
+    """Returns the command that repeats the run. For a scenario, that is the command that runs its test."""
     if plan.scripted:
         return str(stored.get(TEST_COMMAND, ""))
     return str(stored.get("command") or plan.command()) if EPOCH_OF in stored else plan.command()
 
 
 def _hints(facts: Facts, run: Run, checks: Iterable[CheckResult]) -> list[str]:
-    """Returns what the user may have to declare about the cluster, given the findings of these checks."""
+    """Returns advice on what the user may have to declare about the cluster, such as a member setting, to
+    explain the findings of these checks.
+    """
     findings = [finding for check in checks if check.verdict is Verdict.INVALID for finding in check.findings]
     hints = advice_on_settings(facts, run, findings)
     if isinstance(run.known, Lookalikes):
@@ -369,7 +380,9 @@ def _judge_epoch(epoch: RunDirectory, strict: bool | None, keep: bool) -> None:
 
 
 def read_run(directory: RunDirectory, strict: bool | None = None) -> Run:
-    """Everything that the checkers look at. RunDirectoryError for a file that is missing or broken."""
+    """Reads everything that the checks need from a run directory. Raises RunDirectoryError if a file is
+    missing or damaged.
+    """
     run = history_of(directory)
     if directory.watches_file.exists() and directory.is_format_1():
         run.watches = read_history(directory.watches_file).watches
@@ -436,13 +449,18 @@ def scenario_clients(members: Members, run: Run) -> ScenarioClients | None:
 
 
 def _endpoints_kept_their_members(run: Run) -> bool:
-    """A virtual address, or a balancer that is loyal to a client, shows only when its member fails."""
+    """Returns whether endpoints and member IDs corresponded one to one throughout the run.
+
+    A virtual address or a sticky load balancer only becomes visible when the member behind it fails.
+    """
     pairs = {(header.member, header.member_id) for header in run.headers if header.member_id}
     return len(pairs) == len(dict(pairs)) == len({member_id for _, member_id in pairs})
 
 
 def _holders_before(epoch: RunDirectory, stored: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """None where the epoch before is not there, or has not been checked."""
+    """Returns the application's lock holders at the end of the previous epoch, or an empty list if that epoch
+    is missing or has not been checked.
+    """
     before = results_of(RunDirectory(epoch.path.parent.parent).epoch(stored[EPOCH_OF][1] - 1)) or Results()
     return [
         each
@@ -459,7 +477,11 @@ def _application_was_served(run: Run) -> bool:
 
 
 def _known(plan: Plan, facts: Facts, faults: list[FaultRecord], logs: Path, run: Run) -> Known:
-    """What looks like a bug whose requests were never sent is another one."""
+    """Returns the function that attributes a finding to a known etcd bug, or to a code accepted with --known.
+
+    A bug is not considered if the run avoided the requests that trigger it: a finding that resembles it is
+    then a different bug.
+    """
     versions = [*facts.etcd_versions, plan.bugs_of]
     unasked = [] if plan.relayed else avoided(plan, versions)  # an application sends what it likes
     cuts = [
@@ -498,12 +520,14 @@ def _known(plan: Plan, facts: Facts, faults: list[FaultRecord], logs: Path, run:
 
 
 def _damages_files(fault: FaultRecord) -> bool:
-    """Records of the first releases declare no effects."""
+    """Returns whether the fault corrupts a member's files. The earliest releases recorded no effects, so
+    their faults are recognized by name.
+    """
     return fault.name == "bit-flip" if fault.effects is None else Effect.DAMAGE in fault.effects
 
 
 def _new_terms(run: Run) -> list[int]:
-    """When each term was first seen in a response, in ns."""
+    """Returns the time, in ns, at which each Raft term was first seen in a response."""
     first: dict[tuple[int, int], int] = {}
     for header in run.headers:
         first.setdefault((header.cluster_id, header.raft_term), header.back)

@@ -1,12 +1,13 @@
-"""Derives the result for each property from the results of a run's checks.
+"""Derives the result for each property, such as linearizability, from the results of a run's checks.
 
 Rules:
-1. A finding breaks the property of its code. It is a violation, unless a known bug explains it or the user
-   has accepted its code.
-2. A property without a finding has held only if the run has tested it. Otherwise it says what was lacking.
-3. Two checks that share nothing decide linearizability. The search by values gives the state. If only the
-   check by revisions objects, the result is qualified, because some stores number their revisions
-   differently and are linearizable all the same. A known bug leaves no such doubt.
+1. A finding counts against the property to which its code belongs. It is a violation, unless a known bug
+   explains it or the user has accepted its code.
+2. A property without a finding has held only if the run has tested it. Otherwise its result says what was
+   lacking.
+3. Two independent checks decide linearizability. The search by values determines the result. If only the
+   check by revisions fails, the result is qualified, because some stores number their revisions differently
+   and are linearizable all the same. A known bug leaves no such doubt.
 """
 
 from __future__ import annotations
@@ -40,7 +41,9 @@ NOT_CHECKED: Final = "only the checks of a whole run cover that"
 
 @dataclass(slots=True)
 class _Found:
-    """The findings against one property. `responses` has the IDs of some that no known bug explains."""
+    """The findings against one property. `responses` has the IDs of some offending operations that no known
+    bug explains.
+    """
 
     violations: Counter[str] = field(default_factory=Counter)
     accepted: Counter[str] = field(default_factory=Counter)
@@ -50,7 +53,7 @@ class _Found:
 
 
 class _Evidence(NamedTuple):
-    """What a run shows of a property that has no finding."""
+    """Whether a run has tested a property that has no finding, with a summary of how or why not."""
 
     is_tested: bool
     summary: str
@@ -63,10 +66,11 @@ def derive(
     required: Collection[str] = (),
     worthless: str = "",
 ) -> Properties:
-    """Returns the result for each of the store's properties, and then for the application and users' checks.
+    """Returns the result for each property of the store, followed by those for the application and for
+    user-defined checks.
 
-    `required` names those that decide the verdict; without any, all do. `worthless` says why the run cannot
-    show that anything held, if the checks do not know that themselves.
+    `required` names the properties that decide the verdict; if it is empty, all do. `worthless` is a reason,
+    unknown to the checks, why the run cannot show that any property held.
     """
     by_name = {check.name: check for check in checks}
     found = _findings(checks)
@@ -87,12 +91,12 @@ def derive(
 
 
 def properties_of(results: Results) -> Properties:
-    """Returns those that a run has saved. For the results of an earlier release they are derived."""
+    """Returns the property results that a run has saved, or derives them if an earlier release saved none."""
     return results.properties or derive(results.checks, results.went_through)
 
 
 def _findings(checks: Iterable[CheckResult]) -> Mapping[str, _Found]:
-    """Applies rule 1."""
+    """Returns the checks' findings by property, divided into violations, known bugs and accepted codes."""
     found: dict[str, _Found] = defaultdict(_Found)
     for check in checks:
         if check.name in OF_THE_RUN:
@@ -123,7 +127,7 @@ def _findings(checks: Iterable[CheckResult]) -> Mapping[str, _Found]:
 
 
 def _doubt(checks: Mapping[str, CheckResult]) -> str:
-    """Returns why nothing can have held in this run, or an empty text."""
+    """Returns why this run cannot show that any property held, or "" if there is no such reason."""
     for check in checks.values():
         for bug in SPOILS_THE_RUN.intersection(check.details.get("known_bugs", ())):
             return f'the known bug "{bug}" had damaged the cluster'
@@ -160,7 +164,11 @@ def _kinds(codes: Counter[str]) -> str:
 
 
 def _linearizability(checks: Mapping[str, CheckResult], found: _Found, doubt: str) -> PropertyResult:
-    """Applies rule 3."""
+    """Returns the result for linearizability, from the search by values and the check by revisions.
+
+    If only the check by revisions fails, and no known bug is the cause, the property holds with a
+    qualification.
+    """
     by_values, by_revisions = checks.get(BY_VALUES), checks.get(BY_REVISIONS)
     of_revisions = _findings([by_revisions] if by_revisions else [])
     values_fit = _do_values_fit(checks)
@@ -198,13 +206,15 @@ def _linearizability(checks: Mapping[str, CheckResult], found: _Found, doubt: st
 
 
 def _do_values_fit(checks: Mapping[str, CheckResult]) -> bool:
-    """Returns whether the search has found an order, and in a long run for every epoch."""
+    """Returns whether the search by values has found a linearization; in a long run, for every epoch."""
     check = checks.get(BY_VALUES)
     return check is not None and _has_passed(check) and not (check.known_bugs or UNDECIDED in check.details)
 
 
 def _objection(of_revisions: Mapping[str, _Found]) -> str:
-    """Returns a clause on what the check by revisions has found, apart from known bugs."""
+    """Returns a clause that describes the findings of the revision-based check, apart from known bugs, or ""
+    if it has none.
+    """
     objecting = {
         name: found
         for name, found in of_revisions.items()
@@ -226,7 +236,7 @@ def _contradiction(by_values: CheckResult | None) -> str:
 
 
 def in_the_history(responses: Iterable[int]) -> str:
-    """Returns the first few of these operations, by their IDs in the history."""
+    """Formats the first three of these operation IDs, as in "#4, #7, #9 and more in the history"."""
     numbers = [f"#{number}" for number in sorted(set(responses))]
     more = " and more" if len(numbers) > 3 else ""
     return f"{', '.join(numbers[:3])}{more} in the history"
@@ -240,8 +250,11 @@ def _has_passed(check: CheckResult | None) -> bool:
 
 
 def _why_undecided(check: CheckResult | None, if_idle: str) -> str:
-    """Returns why the check does not show that its guarantees held, or an empty text if it does. What it has
-    found against other properties does not matter."""
+    """Returns why the check does not show that its guarantees held, or "" if it does show that.
+
+    Returns `if_idle` if the check is missing or had nothing to judge. Its findings against other properties
+    are ignored.
+    """
     if check is None or not check.exercised:
         return if_idle
     if check.verdict is Verdict.UNKNOWN:
@@ -253,7 +266,10 @@ def _why_undecided(check: CheckResult | None, if_idle: str) -> str:
 def _evidence(
     name: str, checks: Mapping[str, CheckResult], went_through: WentThrough | None, earlier: Properties
 ) -> _Evidence:
-    """Applies rule 2. `earlier` has the results for linearizability and revisions."""
+    """Returns whether the run has tested the property `name`, and if not, what was lacking.
+
+    `earlier` has the results for linearizability and revisions.
+    """
     if went_through is None and name not in map(property_of, checks):  # as in `gauntlet check`
         return _Evidence(False, NOT_CHECKED)
     match name:
@@ -284,7 +300,10 @@ def _by_one(check: CheckResult | None, if_idle: str, if_held: str) -> _Evidence:
 
 
 def _in_parts(lacking: Mapping[str, str]) -> _Evidence:
-    """`lacking` has for each part of a property what kept it from being tested, or an empty text."""
+    """Returns the evidence for a property with several parts, which is qualified if only some were tested.
+
+    `lacking` maps each part to the reason why it was not tested, or to "" if it was.
+    """
     tested = [part for part, why in lacking.items() if not why]
     reasons = ", and ".join(filter(None, lacking.values()))
     if not tested:
@@ -328,7 +347,10 @@ def _administration(checks: Mapping[str, CheckResult]) -> _Evidence:
 def _durability(
     checks: Mapping[str, CheckResult], went_through: WentThrough | None, earlier: Properties
 ) -> _Evidence:
-    """A write that was lost shows as a wrong read, so the reads after the crashes must have been right."""
+    """Returns whether the run has tested durability, which takes a crash after an acknowledged write.
+
+    A lost write shows up as a wrong read, so the reads after the crashes must also have been correct.
+    """
     if went_through is None:
         return _Evidence(False, NOT_CHECKED)
     if not went_through.crashes:

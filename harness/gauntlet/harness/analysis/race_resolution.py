@@ -1,4 +1,4 @@
-"""How short a race the history of a run could show."""
+"""Measures a run's time resolution: how short a race can be and still show in its history."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ _MS: Final = 1_000_000
 
 
 def resolution_of(run: Run, cluster: Cluster, sharp_phases: Sequence[FaultRecord]) -> Resolution | None:
-    """Looks at the successful calls of the load. Returns None for a run without any."""
+    """Measures how soon after each write other members were read, which limits the races that the run could
+    detect. Uses the successful calls of the load, and returns None if there are none.
+    """
     if run.load is None:
         return None
     served = [
@@ -53,7 +55,11 @@ def resolution_of(run: Run, cluster: Cluster, sharp_phases: Sequence[FaultRecord
 
 
 def of_epochs(epochs: Sequence[Resolution]) -> Resolution | None:
-    """Returns the median of each time over the epochs. If some had sharp phases, only their reads count."""
+    """Combines the time resolutions of a long run's epochs by taking the median of each time.
+
+    If some epochs had sharp phases (pauses of the load in which probes look for short races), only the reads
+    of those epochs count.
+    """
 
     def middle(values: Iterable[float | None]) -> float | None:
         known = [value for value in values if value is not None]

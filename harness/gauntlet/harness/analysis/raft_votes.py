@@ -1,16 +1,19 @@
-"""Whether members vote as Raft demands, by the lines that they log.
+"""Checks from the members' logs that they vote as Raft requires.
 
-Raft's paper (figure 2) has the term and the vote on stable storage before a member sends anything that
-depends on them, and allows no vote for a log that is behind the voter's. A client sees a violation only in
-the rare run where it leads to two leaders or a lost write. The logs show it every time:
+The Raft paper (figure 2) requires the term and the vote to be on stable storage before a member sends
+anything that depends on them, and forbids a vote for a candidate whose log is behind the voter's. A client
+sees a violation only in the rare run where it leads to two leaders or a lost write. The logs show it every
+time:
 
-1. A member logs its vote, for another or as a candidate for itself, before it saves it. So it may lose one.
-2. Once another member has logged that it got the vote, or the candidate's request, it was sent.
-3. After a vote that was sent, the member starts in that term or a later one, and shows no other vote in it.
-4. If it has logged the same vote twice, only the second counts: that may be the one that was sent.
-5. Damaged files excuse it, and a restored cluster begins anew.
-6. A vote names the last entries of both logs. The candidate's has a later term, or the same term and at least
-   the same index. A pre-vote elects nobody, and is not judged.
+1. A member logs its vote, for another member or as a candidate for itself, before it persists the vote. So a
+   logged vote may be lost.
+2. A vote counts as sent once another member has logged that it got the vote, or the candidate's request.
+3. After sending a vote, a member must restart in that term or a later one, and show no other vote in that
+   term.
+4. If a member has logged the same vote twice, only the second counts: that may be the one that was sent.
+5. A member with damaged files may forget its vote, and a restored cluster begins anew.
+6. A logged vote names the last entries of both logs. The candidate's entry must have a later term, or the
+   same term and at least the same index. A pre-vote elects nobody, and is not judged.
 """
 
 from __future__ import annotations
@@ -34,7 +37,9 @@ _RECEIVES: Final = re.compile(r"(?P<own>\w+) received MsgVoteResp from (?P<other
 
 
 class _Vote(NamedTuple):
-    """Members by their IDs. `restores`: how often the cluster had been restored before."""
+    """A Raft vote. `voter` and `candidate` are member IDs, and `restores` counts how often the cluster had
+    been restored before the vote.
+    """
 
     restores: int
     term: int
@@ -43,7 +48,9 @@ class _Vote(NamedTuple):
 
 
 class Votes:
-    """Reads the logs of all members of a run, one after the other, and then judges them together."""
+    """Checks Raft votes. Reads the logs of all members of a run, one after the other, and then reports
+    forgotten votes and votes for outdated candidates.
+    """
 
     def __init__(self) -> None:
         self._sent: set[_Vote] = set()
@@ -55,7 +62,7 @@ class Votes:
         self._latest: _Vote | None = None  # of that member; it has no use for those of earlier terms
 
     def read(self, member: str, lines: Iterable[str]) -> Iterator[str]:
-        """Yields the same lines."""
+        """Records the votes and restarts in one member's log, and yields its lines unchanged."""
         self._member, self._restores, self._latest = member, 0, None
         for line in lines:
             if _excuse(line):
@@ -108,7 +115,9 @@ class Votes:
             self._for_stale_logs.append((self._member, text))
 
     def _vote(self, found: re.Match[str], voter: str, candidate: str) -> _Vote:
-        """voter, candidate: the names of the groups that have them."""
+        """Builds a vote from a matched log line. `voter` and `candidate` name the regex groups that hold the
+        two member IDs.
+        """
         return _Vote(self._restores, int(found["term"]), found[voter], found[candidate])
 
     def _voted(self, vote: _Vote) -> None:
@@ -126,5 +135,7 @@ class Votes:
 
 
 def _excuse(line: str) -> bool:
-    """Returns whether this line of its log frees a member from the vote that it has cast before."""
+    """Returns whether the log line reports damaged files or a restore, after which a member may forget its
+    earlier vote.
+    """
     return DAMAGED in line or RESTORED in line

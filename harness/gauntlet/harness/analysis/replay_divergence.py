@@ -16,7 +16,11 @@ _CONTEXT = 60  # characters on each side of a difference
 
 
 class Course(msgspec.Struct):
-    """Of simulation.json. `checkpoints`: seconds since the members started, and the digest by then."""
+    """The fields of simulation.json by which two simulated runs are compared.
+
+    Each of the `checkpoints` is a time in seconds since the members started, and the run's digest at that
+    time.
+    """
 
     digest: str
     seconds: float
@@ -32,7 +36,9 @@ def course_of(run: RunDirectory) -> Course:
 
 
 def divergence(original: RunDirectory, replay: RunDirectory) -> list[str]:
-    """Where they first differ, and what may be the cause. Empty if they are the same."""
+    """Returns lines that describe where a replay first differs from the original run, and possible causes.
+    The list is empty if the runs are identical.
+    """
     before, now = course_of(original), course_of(replay)
     lines = [*_first_difference(original.history_file, replay.history_file)]
     if before.digest == now.digest:

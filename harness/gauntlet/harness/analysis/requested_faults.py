@@ -1,4 +1,6 @@
-"""What became of each fault that the user asked for, by name, in an episode or in a schedule file."""
+"""Determines the outcome of each fault that the user requested: by name, in an episode or in a schedule
+file.
+"""
 
 from __future__ import annotations
 
@@ -14,13 +16,16 @@ _PURPOSES = {kind.name(): purpose for kind in BUILT_IN if (purpose := declaratio
 
 
 def needed_checks(faults: Iterable[FaultRecord]) -> set[str]:
-    """Returns the names of the checks for whose guarantees these faults exist."""
+    """Returns the names of the checks that these faults need, because a fault's only purpose is to test one
+    of the check's guarantees.
+    """
     return {_PURPOSES[fault.name][0] for fault in faults if fault.name in _PURPOSES}
 
 
 def discount_unjudged(faults: Iterable[FaultRecord], checked: Mapping[str, CheckResult]) -> bool:
-    """Takes its effect from each fault that exists for a guarantee which was not judged. Returns whether
-    there was such a fault."""
+    """Clears `took_effect` on each fault whose purpose is to test a guarantee that was never judged. Returns
+    whether there was such a fault.
+    """
     found = False
     for fault in faults:
         if fault.carried or fault.name not in _PURPOSES or not fault.evidence.took_effect:
@@ -34,7 +39,9 @@ def discount_unjudged(faults: Iterable[FaultRecord], checked: Mapping[str, Check
 
 
 def account(requests: Sequence[RequestedFault], faults: Sequence[FaultRecord]) -> list[RequestedFault]:
-    """Returns the requests with their outcomes. A fault that had several turns gets its best one."""
+    """Returns the requested faults with their outcomes. A fault that was scheduled several times gets its
+    best outcome.
+    """
     own = [fault for fault in faults if not fault.unplanned]
     return [_with_outcome(request, own) for request in requests]
 

@@ -1,14 +1,15 @@
-"""Saved histories of any known format, for any model or checker: what `gauntlet check` reads and judges.
+"""Reads and checks saved histories for `gauntlet check`, in any known format and with any model or checker.
 
 A *model* here is one of three things:
 
-- a checker of `gauntlet.checkers`, by its name; of set, counter and queue too, which look for an order where
-  their rules are not exact;
-- any other model of `porcupine.models`, or anybody's: searched, with an order or a contradiction as
-  certificate;
+- the name of a checker of `gauntlet.checkers`. This includes set, counter and queue, which search for a
+  linearization where their rules are not exact;
+- any other model of `porcupine.models`, or a user's model. It is checked by a search, whose certificate is a
+  linearization or a contradiction;
 - ``run``: the checkers that a run's own workload names. Only for run directories.
 
-The checks of runs take longer to import than most files take to check, so each function imports its own.
+The checks of runs take longer to import than most files take to check, so each function imports only what it
+needs.
 """
 
 from __future__ import annotations
@@ -70,12 +71,12 @@ _ISOLATION_ALIASES: Final = dict.fromkeys(("strong-serializable", "linearizable"
 
 
 class SavedError(HarnessError, ValueError):
-    """The history cannot be judged as asked; one line says why."""
+    """Raised if a saved history cannot be read or checked as requested. The message is a single line."""
 
 
 @dataclass(slots=True)
 class Saved:
-    """A history as it was read."""
+    """A history that was read from a file or directory, with its format and the model to check it against."""
 
     path: Path
     format: str
@@ -85,15 +86,15 @@ class Saved:
     searched: Model[Any] | None = None
     seconds: float = 0.0
     loaded: Loaded | None = None
-    """Of the formats that porcupine reads."""
+    """The history as porcupine loaded it, or None if porcupine does not read this format."""
     missing: str = ""
-    """Which file of a run has lost lines."""
+    """A message that says which file of the run is missing lines, or "" if all are complete."""
     required: Container[str] | None = None
-    """The checks that must have had something to look at; None: all."""
+    """The checks that must have had something to judge for a valid verdict. None means all checks."""
     error: str = ""
-    """The exception that a run has had."""
+    """The message of the unexpected exception that occurred during the run, or "" if there was none."""
     require: Sequence[str] = ()
-    """The properties that decide the verdict of a run; without any, all do."""
+    """The properties that decide the verdict of a run. If it is empty, all do."""
 
     @property
     def operations(self) -> Sequence[Operation]:
@@ -103,7 +104,7 @@ class Saved:
 
     @property
     def unit(self) -> str:
-        """What its times count; empty for nanoseconds."""
+        """The unit of the history's timestamps, or "" for nanoseconds."""
         first = next(iter(self.operations), None)
         return str(first.tags.get(TIMES, "")) if first is not None else ""
 
@@ -127,12 +128,14 @@ def known_models() -> list[str]:
 
 
 def _is_built_in(model: str) -> bool:
-    """Spares the common case `known_models`, which reads the metadata of every installed package."""
+    """Returns whether the name is a built-in model or check. This is faster than `known_models`, which reads
+    the metadata of every installed package.
+    """
     return model in MODELS or model in built_in_checks()
 
 
 def check_names(format: str, model: str | None, options: Options) -> None:
-    """SavedError for a format, model or isolation level that does not exist."""
+    """Raises SavedError if the format, model or isolation level does not exist."""
     if format not in GIVEN:
         raise SavedError(unknown("format", format, GIVEN))
     if options.isolation is not None and options.isolation not in (*LEVELS, *_ISOLATION_ALIASES):
@@ -153,7 +156,9 @@ def check_names(format: str, model: str | None, options: Options) -> None:
 
 
 def read(path: Path, format: str = "auto", model: str | None = None, options: Options | None = None) -> Saved:
-    """The history, ready to be judged. SavedError or RunDirectoryError in one line."""
+    """Reads the history at `path`, ready to be checked. Raises SavedError or RunDirectoryError, with a
+    one-line message, if that fails.
+    """
     options = options or Options()
     check_names(format, model, options)
     if model is not None and not _is_built_in(model) and model not in known_models():
@@ -182,7 +187,9 @@ def read(path: Path, format: str = "auto", model: str | None = None, options: Op
 
 @contextmanager
 def reading(path: Path) -> Iterator[None]:
-    """Turns what is wrong with a file into a SavedError that names it."""
+    """Converts errors from reading or parsing the file in this block into a SavedError that names the
+    file.
+    """
     try:
         yield
     except HarnessError:
@@ -204,7 +211,9 @@ def _is_searched(model: str) -> bool:
 
 
 def _directory(path: Path, format: str, model: str | None, options: Options) -> Saved:
-    """A run of ours, a test of Jepsen, or a report of etcd's robustness tests."""
+    """Reads the history in a directory: a Gauntlet run, a Jepsen test, or a report of etcd's robustness
+    tests.
+    """
     if not (path / "plan.json").exists():
         if file := loading.history_in(path):
             with reading(file):
@@ -330,7 +339,9 @@ def _try(format: str) -> str:
 
 
 def for_search(saved: Saved) -> Saved:
-    """A file of sets, counters or queues, for porcupine's model of that name. Any other as it is."""
+    """Returns a history of sets, counters or queues set up for a search with porcupine's model of that name.
+    Any other history is returned unchanged.
+    """
     if saved.loaded is None or saved.loaded.model is None:
         return saved
     return replace(saved, run=Run(saved.loaded.history), checks=(), searched=saved.loaded.model)
@@ -338,7 +349,9 @@ def for_search(saved: Saved) -> Saved:
 
 @dataclass(slots=True)
 class Judged:
-    """`checks` as of a run; `result` where porcupine searched."""
+    """The outcome of checking a saved history. `checks` has the same form as in a run's results, and `result`
+    is set if porcupine ran a search.
+    """
 
     verdict: Verdict
     checks: list[CheckResult]
@@ -346,13 +359,17 @@ class Judged:
     result: Result | None = None
     explanation: Explanation | None = field(default=None)
     properties: Mapping[str, PropertyResult] = field(default_factory=dict)
-    """Only a history of etcd's calls has these."""
+    """The result for each property, such as linearizability. Empty unless the history consists of etcd
+    calls.
+    """
     deciding: list[CheckResult] | None = None
-    """The checks as they count for the verdict, where a run has required only some properties."""
+    """The check results as they count for the verdict, if a run has required only some properties."""
 
 
 def judge(saved: Saved, seconds: float | None, kernel: str | None, executor: Executor | None) -> Judged:
-    """The verdict. seconds: of search; without them it is never given up."""
+    """Checks a saved history and returns the verdict. `seconds` limits the search time; None means no
+    limit.
+    """
     begun = time.monotonic()
     limit(saved.run, seconds)
     if missing := saved.missing:
@@ -394,8 +411,11 @@ def judge(saved: Saved, seconds: float | None, kernel: str | None, executor: Exe
 
 
 def _properties(saved: Saved, checks: Sequence[CheckResult]) -> dict[str, PropertyResult]:
-    """Returns none for the history of another system, or where a single check of something else was asked
-    for and has met no known bug. The check's own result says all then."""
+    """Returns the result for each property of the store, such as linearizability.
+
+    The result is empty if the history is of another system, or if a single check of something else was
+    requested and found no known bug. The check's own result is enough then.
+    """
     is_of_the_store = saved.model in (AS_RUN, "etcd", BY_VALUES) or any(check.known_bugs for check in checks)
     if saved.loaded is not None or not is_of_the_store:
         return {}
@@ -407,8 +427,11 @@ def _properties(saved: Saved, checks: Sequence[CheckResult]) -> dict[str, Proper
 def _deciding(
     saved: Saved, checks: Sequence[CheckResult], properties: Mapping[str, PropertyResult]
 ) -> list[CheckResult]:
-    """Returns the checks of a run as they count for the verdict. A required property that its history has not
-    tested adds an unknown one, unless it is for other checks than these."""
+    """Returns a run's check results as they count for the verdict.
+
+    Adds an unknown result if the history has not tested a required property, unless that property belongs to
+    checks that were not run here.
+    """
     from gauntlet.harness.analysis.properties import NOT_CHECKED
     from gauntlet.harness.analysis.verdict import as_required, untested
 
@@ -422,7 +445,9 @@ def _deciding(
 
 
 def _with_history(saved: Saved, history: History) -> Saved:
-    """Returns a file of transactions or objects with other operations."""
+    """Returns a copy of a saved history of transactions or objects, with its operations replaced by
+    `history`.
+    """
     run = Run(objects=loading.keys_as_tags(history), locate=True, isolation=saved.run.isolation)
     return replace(saved, run=run, loaded=None)
 
@@ -478,7 +503,7 @@ def _as_check(saved: Saved, result: Result, seconds: float) -> CheckResult:
 
 
 def proof(saved: Saved, judged: Judged) -> Iterator[dict[str, Any]]:
-    """The lines of the certificate; none where nothing is proven."""
+    """Yields the lines of the certificate for the verdict, or nothing if the verdict is unknown."""
     from gauntlet.checkers import certificates
 
     if judged.result is None or saved.searched is None:
@@ -489,7 +514,9 @@ def proof(saved: Saved, judged: Judged) -> Iterator[dict[str, Any]]:
 
 
 class Verified(NamedTuple):
-    """The verdict that a certificate proves, a line on how for each check, and a run's properties."""
+    """The result of verifying a certificate: the verdict that it proves, a line for each check on how it was
+    verified, and for a run the results of its properties.
+    """
 
     verdict: Verdict
     how: list[str]
@@ -497,7 +524,9 @@ class Verified(NamedTuple):
 
 
 def verify(saved: Saved, lines: Iterable[str]) -> Verified:
-    """Judges a certificate. CertificateError for one that proves nothing, HistoryError for a broken line."""
+    """Verifies a certificate against the saved history. Raises CertificateError if it proves nothing, and
+    HistoryError if a line is malformed.
+    """
     from gauntlet.checkers import certificates
 
     records = [record for _, record in read_records(lines)]
@@ -523,7 +552,7 @@ def verify(saved: Saved, lines: Iterable[str]) -> Verified:
 
 
 def _verify_run(saved: Saved, records: Sequence[Mapping[str, Any]]) -> Verified:
-    """Returns what `verify` does, for the certificate of all checks of a run."""
+    """Verifies the certificate that covers all checks of a run."""
     from gauntlet.checkers import certificates
     from gauntlet.checkers.registry import applied, find
 
@@ -550,8 +579,9 @@ def _in_a_line(rechecked: Rechecked) -> str:
 
 
 def _certified_checks(saved: Saved, named: set[str]) -> tuple[str, ...]:
-    """Returns the checks that a run's certificate must cover: either all that the run has today, or all that
-    it had when it was recorded. `named` are those that the certificate has."""
+    """Returns the checks that a run's certificate must cover: either all that this release applies to the
+    run, or all that applied when it was recorded. `named` are the checks in the certificate.
+    """
     from gauntlet.harness.analysis.pipeline import recorded_checks
 
     today = (*saved.checks, "stats")
@@ -564,7 +594,9 @@ def _certified_checks(saved: Saved, named: set[str]) -> tuple[str, ...]:
 
 
 def _had_nothing_to_judge(saved: Saved, name: str) -> bool:
-    """Returns whether the run's verdict does without this check, which runs again to tell."""
+    """Returns whether the named check is optional for this run and had nothing to judge. Runs the check again
+    to find out.
+    """
     from gauntlet.checkers.registry import applied, find
 
     if saved.required is None or name in saved.required:

@@ -1,9 +1,11 @@
-"""What the members and the copies of a command logged, on the time axis of the run.
+"""Places the log lines of the members and of the application's processes on the time axis of the run.
 
-Members log JSON lines with wall-clock times; members.json says which of them was second 0. Where it does not
-(runs of older versions, somebody else's cluster) the logs are only linked. A window of time shows its most
-telling lines: elections, starts and ends first, then warnings, then the rest; lines that differ in numbers
-only are shown once, with their count. A member's lines keep the order of its log, whatever its clock did.
+Members log JSON lines with wall-clock times, and members.json records the wall-clock time of second 0. Where
+it does not (runs of older versions, external clusters), the logs are only linked.
+
+A time window shows its most informative lines: elections, starts and exits first, then warnings, then the
+rest. Lines that differ only in numbers are shown once, with their count. A member's lines keep the order of
+its log, even if its clock jumped.
 """
 
 from __future__ import annotations
@@ -55,7 +57,7 @@ class Line(NamedTuple):
 
 
 class Shown(NamedTuple):
-    """times: how many lines of the window it stands for."""
+    """A log line for display. `times` counts the similar lines in the time window that it represents."""
 
     at_ns: int
     member: str
@@ -76,7 +78,8 @@ class _Period(NamedTuple):
 class _Drift(msgspec.Struct):
     """The part of simulation.json that says how the members' clocks drift.
 
-    They were right at `clocks_set_at`, in seconds since 1970. A rate is what one counts in a second.
+    The clocks were correct at `clocks_set_at`, in seconds since 1970. A clock's rate is how many seconds it
+    advances per true second.
     """
 
     clocks_set_at: float = 0.0
@@ -85,14 +88,16 @@ class _Drift(msgspec.Struct):
 
 @dataclass(slots=True)
 class Logs:
-    """`files`: every log there is, by the name of its process. `lines`: those of members, by time."""
+    """The logs of a run. `files` maps each process name to its log file, and `lines` has the timestamped
+    lines in time order.
+    """
 
     files: dict[str, Path] = field(default_factory=dict)
     lines: list[Line] = field(default_factory=list)
     names: dict[str, str] = field(default_factory=dict)  # etcd's ids of members -> what we call them
 
     def window(self, start_ns: int, end_ns: int, most: int) -> list[Shown]:
-        """The most telling lines of that time, in its order."""
+        """Returns up to `most` of the most informative log lines between the two times, in time order."""
         found: dict[tuple[str, str], Shown] = {}
         ranks: dict[tuple[str, str], int] = {}
         first = bisect_left(self.lines, start_ns, key=_at)
@@ -108,8 +113,11 @@ class Logs:
         return [shown for alike, shown in found.items() if alike in chosen]
 
     def axis(self, end_ns: int, begin_ns: int = 0) -> Mapping[str, Any] | None:
-        """For the chart: per member the pieces of time in which it logged something, each with how many
-        lines, how many of them warnings, and the most telling one."""
+        """Returns the log activity for the report's chart, or None if nothing was logged in this period.
+
+        For each member it lists the time bins that have lines, each with the number of lines, the number of
+        warnings and the most informative line.
+        """
         during = [line for line in self.lines if begin_ns <= line.at_ns <= end_ns]
         if not during:
             return None
@@ -127,7 +135,9 @@ class Logs:
         return {"width_us": width / 1000, "members": members}
 
     def is_verbose(self, member: str) -> bool:
-        """Returns whether the member's log has lines below warnings, as that of a snapshot is."""
+        """Returns whether the member's log has lines below the warning level, and so would show the
+        installation of a snapshot.
+        """
         return any(line.member == member and not line.warns for line in self.lines)
 
     def snapshots(self, member: str) -> list[int]:
@@ -139,7 +149,9 @@ class Logs:
         return [Shown(line.at_ns, process, line.warns, self._text(line), 1) for line in lines]
 
     def _text(self, logged: Line) -> str:
-        """The message and what belongs to it, with names in place of ids."""
+        """Formats a log line for display: its message and relevant fields, with member names in place of
+        IDs.
+        """
         raw = logged.raw
         if logged.plain:
             return readable(raw[: 4 * LONGEST_LINE].decode(errors="replace"))[:LONGEST_LINE]
@@ -191,13 +203,17 @@ def read_logs(run: Path, members: Members) -> Logs:
 
 
 def _files(run: Path) -> Sequence[Path]:
-    """A cluster that stands for several runs keeps its logs beside the directory of the runs."""
+    """Returns the paths of the members' logs. A cluster that is shared by several runs keeps its logs beside
+    the directory of those runs.
+    """
     own = sorted((run / "members").glob("*.log"))
     return own or (sorted((run.parent.parent / "members").glob("*.log")) if run.parent.name == "runs" else [])
 
 
 def _first_period(log: Path, zero: datetime) -> _Period:
-    """Returns how the clock of this log's member runs until a fault changes it. A simulated one may drift."""
+    """Returns the rate and offset of a member's clock before any fault changes it. A simulated clock may
+    drift.
+    """
     try:
         drift = msgspec.json.decode(log.with_name(SIMULATION).read_bytes(), type=_Drift)
     except (OSError, msgspec.DecodeError):
@@ -209,10 +225,10 @@ def _first_period(log: Path, zero: datetime) -> _Period:
 
 
 class _Clock:
-    """Turns the times in one member's log, line after line, into times of the run.
+    """Converts the timestamps in one member's log, in log order, to times of the run.
 
-    A fault `clock` sets the member's clock off by seconds or more, and may slow it. Its end takes the jump
-    back, but what the slow clock has lost stays lost.
+    The fault `clock` shifts the member's clock by seconds or more, and may slow it. Healing the fault undoes
+    the shift, but not the time that the slow clock has lost.
     """
 
     def __init__(self, first: _Period, faults: Sequence[FaultRecord]) -> None:
@@ -224,13 +240,15 @@ class _Clock:
         self._last_ns = -NEVER
 
     def _change(self, at_ns: int, jump_ns: int, rate: float) -> None:
-        """Ends the last period, and begins one with this jump and rate."""
+        """Ends the current period of the clock at `at_ns`, and begins a new one with this jump and rate."""
         last = self._periods.pop()._replace(end_ns=at_ns)
         lost_ns = round((at_ns - last.start_ns) * (1 - last.rate))
         self._periods += [last, _Period(at_ns, NEVER, last.ahead_ns - lost_ns + jump_ns, rate)]
 
     def time_of(self, logged_ns: int) -> int:
-        """Takes the first period that is not over and can have shown this time. It never goes back."""
+        """Converts a logged timestamp to the run's time, using the first remaining clock period that can have
+        produced it. Successive results never decrease.
+        """
         for number, period in enumerate(self._periods):
             at_ns = period.start_ns + round((logged_ns - period.ahead_ns - period.start_ns) / period.rate)
             earliest_ns = max(self._last_ns, period.start_ns if number else -NEVER)

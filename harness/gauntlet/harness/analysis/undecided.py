@@ -1,7 +1,7 @@
-"""Says why a run proves nothing, in one sentence, and what to try instead.
+"""Explains in one sentence why a run's verdict is unknown, and advises what to try instead.
 
-Advice follows from typed facts: the `UnknownCause` of a check, the plan, and what became of the members. It
-never follows from the words of a message. Where no remedy is known there is no advice, and an option is named
+Advice is derived from typed facts: the `UnknownCause` of a check, the plan, and the members' final state. It
+never depends on the text of a message. Where no remedy is known there is no advice, and an option is named
 only if it makes a difference to this run.
 """
 
@@ -49,14 +49,15 @@ _TESTED_BY: Final[Mapping[str, str]] = {
     Property.LEASES: "lease",
     Property.ADMINISTRATION: "auth",
 }
-"""A workload for each property that needs no fault."""
+"""The workload that tests each property, for the properties that can be tested without a fault."""
 
 
 @dataclass(frozen=True, slots=True)
 class Circumstances:
-    """What the advice for a run depends on, beside its checks.
+    """The facts about a run, other than its check results, that determine the advice on an unknown verdict.
 
-    `calls` counts those in its history, without the probes. `epoch_seconds` is as in `Cluster`.
+    `calls` counts the calls in its history, without the probes. `epoch_seconds` is the duration of the load
+    if the run is an epoch of a long run, and otherwise 0.
     """
 
     plan: Plan
@@ -67,16 +68,18 @@ class Circumstances:
 
     @property
     def has_workload(self) -> bool:
-        """Whether options such as --rate and --clients govern any of the load."""
+        """Whether the run has a workload of Gauntlet's, to which options such as --rate and --clients
+        apply.
+        """
         return self.plan.workload != NO_WORKLOAD
 
 
 def why_undecided(
     checks: Iterable[CheckResult], plan: Plan, facts: Facts, cluster: Cluster, unused: bool = False
 ) -> Undecided:
-    """Returns the reason and the advice for a run that its checks leave unknown.
+    """Returns why the checks leave a run's verdict unknown, with advice on what to try.
 
-    `unused` says that the run was for an application, which sent nothing.
+    `unused` means that the run was meant to test an application, but the application sent no request.
     """
     members = cluster.members
     if cluster.interrupted:
@@ -122,7 +125,9 @@ def why_undecided(
 
 
 def add_untested(results: Results, plan: Plan, facts: Facts, members: Members) -> None:
-    """Takes the pass from a whole run that has not tested a required property, and says what would."""
+    """Changes a valid verdict to unknown if the run has not tested a required property, and adds advice on
+    how to test that property.
+    """
     if results.verdict is not Verdict.VALID:
         return
     for name in plan.require:
@@ -134,7 +139,9 @@ def add_untested(results: Results, plan: Plan, facts: Facts, members: Members) -
 
 
 def _cause_of(check: CheckResult) -> UnknownCause | None:
-    """Returns None also for a cause that only a later release knows."""
+    """Returns the recorded cause of a check's unknown verdict, or None if there is none or it comes from a
+    later release.
+    """
     return next((cause for cause in UnknownCause if cause == check.details.get(UNKNOWN_CAUSE)), None)
 
 
@@ -266,7 +273,9 @@ def _for_the_check(check: CheckResult, run: Circumstances) -> list[str]:
 
 
 def _built_in_workloads(plan: Plan) -> list[type[Workload]]:
-    """Returns those that the plan names. A user's class is not imported for the sake of advice."""
+    """Returns the built-in workloads that the plan names. A user's workload class is not imported just to
+    give advice.
+    """
     known = {kind.name() for kind in BUILT_IN} | {MIXED}
     return [kind for name in plan.workload.split(",") if name in known for kind in find(name)]
 
@@ -305,7 +314,7 @@ def _for_the_cause(check: CheckResult, run: Circumstances) -> list[str]:
 
 
 def _has_a_duration(plan: Plan) -> bool:
-    """Returns whether it is --duration that ends the load."""
+    """Returns whether --duration determines when the load ends."""
     return not (plan.why_unused("duration") or plan.unlimited or plan.until)
 
 
@@ -330,7 +339,11 @@ def _more_calls(run: Circumstances) -> list[str]:
 
 
 def _for_timeouts(run: Circumstances) -> list[str]:
-    """Only a cluster that ran in real time, and had many calls to serve, can have been overloaded."""
+    """Returns advice for a run whose calls timed out.
+
+    A lower rate is suggested only if the cluster ran in real time and had many calls to serve, since it
+    cannot have been overloaded otherwise.
+    """
     plan, usual = run.plan, Options().timeout
     if not run.has_workload:
         return _for_a_slow_machine(run)
@@ -345,7 +358,7 @@ def _for_timeouts(run: Circumstances) -> list[str]:
 
 
 def _for_a_slow_machine(run: Circumstances) -> list[str]:
-    """Returns advice only for what the run has measured."""
+    """Returns advice on a slow disk or a busy machine, but only if the run has measured that problem."""
     advice = []
     examination = run.members.last_examination
     if examination and any(problem.remedy == SLOW_DISK_REMEDY for problem in examination.problems):
@@ -368,7 +381,7 @@ def _a_shorter_history(run: Circumstances) -> list[str]:
 
 
 def _to_test(name: str, results: Results, run: Circumstances) -> list[str]:
-    """Returns what would test a property that this run has not."""
+    """Returns advice on how to test the property `name`, which this run has not tested."""
     happened = results.went_through
     if name == Property.DURABILITY and happened and not happened.crashes:
         return _a_fault("kill", "crashes a member", run)
@@ -386,7 +399,7 @@ def _to_test(name: str, results: Results, run: Circumstances) -> list[str]:
 
 
 def _decided_by(check: CheckResult) -> tuple[str, ...]:
-    """Returns the properties that are not tested while this check is undecided."""
+    """Returns the properties that count as untested if this check's verdict is unknown."""
     name = property_of(check.name)
     return (name, Property.LINEARIZABILITY) if name == Property.REVISIONS else (name,)
 

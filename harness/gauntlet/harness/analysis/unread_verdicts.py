@@ -1,4 +1,4 @@
-"""Notices verdicts that are not valid, and that a test never looks at.
+"""Detects invalid or unknown verdicts that a pytest test never reads.
 
 While the pytest plugin keeps a `Ledger` open, each such result gets an entry there. The test receives the
 result itself, so it can copy, compare and serialize it as it could outside pytest. The result's class reports
@@ -32,7 +32,11 @@ class SilentPassWarning(UserWarning):
 
 @dataclass(eq=False)
 class Entry:
-    """`summary`: the verdict, and where to look. `declared`: whether a test has expected this verdict."""
+    """A result with an invalid or unknown verdict, which the running test is expected to read.
+
+    `summary` gives the verdict and where to find details. `declared` is true if a test has declared that it
+    expects this verdict.
+    """
 
     result: Watched
     summary: str
@@ -43,7 +47,7 @@ class Entry:
 
 @dataclass(slots=True)
 class Ledger:
-    """Of one attempt at a test."""
+    """The results with an invalid or unknown verdict that one attempt at a pytest test has produced."""
 
     entries: list[Entry] = field(default_factory=list)
 
@@ -77,7 +81,9 @@ class Watched:
 
 
 def watch(result: Watched, summary: str, verdict: str = "invalid") -> None:
-    """Expects the running test, if there is one, to read the verdict of this result."""
+    """Registers the result as one whose verdict the running pytest test must read. Does nothing outside a
+    test.
+    """
     if _open:
         entry = Entry(result, summary, verdict=verdict)
         _open[-1].entries.append(entry)
@@ -92,7 +98,9 @@ def note_seen(result: Watched) -> None:
 
 
 def note_access(result: Watched, reader: FrameType) -> None:
-    """Calls `note_seen`, unless the code in this frame is the harness's own or only copies the result."""
+    """Marks the result's verdict as read, unless the frame `reader` belongs to the harness or only copies the
+    result.
+    """
     module = reader.f_globals.get("__name__", "")
     copies = module == "dataclasses" and reader.f_code.co_name in ("replace", "_replace")
     if not _entries or copies or module.startswith("gauntlet.harness."):

@@ -20,7 +20,9 @@ ERROR: Final = 3  # the exit code of a command that has failed
 
 
 class Decision(NamedTuple):
-    """`undecided` says why the verdict is unknown, unless the checks themselves are the reason."""
+    """The verdict and exit code of a run. `undecided` says why the verdict is unknown, unless the checks
+    themselves are the reason.
+    """
 
     verdict: Verdict
     exit_code: int
@@ -34,10 +36,11 @@ def decide(
     parts: Parts | None,
     spoiled_by: str,
 ) -> Decision:
-    """Applies the first rule that fits.
+    """Returns the verdict and exit code of a run. Incomplete files, a failed user command and earlier damage
+    by a known bug take precedence over the checks, in that order.
 
-    `required` names the checks that must have seen something. `missing_lines` says what the run's files lack.
-    `spoiled_by` names the known bugs that had damaged the cluster before this epoch.
+    `required` names the checks that must have had something to judge. `missing_lines` says what the run's
+    files lack. `spoiled_by` names the known bugs that had damaged the cluster before this epoch.
     """
     if missing_lines:  # which can hide a violation, or look like one
         return _unknown(missing_lines, "a whole copy of the run directory")
@@ -54,10 +57,12 @@ def decide(
 
 
 def as_required(checks: Sequence[CheckResult], require: Collection[str]) -> list[CheckResult]:
-    """Returns the checks as they count for the verdict, if the user has named the properties that decide it.
+    """Returns the check results as they count for the verdict when only the properties in `require` decide
+    it.
 
-    Only violations of those remain. What a check of the store leaves undecided matters only if a required
-    property is not tested for it, and `untested` tells that.
+    Only violations of those properties remain, and an unknown result of a check of the store becomes valid.
+    `untested` reports separately if that leaves a required property untested. If `require` is empty, the
+    results are unchanged.
     """
     if not require:
         return list(checks)
@@ -72,7 +77,7 @@ def as_required(checks: Sequence[CheckResult], require: Collection[str]) -> list
 
 
 def untested(properties: Mapping[str, PropertyResult], require: Iterable[str]) -> Undecided | None:
-    """Returns why a run without a violation is no pass, if it has not tested a property that is required."""
+    """Returns the reason for an unknown verdict if a required property was not tested, and otherwise None."""
     for name in require:
         result = properties.get(name) or PropertyResult(State.NOT_TESTED, "it had nothing to check")
         if result.state is State.NOT_TESTED:
@@ -82,7 +87,9 @@ def untested(properties: Mapping[str, PropertyResult], require: Iterable[str]) -
 
 
 def add_error(results: Results, error: str) -> None:
-    """Notes a run's unexpected exception, if it had one. Only a violation outranks that."""
+    """Records a run's unexpected exception, if it had one. That makes the verdict unknown, unless a violation
+    was found.
+    """
     results.error = error
     if error and results.verdict is not Verdict.INVALID:
         results.verdict, results.exit_code = Verdict.UNKNOWN, ERROR

@@ -1,1 +1,3 @@
-"""The command of `gauntlet run -- COMMAND`: its processes, its output, and its way to the cluster."""
+"""Runs the user's application for `gauntlet run -- COMMAND`: its processes, its output, and its connections
+to the cluster.
+"""

@@ -18,7 +18,11 @@ from gauntlet.harness.transport.credentials import Credentials
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """`addresses`: where each member's relay listens, with `tls`. `variables`: the same for etcdctl."""
+    """How an application connects to the cluster through the recording relays.
+
+    `addresses` has the address of each member's relay, and `tls` their TLS context. `variables` are the
+    matching ETCDCTL_* environment variables.
+    """
 
     addresses: dict[str, Address]
     tls: ssl.SSLContext | None
@@ -32,8 +36,12 @@ def address(text: str) -> Address:
 
 @asynccontextmanager
 async def access(target: Target, login: Credentials) -> AsyncIterator[Access]:
-    """Frees the addresses that members advertise, because clients discover those. An external cluster keeps
-    them, and its relays get other ports."""
+    """Reserves an address for each member's relay, and yields the addresses and credentials for an
+    application.
+
+    The relays take over the addresses that the members advertise, because clients discover those. An external
+    cluster keeps its addresses, and its relays get other ports.
+    """
     async with AsyncExitStack() as stack:
         ports, addresses = stack.enter_context(closing(PortPool(HOST))), {}
         for name, member in (target.members | target.spares).items():

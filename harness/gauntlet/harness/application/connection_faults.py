@@ -1,4 +1,4 @@
-"""What a fault can do to the connections of one process at the relay."""
+"""The controls with which a fault disturbs an application process's connections at the relay."""
 
 from __future__ import annotations
 
@@ -8,14 +8,24 @@ from typing import Any
 
 
 class Withheld(Exception):
-    """A response is neither forwarded nor recorded, and all connections of its process are cut."""
+    """Raised in the relay to drop a response: it is neither forwarded nor recorded, and all connections of
+    the receiving process are cut.
+    """
 
 
 class Gate:
-    """`withholds` gets the RPC, the request and each response, and `notices` the RPC and each request,
-    before they are forwarded. While `open` is clear, requests and new connections wait. `member`: where new
-    connections go, whichever they are meant for. `connections`: how to cut each. Those in `silent` lose all
-    bytes in both directions. While it `refuses`, new connections are reset, and counted in `refused`."""
+    """The controls with which faults hold, redirect or cut one application process's connections at the
+    relay.
+
+    - `withholds`: called with the RPC, the request and each response before forwarding; True drops the
+      response.
+    - `notices`: called with the RPC and each request before forwarding.
+    - `open`: while this event is clear, requests and new connections wait.
+    - `member`: if set, all new connections go to this member, whichever they are meant for.
+    - `connections`: for each open connection, a function that cuts it.
+    - `silent`: the connections that drop all bytes in both directions.
+    - `refuses`: while true, new connections are reset, and counted in `refused`.
+    """
 
     def __init__(self) -> None:
         self.open = asyncio.Event()

@@ -1,9 +1,10 @@
-"""Which process opened a connection, and through which links it reaches its member.
+"""Identifies the process that opened a connection, and creates the links through which it reaches a member.
 
     copy -> relay -> the copy's own link -> the member's client link -> member
 
-So faults of clients hit all copies, and a fault of its own link hits one. Own links cost a second hop, and
-exist only in runs with such a fault.
+A copy is one process of the service under test. A fault on a member's client link affects all copies, and a
+fault on a copy's own link affects only that copy. Own links cost a second hop, and exist only in runs with
+such a fault.
 """
 
 from __future__ import annotations
@@ -32,11 +33,17 @@ def process_name(pid: int) -> str:
 
 
 class Dialers:
-    """Names the process behind a connection: a copy, or `pid1234` for any other. A descendant of a
-    client acts for it, as under `etcdctl lock`, unless that client is the test that holds the cluster."""
+    """Finds the name of the process that opened a connection: that of a copy of the service under test, or
+    `pid1234` for any other process.
+
+    A descendant of a client gets that client's name, as under `etcdctl lock`, unless the client is the test
+    process that owns the cluster.
+    """
 
     def __init__(self, copies: Sequence[Copy], helpers: Sequence[Copy] = ()) -> None:
-        """helpers: the other commands of the run."""
+        """`copies` are the processes of the service under test, and `helpers` are the run's other
+        commands.
+        """
         self._copies, self._helpers = copies, helpers
         self._lookup = DialerLookup()
         self._names: dict[int, str] = {}
@@ -77,7 +84,10 @@ async def own_links(
     log: Path,
     say: Callable[[str], None],
 ) -> AsyncIterator[Links]:
-    """In a Toxiproxy of their own: that of the target may be in a container or on another machine."""
+    """Creates a proxied link from each copy of the service under test to each member, and yields the links.
+
+    They run in a separate Toxiproxy, because the target's may be in a container or on another machine.
+    """
     async with AsyncExitStack() as stack:
         ports = stack.enter_context(closing(PortPool(HOST)))
         server = await start_toxiproxy(toxiproxy if toxiproxy in OURS else "auto", log)

@@ -1,4 +1,4 @@
-"""What a copy prints, saved as lines of `SECONDS TEXT` on the run's clock."""
+"""Saves and reads the output of an application process, as lines of `SECONDS TEXT` on the run's clock."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ def log_of(run: Path, name: str) -> Path:
 
 
 class Output:
-    """`matched` tells whether `awaited` has been printed. `now` gives ns."""
+    """Saves a process's output to a file, with a timestamp on each line.
+
+    `matched` becomes true once the output matches the pattern `awaited`. `now` returns the run's time in ns.
+    """
 
     def __init__(self, path: Path, now: Callable[[], int], awaited: re.Pattern[str] | None = None) -> None:
         self.path, self._now, self._awaited = path, now, awaited
@@ -33,7 +36,7 @@ class Output:
         path.parent.mkdir(exist_ok=True)
 
     async def save(self, stream: asyncio.StreamReader) -> None:
-        """Appends the stream, to its end."""
+        """Appends the stream's lines to the file, with timestamps, until the stream ends."""
         partial, end, dropped = b"", b"", 0
         with self.path.open("ab", buffering=0) as file:
             while text := partial + (chunk := await stream.read(_CHUNK)):
@@ -61,8 +64,11 @@ class Output:
 
 
 def read_output(path: Path, most: int) -> Iterator[tuple[int, bytes]]:
-    """The time in ns and the text of each line. Of a longer file about `most` lines, evenly spread, and both
-    of its ends."""
+    """Yields the time in ns and the text of each line of a saved output file.
+
+    If the file has more than `most` lines, yields an even sample of about that many, plus the file's
+    beginning and end.
+    """
     with path.open("rb") as file:
         content = file.read(4 * MOST_BYTES)
     position, step = 0, len(content) // most if content.count(b"\n") > most else 0
@@ -73,7 +79,7 @@ def read_output(path: Path, most: int) -> Iterator[tuple[int, bytes]]:
 
 
 def readable(line: str) -> str:
-    """Without colours, and with other control characters escaped."""
+    """Returns the line without ANSI colour codes, and with other control characters escaped."""
     return printable(_COLOUR.sub("", line).rstrip().expandtabs())
 
 

@@ -1,4 +1,4 @@
-"""One copy of a command, with all the processes that it starts."""
+"""Runs one instance (a copy) of the user's command, and controls all the processes that it starts."""
 
 from __future__ import annotations
 
@@ -40,7 +40,9 @@ _LOOP: Final = ("sh", "-c", 'while :; do "$@"; sleep 1; done', "sh")
 
 
 def restart_advice(command: Sequence[str]) -> str:
-    """Returns a sentence for a service that leaves the loss of its session to its supervisor."""
+    """Returns advice on running `command` in a restart loop, for a service that deliberately exits when it
+    loses its etcd session.
+    """
     return (
         "If it exits on purpose when it loses its session, restart it as a supervisor would:"
         f" -- {shlex.join([*_LOOP, *command])}"
@@ -52,7 +54,11 @@ class ApplicationError(HarnessError):
 
 
 class Copy:
-    """`variables` are added to its environment. `now` gives the run's time in ns."""
+    """One instance of the user's command, which can be started, paused, stopped and killed with all its child
+    processes.
+
+    `variables` are added to its environment. `now` returns the run's time in ns.
+    """
 
     def __init__(
         self,
@@ -73,7 +79,10 @@ class Copy:
         self._following: asyncio.Task[None] | None = None
 
     def expand(self, text: str) -> str:
-        """Other braces stay as they are, and so does a shell's `${endpoints}`."""
+        """Replaces placeholders such as `{endpoints}` in the text with their values for this process.
+
+        Other braces are left unchanged, and so is a shell's `${endpoints}`.
+        """
         return _PLACEHOLDER.sub(lambda found: self.variables[PLACEHOLDERS[found[1]]], text)
 
     def _environment(self) -> dict[str, str]:
@@ -90,12 +99,16 @@ class Copy:
 
     @property
     def exited(self) -> bool:
-        """Has it ended by itself?"""
+        """Whether the process has exited by itself, rather than being stopped or killed, and is not
+        running.
+        """
         return not self.running and any(each.ending is Ending.EXITED for each in self.exits)
 
     @property
     def leaving(self) -> bool:
-        """Is it being ended, or has it only just ended? Its last connection may not be accepted yet."""
+        """Whether the process is being stopped or killed, or has exited within the last second. The relay may
+        not have accepted its last connection yet.
+        """
         if self.running:
             return self._ending is not Ending.EXITED
         return bool(self.exits) and self.now() - self.exits[-1].at_ns < _JUST_NS
@@ -144,7 +157,7 @@ class Copy:
         await asyncio.gather(note_exit(), self.output.save(output), process.wait())
 
     async def wait(self) -> None:
-        """Until all of its processes are gone and their output is saved."""
+        """Waits until the command and all its child processes have exited and their output is saved."""
         if self._following is not None:
             await asyncio.shield(self._following)
 

@@ -1,4 +1,4 @@
-"""`--ready`: the condition that a copy must meet before faults begin."""
+"""The option `--ready`: the condition that each application process must meet before faults begin."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ _ASK_SECONDS: Final = 2.0
 
 
 class Readiness:
-    """PlanError for a text that is no condition. `interval`: seconds between two tests."""
+    """A parsed `--ready` condition, which tests whether an application process is ready.
+
+    Raises PlanError if the text is not a valid condition. `interval` is the time between two tests, in
+    seconds.
+    """
 
     def __init__(self, text: str) -> None:
         self._kind, _, self._argument = text.partition(":")
