@@ -1,13 +1,16 @@
-"""Waits after each phase of faults until the copies are back at their habits, and records how long it took.
+"""Waits after each phase of faults until the service under test has resumed its habits (its watches, leased
+keys and regular requests), and records how long that took.
 
 Rules:
-1. They get `--recovery` seconds from when the cluster serves again. To that come the length of the faults,
-   for clients back off as long as an outage lasts; and the TTL, where a lease may have to expire first.
-2. What may be their choice is waited for only briefly, and noted if it is still so at the end.
-3. After a violation, and in a run without a time limit, faults go on without waiting. Such a run judges the
-   recovery once, when its plan is over.
-4. A command that ends by itself is judged by its exit code, and owes nothing. It gets a note if it ends just
-   as a fault takes a watch or a key from it.
+1. The service's processes get `--recovery` seconds from when the cluster serves again. The duration of the
+   faults is added, because clients back off for as long as an outage lasts. So is the TTL, where a lease may
+   have to expire first.
+2. A habit that may have been stopped on purpose is awaited only briefly, and gets a note if it is still
+   missing at the end.
+3. After a violation, and in a run without a time limit, faults continue without waiting. A run without a time
+   limit judges the recovery once, when its plan is over.
+4. A command that exits by itself is judged by its exit code, and need not resume anything. It gets a note if
+   it exits just after a fault has ended one of its watches or leased keys.
 """
 
 from __future__ import annotations
@@ -61,7 +64,9 @@ class Recovery:
 
     @property
     def has_failed(self) -> bool:
-        """Whether a fault has taken a watch, a lease or a lock from a copy, which has not got it back."""
+        """Whether a process of the service under test has lost a watch, a lease or a lock to a fault, and has
+        not got it back.
+        """
         lapses = (lapse for record in self._records for lapse in record.lapses)
         return any(not lapse.by_choice and lapse.code != Code.NOT_READY_AGAIN.id for lapse in lapses)
 
@@ -77,7 +82,10 @@ class Recovery:
 
     @asynccontextmanager
     async def around(self, records: Sequence[Mapping[str, Any]]) -> AsyncIterator[None]:
-        """A phase, which adds to these records of faults."""
+        """Wraps one phase of faults, and afterwards waits for the service under test to recover.
+
+        `records` is the list of fault records to which the phase appends.
+        """
         self._debts.before_fault()
         first = len(records)
         yield
@@ -93,7 +101,9 @@ class Recovery:
         await asyncio.sleep(REST)
 
     async def after_plan(self) -> str:
-        """Judges a run without a time limit whose faults are over, and returns the result as a clause."""
+        """Judges the service's recovery after the last fault of a run without a time limit. Returns the
+        result as a clause for a message.
+        """
         if not self._unjudged:
             return "none was applied"
         self._postponed = False
@@ -125,8 +135,11 @@ class Recovery:
                 self._ends[copy.name] = Lapse(Code.REQUESTS_STOPPED.id, brief, story, end.at_ns, True)
 
     async def finish(self) -> None:
-        """After the load. A key that has outlived the last fault has to be renewed, too. TargetError if the
-        cluster no longer serves."""
+        """Makes the last check of the service's recovery, after the load has ended.
+
+        A leased key that survived the last fault must have been renewed since. Raises TargetError if the
+        cluster no longer serves.
+        """
         if self._records and self._judging:
             deadline = self._now() + (self._debts.unrenewed() + BRIEFLY) * SECOND
             while self._debts.unrenewed() and self._now() < deadline:  # noqa: ASYNC110
@@ -141,7 +154,11 @@ class Recovery:
             self._records.append(Recovered([], 0, None, lapses))
 
     async def _wait(self, briefly: float) -> tuple[float, list[Owed]]:
-        """Gives the seconds until the last habit that came back did so, and what is still owed."""
+        """Waits for the service to resume its watches, leased keys and regular requests. Returns the seconds
+        until the last resumption, and the activities that are still missing at the deadline.
+
+        An activity whose absence is no violation is awaited only for `briefly` seconds.
+        """
         unready, last, count = [copy for copy in self._copies if self._ready.asks], 0.0, 0
         begin, said = self._now(), ""
         while not self._ended:

@@ -1,12 +1,14 @@
-"""Which of its habits a service owes after a fault, and how grave it is if it has not taken one up again.
+"""Decides which habits (watches, leased keys and regular requests) a service must resume after a fault, and
+how serious it is if one is not resumed.
 
 Rules:
-1. A habit that is in force when a fault begins is owed after it.
-2. It is also kept up by a successor: a key of its family that is new to the copy, or the same key at another
-   copy. Where only some copies ever had such a habit at one time, as a leader has, any as many will do.
-3. A lapse is a violation if the store or the connection ended the habit, and the copy has shown no sign that
-   it gives such a thing up by choice. Otherwise it is a note. Reads and writes without a lock are only noted,
-   and only if they stopped at an error.
+1. A habit that is active when a fault begins must be resumed after the fault.
+2. A successor also counts: a key of the same family that is new to that copy of the service, or the same key
+   at another copy. If only some copies ever had such a habit at one time, as with a leader, the same number
+   of any copies is enough.
+3. A habit that is not resumed is a violation if the store or the connection ended it, and the copy has shown
+   no sign of stopping such habits on purpose. Otherwise it is a note. Reads and writes without a lock only
+   get a note, and only if they stopped at an error.
 """
 
 from __future__ import annotations
@@ -36,14 +38,19 @@ FIXES: Final = {
 
 
 class _Debt(NamedTuple):
-    """`before`: all that were in force then."""
+    """The state before a fault, kept for an activity that the service under test must resume afterwards.
+
+    `life` is how often its process had been restarted, and `before` has all activities that were ongoing.
+    """
 
     life: int
     before: Collection[Habit]
 
 
 class Owed(NamedTuple):
-    """`extra_seconds`: a lease may have to expire first."""
+    """An activity, such as a watch, that the service under test has not resumed after a fault, and how
+    serious that is. `extra_seconds` extends the deadline, because a lease may have to expire first.
+    """
 
     gravity: Gravity
     lapse: Lapse
@@ -66,7 +73,9 @@ class Debts:
             self._fewest[key] = min(count, self._fewest.get(key, count))
 
     def after_fault(self) -> int:
-        """The cluster serves again. Gives the number of habits that are owed."""
+        """Records that the cluster serves again after a fault. Returns how many activities, such as watches,
+        the service under test must resume.
+        """
         self._served_ns = self._habits.now()
         self._habits.forget(self._debts)
         return len(self._debts)
@@ -77,18 +86,24 @@ class Debts:
                 del self._debts[habit]
 
     def last_break(self, copy: str) -> Habit | None:
-        """Of what it owes."""
+        """Returns the most recently interrupted watch or leased key among those that this process of the
+        service must resume, or None if none was interrupted.
+        """
         broken = (habit for habit in self._debts if habit.copy == copy and habit.broke)
         return max(broken, key=lambda habit: habit.broke_ns, default=None)
 
     def unrenewed(self) -> int:
-        """The longest TTL of an owed key that is still there, but has not been renewed since the fault."""
+        """Returns the longest TTL, in seconds, among the service's leased keys that survived the fault but
+        have not been renewed since, or 0 if there are none.
+        """
         leases = (habit.lease for habit in self._debts if habit.open and habit.copy in self._habits.lives())
         stale = (lease.ttl for lease in leases if lease and lease.renewed_ns < self._served_ns)
         return max((ttl for ttl in stale if ttl <= LONGEST_TTL), default=0)
 
     def owed(self) -> list[Owed]:
-        """One for each copy and family."""
+        """Returns the activities that the service has not resumed since the fault, at most one for each
+        process, kind of activity and family of keys.
+        """
         one_each = {(habit.copy, habit.kind, habit.family): habit for habit in self._unpaid()}
         return [self._judged(habit) for habit in one_each.values()]
 
@@ -115,7 +130,9 @@ class Debts:
                 yield habit
 
     def _needs_no_watch(self, habit: Habit, leased: Sequence[Habit]) -> bool:
-        """A wider one has replaced it; or it only waited for a lock, and now holds it or has queued anew."""
+        """Returns whether the service need not resume this watch: either a wider watch has replaced it, or it
+        only served to wait for a lock, which the process now holds or has queued for again.
+        """
         if not habit.end and any(other.copy == habit.copy for other in leased):
             return True
         return any(
@@ -188,7 +205,7 @@ class Debts:
 
 
 def _place(habit: Habit) -> tuple[list[bytes], int]:
-    """The top directory of its key, and how deep that lies."""
+    """Returns the top-level directory and the depth of the key that this activity of the service uses."""
     return habit.key.lstrip(b"/").split(b"/")[:1], habit.key.count(b"/")
 
 

@@ -1,4 +1,4 @@
-"""Requests that a copy repeats although etcd has said, for good, that they cannot succeed."""
+"""Detects requests that the service under test keeps retrying after a permanent error from etcd."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ class RetryLoops:
         self._loops: dict[tuple[str, str], _Loop] = {}  # the latest of each copy and cause
 
     def take(self, line: Mapping[str, Any], now: int) -> None:
-        """A line of a copy."""
+        """Counts the application's history line as a failed attempt if it shows a compacted revision, an
+        ended lease or an invalid auth token.
+        """
         copy, response = line["process"], line.get("response")
         message = (line.get("error") or line.get("ended") or {}).get("message")
         if line["rpc"] == "Lease/LeaseKeepAlive" and response and not response.get("TTL"):
@@ -51,7 +53,9 @@ class RetryLoops:
         loop.last_ns, loop.attempts = now, loop.attempts + 1
 
     def of(self, copy: str, since_ns: int, lasting_ns: int = 0) -> str:
-        """Sentences about its loops that went on after that time, and have lasted so long."""
+        """Describes the futile retry loops of the process `copy` that continued after `since_ns` and have
+        lasted at least `lasting_ns`. Returns "" if there are none.
+        """
         return " ".join(
             f"{copy} {loop.words}".format(
                 subject=loop.subject, times=f"{loop.attempts:,} times since {seconds(loop.first_ns)}"
@@ -63,7 +67,7 @@ class RetryLoops:
 
 
 def _values(message: object, name: str) -> Iterator[int]:
-    """Of the fields of that name, at any depth."""
+    """Yields the value of every field called `name` in the message, at any depth."""
     if isinstance(message, list):
         for item in message:
             yield from _values(item, name)

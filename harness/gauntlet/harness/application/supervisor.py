@@ -36,7 +36,9 @@ _POLL_SECONDS = 0.05
 
 
 def python_arguments() -> list[str]:
-    """Returns the arguments of Python that come before PARENT_PID."""
+    """Returns the Python interpreter's arguments for running this supervisor script, up to but excluding
+    PARENT_PID.
+    """
     return ["-I", "-S", __file__, os.path.dirname(psutil.__path__[0])]
 
 
@@ -84,7 +86,11 @@ def _prctl(option: int, value: int) -> None:
 
 
 def _awaited_signals() -> set[signal.Signals]:
-    """This is no constant, because Windows lacks most of them and must be able to import this module."""
+    """Returns the signals that the supervisor waits for.
+
+    This is a function and not a constant, because Windows lacks most of them and must be able to import this
+    module.
+    """
     return {signal.SIGCHLD, signal.SIGTERM, signal.SIGHUP, signal.SIGALRM}
 
 
@@ -121,7 +127,7 @@ class _Command:
             return False
 
     def pids(self) -> list[int]:
-        """Returns the processes that are left, parents first."""
+        """Returns the IDs of the command's remaining processes, parents first."""
         found = descendants(os.getpid(), self._pid)
         for pid in found:
             with suppress(psutil.Error):

@@ -1,4 +1,4 @@
-"""What the faults that a command's traffic triggers have to work with."""
+"""The shared state of the faults that are triggered by an application's traffic."""
 
 from __future__ import annotations
 
@@ -15,8 +15,13 @@ from gauntlet.harness.application.usual_requests import Habits
 
 @dataclass(frozen=True, slots=True)
 class Moments:
-    """`over`: the command has ended. `longest_ttl`: of a lease that is waited for. `scale`: --fault-scale.
-    `tried`: how often each kind of fault has hit each copy or family of keys."""
+    """The shared state of the faults that are triggered by an application's traffic.
+
+    - `over`: set when the application has exited.
+    - `longest_ttl`: the longest TTL of a lease whose expiry a fault waits for.
+    - `scale`: the value of --fault-scale.
+    - `tried`: how often each kind of fault has hit each application process or family of keys.
+    """
 
     habits: Habits
     debts: Debts

@@ -1,8 +1,8 @@
-"""What the copies of a service keep doing, learned from their requests.
+"""Learns the ongoing activities of the service under test from the requests of its copies (processes).
 
-A *habit* of a copy is a watch, a key whose lease it renews, or reads or writes that come regularly. Writes
-under a declared lock are a habit of all copies together. A *family* is the keys of one directory, whatever
-numbers and IDs are in its name.
+A *habit* of a copy is a watch, a key whose lease it renews, or regular reads or writes. Writes under a
+declared lock are a habit of all copies together. A *family* is the keys of one directory, ignoring the
+numbers and IDs in its name.
 """
 
 from __future__ import annotations
@@ -49,8 +49,12 @@ def family(key: bytes) -> bytes:
 
 @dataclass(eq=False, slots=True)
 class Habit:
-    """`open`: from when each of its watches or keys counts. `done_ns`: when the copy last did it, or ended it
-    by choice. `broke`: how something else last ended it."""
+    """An ongoing activity of the service under test: a watch, a leased key, or regular reads or writes.
+
+    - `open`: for each of its current watches or keys, the time from which it counts as established.
+    - `done_ns`: when the service last performed the activity, or ended it on purpose.
+    - `broke`: how something other than the service last ended it, or "".
+    """
 
     copy: str
     kind: Kind
@@ -74,7 +78,11 @@ class Habit:
     member: str = ""  # that created its last watch
 
     def begin(self, now: int, disturbed_ns: int) -> None:
-        """What follows a disturbance may be the reaction to it."""
+        """Records an occurrence of this activity at `now`, and the interval since the previous one.
+
+        The interval is ignored if a disturbance happened in it, because the occurrence may be a reaction to
+        that.
+        """
         if self.begun_ns > disturbed_ns:
             self.gaps.append(now - self.begun_ns)
             self.span_ns += now - self.begun_ns
@@ -90,7 +98,7 @@ class Habit:
 
     @property
     def gap_ns(self) -> int:
-        """Its usual longest pause; 0 if it is not regular."""
+        """The usual longest interval between two occurrences of this activity, or 0 if it is not regular."""
         return sorted(self.gaps)[-2] if len(self.gaps) > 1 and self.span_ns >= REGULAR else 0
 
     def in_force(self, now: int) -> bool:
@@ -120,7 +128,9 @@ class Lease:
 
 
 class Claim(NamedTuple):
-    """Of a declared lock."""
+    """A leased key with which the service under test holds, or waits for, a lock that the user has
+    declared.
+    """
 
     lock: bytes
     created: int
@@ -128,8 +138,12 @@ class Claim(NamedTuple):
 
 
 class Habits:
-    """`lives`: gives the life of each copy that has not ended by itself. `now` gives ns. `pending`: the lines
-    of the calls in flight."""
+    """Tracks the ongoing activities of the service under test: its watches, leased keys, locks, and regular
+    reads and writes.
+
+    `lives` returns the restart count of each process that has not exited by itself. `now` returns the time in
+    ns. `pending` has the history lines of the calls in flight.
+    """
 
     def __init__(
         self,
@@ -156,7 +170,9 @@ class Habits:
     # What happens.
 
     def take(self, line: Line) -> None:
-        """Any line of the history."""
+        """Updates the tracked activities of the service from one history line. Lines of other clients are
+        ignored.
+        """
         if not (copy := line.get("process", "")) or "rpc" not in line or copy not in self.lives():
             return
         now, response = self.now(), line.get("response") or {}
@@ -244,7 +260,11 @@ class Habits:
         habit.open[instance] = counts_ns
 
     def changed(self, events: Sequence[Any]) -> None:
-        """Those of any member's watch of the whole store. Fragments may divide a revision."""
+        """Updates the tracked leased keys, locks and watched ranges from the events of a watch on the whole
+        store.
+
+        The events may come from any member, and fragmented responses may split a revision across calls.
+        """
         now, newest = self.now(), self._revision
         for kv in (event.kv for event in events if event.kv.mod_revision >= newest):
             if kv.mod_revision > newest:
@@ -304,7 +324,7 @@ class Habits:
         return self.in_force(Kind.READ)
 
     def acts_as_service(self) -> bool:
-        """Returns whether a copy that still runs holds a watch, a lease or a lock."""
+        """Returns whether a running process of the application holds a watch, a lease or a lock."""
         now, running = self.now(), self.lives()
         watches = any(habit.open and habit.copy in running for habit in self.of_kind(Kind.WATCH))
         leases = any(
@@ -324,16 +344,18 @@ class Habits:
         )
 
     def rate(self, watch: Habit) -> float:
-        """Of changes in its range, a second."""
+        """Returns the average number of changes per second in the watch's key range."""
         return watch.changes / max(1.0, (self.now() - watch.first_ns) / SECOND)
 
     def families_written(self, rpc: str, request: Any, response: Any) -> set[bytes]:
-        """By these messages."""
+        """Returns the key families (directories, ignoring numbers and IDs) to which this call wrote."""
         done = accesses(rpc, plain(request), plain(response)) if rpc.startswith("KV/") else ()
         return {family(key) for kind, key, _ in done if kind is Kind.WRITE}
 
     def needed_claim(self, rpc: str, request: Any) -> Habit | None:
-        """The one that holds the lock of a key which this message may write."""
+        """Returns the leased key that holds the declared lock on a key which this request may write, or None
+        if no such lock is held.
+        """
         for kind, key, _ in accesses(rpc, plain(request)):
             guard = self.guard_of(key) if kind is Kind.WRITE else None
             if claim := guard and self.holders().get(guard.lock_of(key) or b""):
@@ -341,12 +363,17 @@ class Habits:
         return None
 
     def holders(self) -> dict[bytes, Claim]:
-        """By the name of each declared lock that a copy holds."""
+        """Returns the current holder's claim for each declared lock that the service holds, by lock name."""
         claims = sorted(self._claims.values(), key=lambda claim: -claim.created)
         return {claim.lock: claim for claim in claims}
 
     def is_queued(self, claim: Habit) -> bool:
-        """etcd's recipes and services wait for the key before their own, and do not look at their lease."""
+        """Returns whether the process that owns the leased key `claim` is still waiting for a lock or an
+        election.
+
+        etcd's recipes and services wait for the deletion of the key before their own, and do not check their
+        lease meanwhile.
+        """
         waiting = (
             line for line in self._pending if line.get("process") == claim.copy and line["rpc"] in ACQUIRE
         )
@@ -362,7 +389,9 @@ class Habits:
         )
 
     def forget(self, kept: Container[Habit]) -> None:
-        """What has long been over."""
+        """Drops the tracked activities and leases that have long been inactive, except for the activities in
+        `kept`.
+        """
         now = self.now()
         self._habits = {
             key: habit
@@ -379,7 +408,9 @@ class Habits:
 
 
 def accesses(rpc: str, request: Line, response: Line | None = None) -> Iterator[tuple[Kind, bytes, bytes]]:
-    """The keys that a call reads or writes. Without its response, those of both branches."""
+    """Yields (kind, key, range end) for each read and write of a KV call. For a transaction without a
+    response, both branches are included.
+    """
     if rpc == "KV/Txn":
         taken = ("success", "failure") if response is None else ("failure",)
         for branch in ("success",) if response and response.get("succeeded") else taken:

@@ -1,7 +1,7 @@
-"""An application's calls as history lines, by the rules of `gauntlet.workloads.client`.
+"""Records an application's calls as history lines, by the rules of `gauntlet.workloads.client`.
 
-A client of the history has one call at a time, so a process gets as many client numbers at a member as it has
-concurrent calls there, however many connections it uses.
+A client in the history has one call in flight at a time. So a process gets as many client numbers at a member
+as it has concurrent calls there, however many connections it uses.
 """
 
 from __future__ import annotations
@@ -21,13 +21,19 @@ _TIMED_OUT: Final = RpcError(Code.DEADLINE_EXCEEDED, "the application's deadline
 
 
 class Undecodable(Exception):
-    """Its text goes into the history, so it never quotes the traffic."""
+    """Raised if the relay cannot decode traffic. The message goes into the history, so it never quotes the
+    traffic.
+    """
 
 
 @dataclass(slots=True)
 class Caller:
-    """One life of one process at one member. `about`: the fields that say so in each line. `logins`: the
-    fields for each token, shared by all callers. `compactions`: revisions of requests not yet forwarded."""
+    """The recording state for the calls of one application process to one member, until the process restarts.
+
+    - `about`: the fields that identify the process and the member in each history line.
+    - `logins`: the history fields for each auth token, shared by all callers.
+    - `compactions`: the revisions of the compaction requests that have not been forwarded yet.
+    """
 
     history: History
     about: dict[str, Any]
@@ -46,12 +52,15 @@ class Caller:
 
 
 class Call:
-    """One RPC. It ends once, by `end` or `cancel`; before its first request it leaves no line."""
+    """Records one RPC of an application in the history.
+
+    It ends once, by `end` or `cancel`. Nothing is recorded if it ends before its first request.
+    """
 
     def __init__(
         self, caller: Caller, method: MethodInfo, token: str, timeout: float | None, tags: dict[str, bool]
     ) -> None:
-        """timeout: seconds."""
+        """`timeout` is the application's timeout for the call, in seconds."""
         self.method = method
         self._caller, self._history = caller, caller.history
         self._rpc = f"{method.service.rpartition('.')[2]}/{method.name}"
@@ -68,7 +77,7 @@ class Call:
         self._response: Any = None
 
     def request(self, message: Any) -> None:
-        """Must be called before the member can have the message."""
+        """Records a request message. Must be called before the message is forwarded to the member."""
         fields, first = plain(message), self._request is None
         if not (first or self.method.client_streaming):
             raise Undecodable("a second request")
@@ -105,7 +114,9 @@ class Call:
             self._caller.logins[message.token] = {"user": self._request.name, "token": self._history.number()}
 
     def end(self, error: RpcError | None) -> None:
-        """By the member, or by the loss of its connection."""
+        """Records that the member ended the call, or that the connection to it was lost. `error` is None on
+        success.
+        """
         if self._request is None:
             return
         if not self.method.unary:
@@ -124,7 +135,7 @@ class Call:
         self._caller.idle.append(line["client"])
 
     def cancel(self) -> None:
-        """By the application."""
+        """Records that the application cancelled the call, or that its deadline passed."""
         if self.method.unary:
             late = self._deadline is not None and self._history.now() >= self._deadline
             self.end(_TIMED_OUT if late else _CANCELLED)

@@ -1,12 +1,12 @@
-"""What an HTTP request and its response mean: a gRPC call, a call of the JSON gateway, or neither.
+"""Interprets an HTTP request and its response as a gRPC call, a call of the JSON gateway, or neither.
 
 Rules:
-1. Health checks, reflection and GETs such as /version neither read nor change keys, and leave no line. Nor
-   does a snapshot, which holds every value and password hash.
+1. Health checks, reflection and GETs such as /version neither read nor change keys, and are not recorded. Nor
+   is a snapshot, which holds every value and password hash.
 2. Anything else that is not understood is recorded as undecoded, unless the member certainly refused it.
-3. A message that cannot be decoded costs its own call, not the others of the connection.
-4. JSON requests are read as the gateway of etcd 3.6 and later reads them. Older ones accept a little more and
-   a little less, so it is the response that says whether a request was refused.
+3. A message that cannot be decoded ends the recording of its own call, but not of the connection's others.
+4. JSON requests are read as the gateway of etcd 3.6 and later reads them. Older gateways differ slightly in
+   what they accept, so the response decides whether a request was refused.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from google.protobuf import json_format
 from google.protobuf.message import DecodeError
 
 Headers = Mapping[str, str]
-"""By lower-case name, with HTTP/2's pseudo-headers in both versions."""
+"""HTTP headers by lower-case name. HTTP/2's pseudo-headers, such as `:path`, are also set for HTTP/1."""
 
 UNREADABLE: Final = RpcError(Code.ABORTED, "the relay could not decode the rest")
 LARGEST: Final = 1 << 28  # bytes of a message after decompression
@@ -77,7 +77,11 @@ def open_exchange(caller: Caller, headers: Headers) -> Exchange:
 
 
 class Exchange:
-    """By itself, one that is no call. `doubt`: why it is undecoded. Whatever follows its end is ignored."""
+    """One HTTP request and its response, as the relay sees them. Data that arrives after its end is ignored.
+
+    Subclasses decode etcd calls; the base class is for other requests. `doubt` is the reason, if any, to
+    record the exchange as undecoded.
+    """
 
     def __init__(self, caller: Caller, doubt: str = "", call: Call | None = None) -> None:
         self.response_headers: dict[str, str] = {}  # and trailers
@@ -102,7 +106,7 @@ class Exchange:
             self._end(self._error())
 
     def abort(self, error: RpcError | None) -> None:
-        """error: None where the application gave up."""
+        """Ends the exchange early with `error`. None means that the application cancelled it."""
         if error is None and self._call:
             self._call.cancel()
             self._call = None
@@ -165,7 +169,7 @@ class _Grpc(Exchange):
 
 
 def _messages(buffer: bytearray, headers: Headers) -> Iterator[bytes]:
-    """Takes the whole ones out of the buffer."""
+    """Removes the complete gRPC messages from the buffer and yields them, decompressed."""
     while len(buffer) >= (end := 5 + int.from_bytes(buffer[1:5])):
         compressed, message = buffer[0], bytes(buffer[5:end])
         del buffer[:end]
@@ -180,8 +184,11 @@ def _messages(buffer: bytearray, headers: Headers) -> Iterator[bytes]:
 
 
 class _Json(Exchange):
-    """The gateway acts on a JSON value as soon as it is whole. Of a single request it ignores what follows,
-    and it takes an empty body for an empty message. It stops reading a stream at a malformed value."""
+    """Decodes a call of etcd's JSON gateway, parsing requests as the gateway does.
+
+    The gateway acts on a JSON value as soon as it is complete. It ignores whatever follows a single request,
+    and treats an empty body as an empty message. It stops reading a stream at a malformed value.
+    """
 
     def __init__(self, caller: Caller, call: Call) -> None:
         super().__init__(caller, call=call)
@@ -235,7 +242,9 @@ class _Json(Exchange):
 
 
 def _texts(values: JsonValues, data: bytes, last: bool) -> Iterator[bytes]:
-    """The whole values, and in the end what is left."""
+    """Feeds `data` to the JSON splitter and yields each complete value. If `last` is true, also yields any
+    remaining bytes.
+    """
     values.feed(data)
     while (value := values.take()) is not None or values.busy:
         if value is not None:
@@ -251,7 +260,10 @@ def _object(value: Any) -> dict[str, Any]:
 
 
 def _refusal(value: Any, call: Call) -> RpcError | None:
-    """A stream wraps its error, and before etcd 3.6 calls the code `grpc_code`."""
+    """Returns the error in a response of the JSON gateway, or None if the response is not an error.
+
+    A stream nests its error under `error`, and before etcd 3.6 names the code `grpc_code`.
+    """
     error = value["error"] if isinstance(_object(value).get("error"), dict) else value
     code = error.get("grpc_code", error.get("code"))
     message = str(error.get("message", error.get("error", "")))

@@ -1,6 +1,6 @@
-"""Follows both directions of an HTTP/1 connection, and of the WebSocket that it may become.
+"""Parses both directions of a relayed HTTP/1 connection, including an upgrade to a WebSocket.
 
-httptools does not fit: it drops the body of a request that offers an upgrade, as `curl --http2` and Java's
+httptools is not suitable: it drops the body of a request that offers an upgrade, as `curl --http2` and Java's
 client do, and cannot be told that a response is to HEAD.
 """
 
@@ -46,7 +46,9 @@ class Http1:
             self._responses()
 
     def piece(self, data: bytes) -> int:
-        """How many of these bytes from the member reach to the end of a line or a chunk."""
+        """Returns the length of `data` from the member up to and including its first CRLF, which ends a line
+        or a chunk. Without a CRLF, returns the whole length.
+        """
         return data.find(b"\r\n") + 2 if b"\r\n" in data else len(data)
 
     def close(self, error: RpcError | None) -> None:
@@ -118,7 +120,9 @@ class Http1:
 
 
 def _head(buffer: bytearray, start: re.Pattern[str]) -> dict[str, str] | None:
-    """Takes it out of the buffer, once it is whole."""
+    """Removes an HTTP start line and its headers from the buffer and returns them parsed, or returns None if
+    they are still incomplete.
+    """
     if (end := _BLANK_LINE.search(buffer)) is None:
         if len(buffer) > HEADER_LIST_BYTES or not _BEGINNING.match(buffer):
             raise Undecodable(_NOT_HTTP)

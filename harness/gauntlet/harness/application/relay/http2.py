@@ -1,4 +1,6 @@
-"""Follows both directions of an HTTP/2 connection. Flow control and settings are the two peers' business."""
+"""Parses both directions of a relayed HTTP/2 connection. Flow control and settings are left to the two
+peers.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,9 @@ class _Direction:
 
 
 class Http2:
-    """Begins after the client's preface."""
+    """A passive parser for both directions of an HTTP/2 connection. Its input begins after the client's
+    preface.
+    """
 
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
@@ -54,7 +58,7 @@ class Http2:
         side.rest = data[used:]
 
     def piece(self, data: bytes) -> int:
-        """How many of these bytes from the member belong to its current frame."""
+        """Returns how many bytes, from the start of `data`, complete the current frame from the member."""
         rest = self._member.rest
         return max(1, frames.HEADER_SIZE + int.from_bytes((rest[:3] + data[:3])[:3]) - len(rest))
 
@@ -63,7 +67,10 @@ class Http2:
             exchange.abort(error)
 
     def _headers(self, side: _Direction, stream: int) -> None:
-        """Those of a cancelled stream are decoded too, because they change the table."""
+        """Decodes a complete header block, and opens or updates the exchange of its stream.
+
+        The headers of a cancelled stream are decoded too, because they change the HPACK table.
+        """
         fields = reversed(side.hpack.decode(side.block))  # the first of a name counts
         headers = {name.decode("latin-1"): value.decode("latin-1") for name, value in fields}
         if side is self._client and stream > self._newest:

@@ -1,4 +1,4 @@
-"""The relay's sockets.
+"""The relay's server, which forwards an application's connections to the members and records their traffic.
 
 Rules:
 1. Each connection of the application is one connection to the member, with the same bytes. The relay answers
@@ -44,7 +44,9 @@ _LINGER: Final = 0.1  # seconds for a client to take in what it got before a cut
 
 
 class Route(NamedTuple):
-    """Who opened a connection, how often that process was restarted, and where the connection goes."""
+    """The process that opened a connection, how often it has been restarted, and the connection's
+    destination.
+    """
 
     process: str
     life: int
@@ -53,7 +55,10 @@ class Route(NamedTuple):
 
 
 class Decoder:
-    """Of one connection. The client's first bytes tell the protocol, though the member may speak first."""
+    """Decodes the traffic of one relayed connection into the history.
+
+    The client's first bytes determine whether it is HTTP/1 or HTTP/2, though the member may send first.
+    """
 
     def __init__(self, caller: Caller) -> None:
         self.caller = caller
@@ -81,18 +86,25 @@ class Decoder:
             self.close(UNREADABLE)
 
     def piece(self, data: bytes) -> int:
-        """How many of these bytes from the member end no more than one message, as a rule."""
+        """Returns the length of a prefix of `data` from the member that normally completes at most one
+        message.
+        """
         return self._protocol.piece(data) if self._protocol and not self._closed else len(data)
 
     def close(self, error: RpcError | None) -> None:
-        """Ends the open calls; None: by the application's choice. Only the first close counts."""
+        """Ends the connection's open calls with `error`, or as cancelled by the application if it is None.
+        Only the first close has an effect.
+        """
         closed, self._closed = self._closed, True
         if self._protocol is not None and not closed:
             self._protocol.close(error)
 
 
 class Relay:
-    """Before all members of a cluster, since a token from one is shown to the others."""
+    """A recording proxy between an application and a cluster.
+
+    One relay serves all members, because an auth token from one member is also sent to the others.
+    """
 
     def __init__(
         self,
@@ -100,7 +112,9 @@ class Relay:
         new_client: Callable[[], int],
         before_compaction: Callable[[int], Awaitable[None]],
     ) -> None:
-        """`new_client` gives an unused number. A compaction waits for `before_compaction(revision)`."""
+        """`new_client` returns an unused client number for the history. `before_compaction(revision)` is
+        awaited before a compaction request is forwarded.
+        """
         self._history, self._new_client, self._before_compaction = history, new_client, before_compaction
         self._logins: dict[str, dict[str, Any]] = {}
         self._callers: dict[tuple[str, str, int], Caller] = {}
@@ -118,7 +132,11 @@ class Relay:
         tls: ssl.SSLContext | None = None,
         upstream_tls: Tls | None = None,
     ) -> None:
-        """`route` gets the peer's address of each connection. HarnessError if `address` is taken."""
+        """Starts accepting the connections for `member` at `address`. Raises HarnessError if the address is
+        in use.
+
+        `route` is called with the peer address of each connection, and returns where to forward it.
+        """
         secure = self._secure[member] = {protocol: {} for protocol in _PROTOCOLS}
         if tls is not None:
             tls.set_alpn_protocols(_PROTOCOLS)
@@ -262,7 +280,7 @@ class Relay:
 
 
 def _reset(writer: asyncio.StreamWriter) -> None:
-    """Leaves one alone that is being closed in order."""
+    """Aborts the connection with a TCP reset, unless it is already being closed gracefully."""
     if not writer.is_closing():
         with suppress(OSError):
             if raw := writer.get_extra_info("socket"):
