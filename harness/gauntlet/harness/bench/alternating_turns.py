@@ -1,12 +1,13 @@
-"""Short turns: several running clusters share the machine, so that its drift meets them all alike.
+"""Benchmarks several running clusters in short, alternating turns, so that changes in the machine's speed
+affect them all equally.
 
 Rules:
-1. One target at a time has load. The members of the others go on running, and are not touched.
+1. Only one target at a time is under load. The members of the others keep running, undisturbed.
 2. A turn ends when its last request has returned. So a stall is never cut short, and counts in full.
-3. A target's clock runs only in its own turns. On that clock, they add up to one measurement.
-4. A turn lasts many responses, because its callers finish one by one, and the early ones wait.
-5. Short turns can still distort a comparison, in two ways that are measured: a target may work in the turns
-   of others, or its callers may wait too long for the last one. Then `distortion` says so.
+3. A target's clock runs only during its own turns. On that clock, its turns add up to one measurement.
+4. A turn lasts for many responses, because its callers finish one by one, and the early ones sit idle.
+5. Short turns can still distort a comparison: a target may do work during the turns of others, or its callers
+   may wait too long for the last one. Both are measured, and `distortion` reports them.
 """
 
 from __future__ import annotations
@@ -24,7 +25,10 @@ _LEAST_CPU: Final = 0.03  # seconds; less is chance, in a measurement however sh
 
 
 class Turns:
-    """The turns of one target in one measurement. `cpu` returns its members' CPU seconds so far."""
+    """Measures one benchmark target in short turns that alternate with those of other targets.
+
+    `cpu` returns the CPU seconds that its members have used so far.
+    """
 
     def __init__(self, generators: Generators, seconds: float, cpu: Callable[[], float]) -> None:
         self._generators, self._cpu = generators, cpu
@@ -36,7 +40,7 @@ class Turns:
 
     @property
     def seconds(self) -> float:
-        """The length of its turns so far."""
+        """The total duration of this target's turns so far, in seconds."""
         return self._generators.clock.time() - self._window.start
 
     @property
@@ -45,7 +49,9 @@ class Turns:
 
     @property
     def place(self) -> int:
-        """Its place in the queue: the first target with the lowest place has the next turn."""
+        """This target's rank in the queue for turns. The first target with the lowest rank gets the next
+        turn.
+        """
         return int(self.seconds / SHORTEST_TURN)
 
     @property
@@ -54,7 +60,9 @@ class Turns:
 
     @property
     def waiting_share(self) -> float:
-        """The share of its time for which an average caller has waited for the end of a turn."""
+        """The fraction of the measured time that an average caller has spent idle, waiting for a turn to
+        end.
+        """
         return max(self._waited) / (self._window.end - self._window.start)
 
     async def take(self) -> None:
@@ -80,10 +88,10 @@ class Turns:
 
 
 def distortion(turns: Mapping[str, Turns]) -> str:
-    """Returns why these finished turns, by target, do not compare the targets fairly; or an empty text.
+    """Returns why these finished turns, by target name, do not compare the targets fairly, or "" if they do.
 
-    Work outside its own turns is free for a target, and slows the others down. That cancels out if all have
-    the same share of it.
+    Work that a target does outside its own turns costs it nothing, and slows the others down. That cancels
+    out if all targets have the same share of such work.
     """
     outside = {name: its.cpu_outside for name, its in turns.items()}
     shares = {name: outside[name] / its.cpu_inside for name, its in turns.items() if its.cpu_inside}

@@ -1,4 +1,6 @@
-"""Results for programs: what the tables say. `Results.save` has every round."""
+"""Converts the benchmark's result tables to JSON for other programs. `Results.save` writes the individual
+rounds.
+"""
 
 from __future__ import annotations
 

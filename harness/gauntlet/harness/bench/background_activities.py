@@ -1,4 +1,5 @@
-"""What else a cluster does while a load is measured. The docstring of each class is shown to users.
+"""Background activities, such as a compaction, that run while a benchmark load is measured. The docstring of
+each activity is shown to users.
 
 An activity starts when the load has warmed up. The load goes on until the activity has ended, and for at
 least the planned time. Activities run in the harness's process, so they do not hold up the load generators.
@@ -40,7 +41,9 @@ EXPIRY_POLL_SECONDS: Final = 0.05
 
 @dataclass(frozen=True)
 class Scene:
-    """The running cluster as an activity sees it, for one measurement."""
+    """The running cluster and the settings that a background activity uses during one benchmark
+    measurement.
+    """
 
     target: Target
     leader: Member
@@ -51,22 +54,25 @@ class Scene:
     stack: AsyncExitStack  # It is closed when the members' cost has been read.
 
     async def connect(self, member: Member | None = None) -> Http2Channel:
-        """Returns a new connection to the member, or to the leader."""
+        """Returns a new connection to `member`, or to the leader if no member is given."""
         member = member or self.leader
         return await self.dialer.connect(self.stack, member.direct, member.tls)
 
 
 class Activity(Described, ABC):
-    """One object serves one measurement. Its methods may raise RpcError, TimeoutError or HarnessError."""
+    """The base class of background activities, such as a compaction, that run beside a benchmark load.
+
+    An instance is used for one measurement. Its methods may raise RpcError, TimeoutError or HarnessError.
+    """
 
     sizes: ClassVar[tuple[str, ...]] = ("keys", "value_size")
-    """The sizes that matter to it, by their names in `Sizes`."""
+    """The names of the fields of `Sizes` that affect this activity."""
     repeats: ClassVar[bool] = False
-    """Whether it starts again until the planned time is over."""
+    """Whether the activity is repeated until the planned time is over."""
     is_timed: ClassVar[bool] = True
-    """Whether the store decides how long it takes, so that its duration is a figure."""
+    """Whether the activity's duration depends on the store, and is therefore reported as a result."""
     is_confinable: ClassVar[bool] = False
-    """Whether it may run on a cluster that holds other people's data."""
+    """Whether the activity may run on an external cluster that holds other people's data."""
     needs: ClassVar[Needs] = Needs()
     needs_failpoints: ClassVar[bool] = False
     switches_auth: ClassVar[bool] = False
@@ -74,22 +80,26 @@ class Activity(Described, ABC):
     def __init__(self, scene: Scene) -> None:
         self.scene = scene
         self.label = self.name()
-        """What it did, for the chart."""
+        """A short description of what the activity did, for the chart."""
         self.remark = ""
-        """What a reader of the figures has to know about this occurrence."""
+        """A note about this execution of the activity, such as an early end, that is shown with the
+        results.
+        """
 
     @classmethod
     def refusal(cls, target: Target) -> str | None:
-        """Returns why it cannot run on the target, which has not started yet, or None."""
+        """Returns why the activity cannot run on the target, or None if it can. The target has not started
+        yet.
+        """
         return None
 
     async def prepare(self) -> None:
-        """Does what is not to be measured, before the load starts."""
+        """Sets up the activity before the load starts. This is not measured."""
         self.channel = await self.scene.connect()
 
     @abstractmethod
     async def run(self) -> None:
-        """Does it once."""
+        """Performs the activity once."""
 
 
 class Watchers(Activity):
@@ -119,7 +129,9 @@ class Watchers(Activity):
 
 
 class _AfterHistory(Activity):
-    """Writes old versions of every key beforehand."""
+    """The base class of activities that need old revisions. It writes every key several times before the load
+    starts.
+    """
 
     async def prepare(self) -> None:
         await super().prepare()

@@ -1,4 +1,4 @@
-"""The jobs and durations of the loads that run beside the measured one."""
+"""Creates the load generator's jobs for a benchmark's background loads, and calculates their durations."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ from gauntlet.harness.bench.generators import Load
 
 
 def job_beside(companion: Companion, job: Job, connections: int) -> Job:
-    """Returns the companion's job beside that of the measured load, on at most so many connections."""
+    """Returns the load generator's job for a background load, derived from the measured load's `job`. It uses
+    at most `connections` connections.
+    """
     most = max(1, MOST_UNITS // units_of(companion.load, job.sizes))
     callers = companion.callers or min(job.callers, most)
     return replace(
@@ -25,8 +27,11 @@ def job_beside(companion: Companion, job: Job, connections: int) -> Job:
 
 
 def duration_of(companion: Companion, load: Load) -> float | None:
-    """Returns the figure `seconds` of a load that has callers of its own: how long its operations take
-    together if they are limited, or else how long one of them usually takes."""
+    """Returns the duration of a background load, in seconds: the total time if it has a fixed number of
+    operations, and otherwise the median latency.
+
+    Returns None if the load has no callers of its own, or completed nothing.
+    """
     if not (companion.callers and load.rate):
         return None
     if companion.limit:

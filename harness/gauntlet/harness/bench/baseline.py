@@ -1,10 +1,10 @@
-"""Is anything worse than in a saved benchmark?
+"""Detects regressions by comparing benchmark results with a saved baseline.
 
-Where both have the same first target and others beside it, ratios to that one are compared, which hold on
-another machine too. Otherwise each target is held against its own figures.
+If both have the same first target and others beside it, the ratios to that first target are compared, since
+those also hold on another machine. Otherwise each target is compared with its own earlier figures.
 
-The gate is monotonic: making a new round worse never improves a verdict. For that, the baseline alone decides
-which figures count and how noisy they are.
+The regression gate is monotonic: making a new round worse never improves a verdict. To ensure that, the
+baseline alone decides which figures count and how noisy they are.
 """
 
 from __future__ import annotations
@@ -43,7 +43,10 @@ _NEARLY_ZERO: Final = 1e-9  # takes the place of 0, which has no logarithm
 
 
 class Change(NamedTuple):
-    """One figure of a cell. `before`, `now`: medians. `ratio`: now over before."""
+    """The change in one metric of one benchmark configuration since the baseline.
+
+    `before` and `now` are medians, and `ratio` is now divided by before.
+    """
 
     cell: Cell
     target: str
@@ -57,7 +60,9 @@ class Change(NamedTuple):
 
     @property
     def is_doubtful(self) -> bool:
-        """Whether `--fail-undecided` fails on it. That covers the figures that every release has gated."""
+        """Whether this change is undecided and makes `--fail-undecided` fail. That option only covers the
+        metrics that every release has checked for regressions.
+        """
         return self.gated and self.verdict == UNDECIDED and self.figure in _judged_figures(self.cell)
 
     def words(self) -> str:
@@ -79,8 +84,11 @@ def _look(before: Results, now: Results) -> Callable[[Results, Cell, str, str], 
 
 
 def _ratios(results: Results, cell: Cell, target: str, name: str) -> list[float]:
-    """Returns the ratios to the first target. A round in which that one stalled would flatter the others,
-    and is left out if enough remain."""
+    """Returns the target's metric in each round, as a ratio to that of the first target.
+
+    A round in which the first target stalled would make the others look better, and is left out if enough
+    rounds remain.
+    """
     yardstick = {
         sample.round: value
         for sample in results.of(cell, results.targets[0])
@@ -97,7 +105,9 @@ def _ratios(results: Results, cell: Cell, target: str, name: str) -> list[float]
 
 
 class _Series(NamedTuple):
-    """The rounds of one figure in the baseline."""
+    """The baseline's values of one metric, one for each round. `gated` means that a regression in it fails
+    the benchmark.
+    """
 
     cell: Cell
     target: str
@@ -107,9 +117,10 @@ class _Series(NamedTuple):
 
 
 def is_old(results: Results) -> bool:
-    """Returns whether a release up to b9f4a6c5 saved these results.
+    """Returns whether these results were saved by a release up to commit b9f4a6c5.
 
-    Those took long turns, and left deferred work out of the CPU time and refusals out of the latencies.
+    Those releases measured in long turns, and left deferred work out of the CPU time and refused requests out
+    of the latencies.
     """
     return "turns" not in results.about
 
@@ -125,13 +136,17 @@ def suspended(results: Results) -> bool:
 
 
 def had_long_turns(results: Results, series: Cell) -> bool:
-    """Returns whether short turns distorted this load, so that it was measured in long ones."""
+    """Returns whether this load was measured on one target after the other (long turns), because alternating
+    in short turns distorted it.
+    """
     listed = results.about.get("long_turns")
     return isinstance(listed, list) and series.to_json() in listed
 
 
 def notes_on_methods(before: Results, now: Results) -> Iterator[str]:
-    """Yields sentences on how the two were measured, where that limits their comparison."""
+    """Yields a sentence for each difference in the measuring method that limits the comparison with the
+    baseline.
+    """
     if turns_of(before) != turns_of(now):
         yield f"the baseline had {turns_of(before)} turns, and this {turns_of(now)} ones"
     if suspended(before):
@@ -146,12 +161,14 @@ def notes_on_methods(before: Results, now: Results) -> Iterator[str]:
 
 
 def _judged_figures(cell: Cell) -> tuple[str, ...]:
-    """Returns the figures that every release has gated."""
+    """Returns the names of the metrics that every release has checked for regressions in this benchmark
+    configuration.
+    """
     return "p99" if cell.rate else "rate", "cpu", "seconds"
 
 
 def _series(before: Results, now: Results) -> Iterator[_Series]:
-    """Yields the figures of the baseline that count for the targets of `now`."""
+    """Yields the baseline's values for each metric that is to be compared for the targets of `now`."""
     look = _look(before, now)
     for cell, target in product(before.cells, judged_targets(before, now)):
         if not is_old(before) and _is_unsteady(before, cell, target):
@@ -179,7 +196,9 @@ def _series(before: Results, now: Results) -> Iterator[_Series]:
 
 
 def _is_unsteady(before: Results, cell: Cell, target: str) -> bool:
-    """Returns whether `--rates auto` climbed to this cell only now and then, or it is near saturation."""
+    """Returns whether this fixed-rate configuration is too unstable to compare: `--rates auto` reached its
+    rate in too few rounds of the baseline, or the rate is near saturation.
+    """
     if not cell.rate or before.about.get("given_rates"):
         return False
     if len(before.of(cell, target)) < min(LEAST_ROUNDS, before.about.get("rounds", 0)):
@@ -188,12 +207,15 @@ def _is_unsteady(before: Results, cell: Cell, target: str) -> bool:
 
 
 def _planned_series(before: Results, plan: BenchPlan) -> list[_Series]:
-    """Returns the figures of the baseline that will count for the targets of a plan."""
+    """Returns the baseline's values for each metric that will be compared for the plan's targets."""
     return list(_series(before, Results({"turns": plan.turns}, tuple(plan.names), ())))
 
 
 def required_cells(before: Results, plan: BenchPlan) -> set[Cell]:
-    """Returns the open loops that are gated. A target must not escape them by falling behind earlier."""
+    """Returns the baseline's fixed-rate configurations that are checked for regressions.
+
+    They must be measured again even if a target already falls behind at a lower rate.
+    """
     cells = set()
     for series in _planned_series(before, plan):
         if series.cell.rate and not _is_unsteady(before, series.cell, series.target):
@@ -225,9 +247,10 @@ def _without_deferred_cpu(results: Results) -> Results:
 
 
 def changes(before: Results, now: Results, threshold: float, early: bool = False) -> list[Change]:
-    """Returns a verdict for each figure that both have, and for errors where there were none.
+    """Compares new results with the baseline. Returns a verdict for each metric that both have, and for
+    errors where the baseline had none.
 
-    With `early`, the intervals are the wider ones that may end a cell's rounds.
+    With `early`, uses the wider confidence intervals that are needed to stop measuring early.
     """
     return [
         *_changes(before, now, threshold, early),
@@ -274,7 +297,9 @@ def _changes(before: Results, now: Results, threshold: float, early: bool) -> li
 
 
 def _growth_of_data(before: Results, now: Results, cell: Cell, target: str) -> float:
-    """Returns how many times as much the target has written by being faster, and at least 1."""
+    """Returns the factor by which the target wrote more data than in the baseline because it was faster. The
+    result is at least 1.
+    """
     old, new = (_look(before, now)(results, cell, target, "rate") for results in (before, now))
     if not (cell.callers and writes(cell.load) and old and new and median(old)):
         return 1.0
@@ -289,9 +314,10 @@ def _verdict(
     threshold: float,
     beyond_noise: float = BEYOND_NOISE,
 ) -> str:
-    """A figure is worse if its median is so by more than the threshold, and noise does not explain that.
+    """Returns WORSE, NOT_WORSE or UNDECIDED for a metric's new values, compared with the baseline's.
 
-    It is not worse if all of its interval is within the threshold. `lower` says that less is better.
+    A metric is worse if its median is worse by more than the threshold, and noise does not explain that. It
+    is not worse if its whole confidence interval is within the threshold. `lower` means that less is better.
     """
     sign = 1 if lower else -1
     least, worse, most = sorted(sign * (value - 1) for value in ratio)
@@ -305,7 +331,9 @@ def _verdict(
 
 
 def sensitivity(before: Results, plan: BenchPlan, threshold: float) -> str:
-    """Returns a sentence on the least change of each figure that will fail the gate, before measuring."""
+    """Returns a sentence that estimates, before measuring, the smallest regression in each metric that will
+    fail the comparison with the baseline.
+    """
     series = _planned_series(before, plan)
     noise, error = _pooled_noise(series), error_rate(sum(one.gated for one in series))
     if series and min(max(len(one.values) for one in series), plan.rounds) < LEAST_ROUNDS:
@@ -328,7 +356,9 @@ def sensitivity(before: Results, plan: BenchPlan, threshold: float) -> str:
 
 
 def differences(before: Results, now: Results) -> Iterator[str]:
-    """What makes the two hard to compare, in sentences."""
+    """Yields a sentence for each mismatch between the baseline and the new results that hinders their
+    comparison, such as a missing measurement or a changed setting.
+    """
     look = _look(before, now)
     for target in judged_targets(before, now):
         for cell in (cell for cell in before.cells if before.of(cell, target)):
@@ -362,14 +392,19 @@ def _not_compared(cell: Cell, target: str, now: Results) -> str:
 
 
 def _version(results: Results, load: str) -> str | None:
-    """None where it is not known. Of the releases that saved no versions, the later one has `caveats`."""
+    """Returns the version of the load with which the results were measured, or None if it is unknown.
+
+    Of the releases that saved no versions, the later one is recognized by its field `caveats`.
+    """
     if isinstance(versions := results.about.get("loads"), dict):
         return str(versions[load]) if load in versions else None
     return None if ":" in load else "2" if load == "kubernetes" and "caveats" in results.about else "1"
 
 
 def _setting(results: Results, name: str) -> str:
-    """As the command that made the results says it."""
+    """Returns the value of an option in the command line that produced the results, or its default, as
+    text.
+    """
     default = getattr(BenchPlan(), name)
     try:
         words = shlex.split(str(results.about.get("command", "")))

@@ -1,4 +1,4 @@
-"""The values of --beside: which loads and activities they name, and how those activities run."""
+"""Parses the values of --beside into background loads and activities, and runs those activities."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ NAMED_LOADS: Final = {
 
 
 class Span(NamedTuple):
-    """An activity, and for how many seconds after the warm-up it went on."""
+    """The label of a background activity, and the seconds from the end of the warm-up until it finished."""
 
     label: str
     seconds: float
@@ -49,7 +49,7 @@ class Span(NamedTuple):
 class Progress(NamedTuple):
     spans: Sequence[Span] = ()
     seconds: float | None = None
-    """The usual duration of the slowest activity among those whose duration is a figure."""
+    """The median duration of the slowest background activity, among those whose duration is reported."""
 
 
 def _names_in(beside: str) -> list[str]:
@@ -67,7 +67,7 @@ def _is_load(name: str) -> bool:
 
 @cache
 def companions_of(beside: str) -> tuple[Companion, ...]:
-    """Returns the loads of a value such as `range+compaction`."""
+    """Returns the background loads that a --beside value such as `range+compaction` names."""
     return tuple(
         NAMED_LOADS.get(name) or Companion(name, name) for name in _names_in(beside) if _is_load(name)
     )
@@ -75,7 +75,9 @@ def companions_of(beside: str) -> tuple[Companion, ...]:
 
 @cache
 def activities_of(beside: str) -> tuple[type[Activity], ...]:
-    """Returns the activities of a value such as `watchers+compaction`, and none for an empty one."""
+    """Returns the background activities that a --beside value such as `watchers+compaction` names. An empty
+    value names none.
+    """
     found = []
     for name in _names_in(beside):
         if _is_load(name):
@@ -97,10 +99,11 @@ def activities_of(beside: str) -> tuple[type[Activity], ...]:
 async def run_activities(
     activities: Sequence[Activity], seconds: float, is_disrupted: bool = False
 ) -> Progress:
-    """Runs prepared activities together. Returns when all have ended and so many seconds have passed.
+    """Runs prepared background activities concurrently. Returns when all have ended and `seconds` have
+    passed.
 
-    If members are disrupted on purpose, by the caller or by a fault, an activity that fails says so in its
-    remark. Otherwise its error is raised.
+    If members are disrupted on purpose, by the caller or by a fault, an activity's error is recorded in its
+    `remark`. Otherwise the error is raised.
     """
     is_disrupted = is_disrupted or any(isinstance(activity, FaultActivity) for activity in activities)
     began = time.monotonic()

@@ -1,4 +1,6 @@
-"""What a plan comes to: cells, each of which is measured on every target in every round."""
+"""Expands a benchmark plan into cells: combinations of settings, each measured on every target in every
+round.
+"""
 
 from __future__ import annotations
 
@@ -20,23 +22,30 @@ from gauntlet.workloads.registry import find
 from porcupine.subclasses import as_meant
 
 MOST_UNITS: Final = 100_000
-"""Events and the like that may be under way at once: more take longer than anybody measures."""
+"""The most units of work, such as watch events, that a benchmark may have in flight. More would take longer
+than a measurement lasts.
+"""
 
 SERIES: Final = (1.0, 1.5, 2.0, 3.0, 5.0, 7.0)
-"""Rates of open loops are these times powers of ten: so the same for every target, and for every run."""
+"""The rates of open-loop loads are these numbers times powers of ten, so they are the same for every target
+and every run.
+"""
 
 KEEPS_UP: Final = 0.95  # of the planned rate
 
 SIZES: Final = ("keys", "value_size", "watchers", "leases", "key_size")
 
 USUAL_RATES: Final = 5
-"""About how many rates are measured until a target does not keep up."""
+"""An estimate of how many request rates `--rates auto` measures before a target falls behind."""
 
 
 @dataclass(frozen=True, slots=True)
 class Cell:
-    """An open loop where there is a rate, a closed one where there are callers, else something that happens
-    once."""
+    """One combination of settings in a benchmark: a load, a cluster size and data sizes.
+
+    It is an open loop if it has a `rate`, a closed loop if it has `callers`, and otherwise a one-time
+    operation.
+    """
 
     load: str
     nodes: int
@@ -48,7 +57,7 @@ class Cell:
 
     @property
     def units(self) -> int:
-        """What one operation counts for in the figure `rate`."""
+        """How many units, such as watch events, one operation adds to the measured throughput (`rate`)."""
         return units_of(self.load, Sizes(watchers=dict(self.sizes).get("watchers", 1)))
 
     @property
@@ -56,7 +65,9 @@ class Cell:
         return not (self.callers or self.rate)
 
     def words(self, varied: Collection[str] = ()) -> str:
-        """For people, with those of its sizes that are not the same everywhere."""
+        """Returns a readable description of this benchmark configuration. Of its sizes, only those named in
+        `varied` are included.
+        """
         sizes = [f"{value:,} {name.replace('_', ' ')}" for name, value in self.sizes if name in varied]
         rate = f" at {self.rate:,.10g} a second" if self.rate else ""
         callers = [f"{self.callers:,} in flight"] if self.callers else []
@@ -82,12 +93,16 @@ class Cell:
 
     @property
     def series(self) -> Cell:
-        """What it has in common with the cells that differ only in their callers or their rate."""
+        """This configuration without its callers and rate, which identifies all configurations that differ
+        only in those two.
+        """
         return replace(self, callers=0, rate=0.0)
 
 
 class Part(NamedTuple):
-    """What is measured on one cluster."""
+    """The part of a benchmark that is measured on one cluster: a load with its cluster size, data sizes and
+    background activities.
+    """
 
     nodes: int
     load: str
@@ -110,7 +125,9 @@ class Part(NamedTuple):
 
     @property
     def can_take_turns(self) -> bool:
-        """Whether its closed loops consist only of loads that can be paused and last equally long."""
+        """Whether targets can alternate in short turns for this part of the benchmark. That requires all of
+        its loads to be pausable and to last equally long.
+        """
         return not activities_of(self.beside) and not any(load.limit for load in companions_of(self.beside))
 
     def is_filled(self, plan: BenchPlan) -> bool:
@@ -130,7 +147,9 @@ class Part(NamedTuple):
         return [self.cell(callers) for callers in callers_of(self.load, plan, self.sizes)]
 
     def count_cells(self, plan: BenchPlan, climbed_rates: int = USUAL_RATES) -> int:
-        """Returns the number of its cells, if `--rates auto` comes to so many rates."""
+        """Returns how many configurations this part of the benchmark measures, assuming that `--rates auto`
+        tries `climbed_rates` rates.
+        """
         if self.load in TIMED:
             return 1
         count = len(self.closed_loops(plan))
@@ -140,7 +159,9 @@ class Part(NamedTuple):
 
 
 def parts_of(plan: BenchPlan) -> list[Part]:
-    """Returns the parts in the order in which they are measured, by the rule of `in_order`."""
+    """Returns the parts of the benchmark, each of which gets its own cluster, in the order of measurement.
+    For each cluster size, those with fewer keys come first.
+    """
     parts: list[Part] = []
     for nodes in dict.fromkeys(plan.nodes):
         of_one_size = dict.fromkeys(
@@ -161,7 +182,7 @@ def members(nodes: int) -> str:
 
 
 def varied(plan: BenchPlan) -> frozenset[str]:
-    """The sizes that have several values."""
+    """Returns the names of the size settings, such as `keys`, for which the plan has several values."""
     return frozenset(name for name in SIZES if len(getattr(plan, name)) > 1)
 
 
@@ -194,12 +215,14 @@ def check_loads(plan: BenchPlan) -> None:
 
 
 def classes_of(plan: BenchPlan) -> list[str]:
-    """Returns the workload classes among the loads, and among those beside them."""
+    """Returns the names of the workload classes among the plan's measured and background loads."""
     return list(dict.fromkeys(load for part in parts_of(plan) for load in part.loads if ":" in load))
 
 
 def why_unused(plan: BenchPlan, name: str) -> str:
-    """Returns why a field of the plan, or one of its values, makes no difference; or an empty text."""
+    """Returns why the plan's field `name`, or one of its values, has no effect on the benchmark, or "" if it
+    has one.
+    """
     parts = parts_of(plan)
     if name == "prefill" and not classes_of(plan):
         return "it is for workload classes; built-in loads always get their keys"
@@ -235,7 +258,9 @@ def _needs_whole_cluster(load: str) -> bool:
 
 
 def version_of(load: str) -> str:
-    """Differs when the load asks for something else. That of a workload class is a checksum of its source."""
+    """Returns a version string that changes whenever the load's requests change. For a workload class, it is
+    a checksum of the source code.
+    """
     if ":" not in load:
         return str((BUILT_IN.get(load) or TIMED[load]).version)
     try:
@@ -249,7 +274,9 @@ def _loads_of(load: str, beside: str) -> list[str]:
 
 
 def _built_in_sizes(load: str, beside: str) -> list[str]:
-    """Returns the sizes that matter to the built-in loads and activities. It imports no class of a user's."""
+    """Returns the names of the size settings that affect the built-in loads and activities among these. No
+    user class is imported.
+    """
     built_in = LOADS.get(load) or TIMED.get(load)
     names = list(built_in.sizes) if built_in else []
     for name in beside.split("+"):
@@ -263,7 +290,9 @@ def _built_in_sizes(load: str, beside: str) -> list[str]:
 
 
 def size_names(load: str, beside: str = "", prefill: bool = False) -> tuple[str, ...]:
-    """Returns the sizes that matter to a load and to what runs beside it."""
+    """Returns the names of the size settings, such as `keys`, that affect a load and whatever runs beside
+    it.
+    """
     names = _built_in_sizes(load, beside)
     if any(":" in name for name in _loads_of(load, beside)):
         names += ["keys", "value_size"] if prefill else ["keys"]
@@ -271,7 +300,7 @@ def size_names(load: str, beside: str = "", prefill: bool = False) -> tuple[str,
 
 
 def sizes_of(load: str, plan: BenchPlan, beside: str = "") -> Iterator[Sizes]:
-    """Every combination of the sizes that matter to the load, small ones first."""
+    """Yields every combination of the plan's size settings that affect the load, smallest first."""
     names = [name for name in size_names(load, beside, plan.prefill) if getattr(plan, name)]
     if load in LOADS and LOADS[load].usual_value_size and isinstance(plan.value_size, Usual):
         plan = replace(plan, value_size=(LOADS[load].usual_value_size,))
@@ -280,7 +309,10 @@ def sizes_of(load: str, plan: BenchPlan, beside: str = "") -> Iterator[Sizes]:
 
 
 def in_order(plan: BenchPlan, beside: str = "") -> list[tuple[str, Sizes]]:
-    """All loads with few keys before any with more: on a disposable cluster, keys that were written stay."""
+    """Returns each load with each combination of its sizes, sorted by the number of keys.
+
+    Fewer keys come first because written keys remain on a disposable cluster.
+    """
     every = dict.fromkeys((load, sizes) for load in plan.loads for sizes in sizes_of(load, plan, beside))
     return sorted(every, key=lambda each: each[1].keys if "keys" in size_names(each[0]) else min(plan.keys))
 
@@ -305,8 +337,11 @@ def units_of(load: str, sizes: Sizes) -> int:
 
 
 def climb(peak: float) -> Iterator[float]:
-    """Rates from a quarter of what a closed loop came to up to twice that. Whoever asks stops where the
-    target does not keep up."""
+    """Yields increasing request rates from a quarter of `peak`, the closed-loop throughput, up to twice
+    `peak`.
+
+    The caller stops when the target no longer keeps up.
+    """
     for power in range(-1, 8):
         for step in SERIES:
             if peak / 4 <= step * 10.0**power <= peak * 2:

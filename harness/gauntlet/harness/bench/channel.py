@@ -1,5 +1,6 @@
-"""The connections of a benchmark: our own HTTP/2, with a login where one is needed, and behind the guard on
-an external cluster."""
+"""The benchmark's connections, built on Gauntlet's own HTTP/2 client. They log in where necessary, and on an
+external cluster their requests pass through the guard that limits them.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +34,9 @@ class User:
 
 @dataclass
 class Dialer:
-    """Opens connections to one cluster. They share a token, because a login is slow on purpose."""
+    """Opens connections to one cluster. They share an auth token, because etcd makes logins slow on
+    purpose.
+    """
 
     guard: Guard | None = None
     user: User | None = None
@@ -43,7 +46,7 @@ class Dialer:
     async def connect(self, stack: AsyncExitStack, endpoint: str, tls: Tls | None) -> Http2Channel:
         """Returns a connection that is ready for calls, and that `stack` will close.
 
-        Raises TimeoutError if there is none, and RpcError if the user cannot log in.
+        Raises TimeoutError if it cannot connect in time, and RpcError if the user cannot log in.
         """
         channel = _Channel(endpoint, tls, self)
         stack.push_async_callback(channel.close)
@@ -56,7 +59,9 @@ class Dialer:
 
 
 class _Channel(Http2Channel):
-    """A call of a load fails if the connection or the token is lost, and the channel then gets a new one."""
+    """A benchmark's gRPC channel. If its connection or auth token is lost, the load's current call fails, and
+    the channel then reconnects or logs in again.
+    """
 
     def __init__(self, endpoint: str, tls: Tls | None, dialer: Dialer) -> None:
         if tls is None:
@@ -115,7 +120,11 @@ class _Channel(Http2Channel):
         done(response)
 
     def _needs_login(self, error: RpcError, token: str) -> bool:
-        """Without a token, a client is the user whom its certificate names, who may have no rights."""
+        """Returns whether the error calls for a login: the token is stale, or permission was denied without a
+        token.
+
+        Without a token, a client acts as the user named in its certificate, who may have no permissions.
+        """
         if self._dialer.user is None:
             return False
         return error.message in OLD_TOKEN or (error == PERMISSION_DENIED and not token)

@@ -1,4 +1,6 @@
-"""The cluster on which one part of a benchmark is measured: its start or claim, its user, and its keys."""
+"""Prepares the cluster for one part of a benchmark: starts it or claims a key prefix on it, sets up its user,
+and writes its keys.
+"""
 
 from __future__ import annotations
 
@@ -53,9 +55,9 @@ def needs_of(plan: BenchPlan, part: Part) -> Needs:
 
 
 def provide_for(plan: BenchPlan, given: str, part: Part, **manner: Any) -> Target:
-    """Returns the cluster for a part, not yet started. `manner` is passed on to `provide`.
+    """Returns the cluster for one part of a benchmark, not yet started. `manner` is passed on to `provide`.
 
-    Raises TargetSpecError if the cluster cannot have the delay or an activity.
+    Raises TargetSpecError if the target does not support --delay or one of the background activities.
     """
     needs, activities = needs_of(plan, part), activities_of(part.beside)
     options = plan.cluster(given, part.nodes)
@@ -78,8 +80,11 @@ def writing_cells(plan: BenchPlan, part: Part) -> int:
 
 
 class BenchCluster:
-    """Use once. `start` sets `target`. On an external cluster it also confines `dialer`, and moves the
-    keys of `sizes` below the claimed prefix."""
+    """The cluster on which one part of a benchmark is measured. An instance is used only once.
+
+    `start` sets `target`. On an external cluster it also limits `dialer` to the claimed key prefix, and moves
+    the keys of `sizes` below that prefix.
+    """
 
     def __init__(self, plan: BenchPlan, part: Part, name: str, directory: Path, say: Say) -> None:
         self.version = ""
@@ -101,20 +106,26 @@ class BenchCluster:
 
     @property
     def _has_costs(self) -> bool:
-        """Whether the endpoints' metrics add up to the cluster's. A balancer gives those of any member."""
+        """Whether the endpoints' resource metrics add up to those of the cluster. They do not behind a load
+        balancer, which returns the metrics of an arbitrary member.
+        """
         found = self.examination
         if found.voters:
             return found.has_an_endpoint_for_each_voter
         return not any(endpoint.leads_to_several for endpoint in found.endpoints)
 
     async def cost(self, *, before: bool) -> Cost:
-        """Returns the cost of all members, `before` a load or after it. That of only some is unknown."""
+        """Returns the total resource usage of all members, read either `before` a load or after it.
+
+        The values are None unless each member has exactly one endpoint.
+        """
         return await cost(self.members, before=before) if self._has_costs else Cost(None, None, None, None)
 
     async def start(self, quietly: bool) -> bool:
-        """Starts or claims the cluster, and writes the keys. With `quietly`, the start says nothing.
+        """Starts the cluster, or claims a prefix on an external one, and writes the keys. `quietly`
+        suppresses the start-up messages.
 
-        Returns False, with nothing started, if the part cannot be measured on this target.
+        Returns False, with nothing started, if this part of the benchmark cannot be measured on the target.
         """
         plan, part = self._plan, self._part
         say = (lambda _line: None) if quietly else self._say
@@ -145,13 +156,17 @@ class BenchCluster:
         return True
 
     async def stop(self) -> None:
-        """Raises BenchError if something went wrong with the claim of an external cluster."""
+        """Stops the cluster, or releases the claimed prefix on an external one. Raises BenchError if
+        something went wrong with that claim.
+        """
         await self._stack.aclose()
         if self._claim is not None and self._claim.trouble:
             raise BenchError(self._claim.trouble)
 
     async def scene(self, stack: AsyncExitStack) -> Scene:
-        """Returns what one measurement needs, with the current leader. `stack` ends with that measurement."""
+        """Returns the context for one measurement, including the current leader. `stack` is closed when that
+        measurement ends.
+        """
         prefix = f"{self._run_prefix}/".encode() if ":" in self._part.load else self.sizes.prefix
         leader = await find_leader(self.members, self.dialer)
         return Scene(self.target, leader, self.dialer, self.sizes, prefix, self._plan.seconds, stack)
@@ -163,7 +178,9 @@ class BenchCluster:
         return lacks(self.target, needs_of(self._plan, self._part))
 
     async def _kill_members(self) -> None:
-        """A leader that is asked to end would wait for a successor, and the data goes anyway."""
+        """Kills the local members instead of stopping them gracefully: a leader would wait for a successor,
+        and the data is deleted anyway.
+        """
         features = self.target.spec.features
         if features.local_processes and not features.any_program:
             for member in self.members:
@@ -171,8 +188,11 @@ class BenchCluster:
                     await member.kill()
 
     async def _claim_cluster(self) -> None:
-        """On an external cluster, the part gets room for its keys, and a share of the rest of the write
-        budget by the number of its measurements."""
+        """Claims a key prefix and a write budget if the cluster is external.
+
+        This part of the benchmark gets room for its keys, and a share of the remaining budget in proportion
+        to its number of measurements.
+        """
         plan, parts = self._plan, parts_of(self._plan)
         spare = plan.write_budget / plan.rounds - sum(fill_mib(plan, part) for part in parts)
         shares = sum(writing_cells(plan, part) or 1 for part in parts)

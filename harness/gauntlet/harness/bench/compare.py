@@ -1,4 +1,5 @@
-"""The rounds: each load on every target in turn, and each time on a new cluster with the same keys.
+"""Runs the rounds of a benchmark: each load on every target in turn, each time on a new cluster with the same
+keys.
 
 Where they can, the targets run at the same time and take short turns (alternating_turns.py). Otherwise, or
 where that turns out to distort the comparison, each is alone on the machine for one long turn. The order is
@@ -52,7 +53,9 @@ START_SECONDS, CELL_SECONDS = 2.0, 0.4
 
 
 class Comparison:
-    """Use once."""
+    """Runs all rounds of a benchmark plan on its targets and collects the results. An instance is used only
+    once.
+    """
 
     def __init__(
         self,
@@ -64,10 +67,15 @@ class Comparison:
         baseline: Results | None = None,
         progress: Say = lambda _status: None,
     ) -> None:
-        """directory: where members have their disks while they run. undecided: what needs further rounds.
-        required: open loops that `--rates auto` measures even if it would not climb to them.
-        baseline: results whose method is to be repeated. progress: is told what is going on, where `say` gets
-        the messages that should stay."""
+        """Prepares a benchmark without starting any cluster.
+
+        - `directory`: where the members keep their data while they run.
+        - `say`: receives the messages that should stay on the screen.
+        - `undecided`: returns the configurations that need further rounds.
+        - `required`: fixed-rate configurations that `--rates auto` measures even if it would not reach them.
+        - `baseline`: saved results whose measuring method is to be repeated.
+        - `progress`: receives transient status messages.
+        """
         require_posix()
         self._plan = plan
         self._directory = directory
@@ -133,7 +141,7 @@ class Comparison:
         return self.results()
 
     def results(self, *failures: str) -> Results:
-        """What has been measured so far."""
+        """Returns the benchmark's results so far, with `failures` added to the recorded ones."""
         about = self._about | {
             "versions": {**self._about.get("versions", {}), "targets": self._versions},
             "machine": {**self._about.get("machine", {}), "end": machine()},
@@ -145,7 +153,9 @@ class Comparison:
         return Results(redact_json(about), tuple(self._plan.names), self._samples[:])
 
     async def _add_rounds(self, end: float, generators: Sequence[Generators]) -> None:
-        """Until the loop's time `end`, or a failure."""
+        """Runs extra rounds for the configurations whose comparison is still undecided, until the event
+        loop's time `end` or until a failure.
+        """
         now = asyncio.get_running_loop().time
         for number in count(self._plan.rounds + 1):
             wanted = self._undecided(Results(self._about, tuple(self._plan.names), self._samples[:]))
@@ -160,7 +170,9 @@ class Comparison:
     async def _compare(
         self, part: Part, number: int, generators: Sequence[Generators], only: Sequence[Cell] = ()
     ) -> None:
-        """One round of it. only: these cells instead of all."""
+        """Measures one round of this part of the benchmark on all targets. If `only` is given, only those
+        configurations are measured.
+        """
         plan, now = self._plan, asyncio.get_running_loop().time
         began, which = now(), f"extra round {number}" if only else f"round {number} of {plan.rounds}"
         names = list(plan.names)[:: 1 if number % 2 else -1]
@@ -194,7 +206,9 @@ class Comparison:
     async def _visit(
         self, part: Part, visits: Sequence[Visit], closed: Sequence[Cell], only: Sequence[Cell]
     ) -> None:
-        """Runs these clusters at the same time, and keeps what was measured, also after an interrupt."""
+        """Starts the clusters of `visits` at the same time, measures them and stops them. The samples are
+        kept even after an interrupt.
+        """
         try:
             await _on_all(visits, lambda visit: visit.start(quietly=visit.name in self._sizes))
             if len(visits) > 1 and any(visit.failure for visit in visits):
@@ -218,7 +232,11 @@ class Comparison:
             await shielded(self._finish(visits))
 
     async def _short_turns(self, part: Part, visits: Sequence[Visit], cells: Sequence[Cell]) -> bool:
-        """Measures closed loops. Returns False if they have to be measured again, in long turns."""
+        """Measures closed-loop configurations with the targets alternating in short turns.
+
+        Returns False if that distorted the results, so that they must be measured again, one target at a
+        time.
+        """
         for cell in cells:
             await _on_all(visits, partial(Visit.prepare_load, cell=cell, takes_turns=True))
             for visit in visits:
@@ -273,13 +291,17 @@ async def _long_turns(visits: Sequence[Visit], cells: Sequence[Cell]) -> None:
 
 
 async def _on_all(visits: Sequence[Visit], step: Callable[[Visit], Awaitable[object]]) -> None:
-    """Takes the step at once in all visits that have not failed. One that fails does not stop the others."""
+    """Runs `step` concurrently on each of the clusters under measurement that has not failed. A failure in
+    one does not stop the others.
+    """
     await concurrently(visit.attempt(step) for visit in visits if visit.goes_on)
 
 
 async def _within_room(plan: BenchPlan, target: str) -> BenchPlan:
-    """The plan with the write budget that an external cluster has room for. BenchError if the keys that are
-    written before each round would use that up."""
+    """Returns the plan with its write budget reduced to what an external cluster has room for.
+
+    Raises BenchError if the keys that are written before each round would use up that budget.
+    """
     spec, flags = split_target(target)
     if not plan.terms.confine(spec):
         return plan
@@ -297,7 +319,7 @@ async def _within_room(plan: BenchPlan, target: str) -> BenchPlan:
 
 
 def minutes(plan: BenchPlan) -> float:
-    """About how long the planned rounds take, where the machine has nothing else to do."""
+    """Estimates how many minutes the planned rounds take on an otherwise idle machine."""
     cell = plan.seconds * (1 + WARM_UP) + CELL_SECONDS
     one_round = sum(START_SECONDS + part.count_cells(plan) * cell for part in parts_of(plan))
     return len(plan.targets) * plan.rounds * one_round / 60

@@ -1,4 +1,6 @@
-"""Is a target faster than the first? In a word, and as a chart of the ratios' intervals."""
+"""Concludes whether each benchmark target is faster than the first one, and draws a chart of the speed ratios
+with their confidence intervals.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ _LABELS, _AXIS, _NUMBERS, _ROW, _LETTER = 330, 520, 300, 22, 7  # pixels
 
 
 class Ratio(NamedTuple):
-    """The speed of a target in one cell, relative to the first target."""
+    """The speed of a target in one benchmark configuration, relative to the first target."""
 
     cell: Cell
     name: str
@@ -35,7 +37,9 @@ class Ratio(NamedTuple):
 
 
 class CostRatio(NamedTuple):
-    """A target's tail latency, CPU or memory in one cell, relative to the first target. Less is better."""
+    """A target's tail latency, CPU or memory in one benchmark configuration, relative to the first target.
+    Less is better.
+    """
 
     figure: str
     ratio: Spread
@@ -47,7 +51,10 @@ class CostRatio(NamedTuple):
 
 
 def costs(results: Results, cell: Cell, target: str) -> list[CostRatio]:
-    """Returns the ratios beside the speed. A latency that is a refusal on both targets has none."""
+    """Returns the target's tail latency, CPU and memory as ratios to those of the first target.
+
+    A latency percentile is left out if it falls on refused requests for both targets.
+    """
     found = []
     for name in results.cost_figures(cell):
         if all(results.is_never_served(cell, side, name) for side in (results.targets[0], target)):
@@ -58,7 +65,10 @@ def costs(results: Results, cell: Cell, target: str) -> list[CostRatio]:
 
 
 def word_for(speed: Spread) -> str:
-    """A difference needs an interval without 1, and an estimate beyond the margin."""
+    """Classifies a speed ratio as FASTER, SLOWER, SAME or NOISY.
+
+    A difference requires a confidence interval that excludes 1, and an estimate beyond the margin.
+    """
     most = 1 + MARGIN
     if speed.low >= 1 / most and speed.high <= most:
         return SAME
@@ -68,12 +78,17 @@ def word_for(speed: Spread) -> str:
 
 
 def shown_word(results: Results, figure: str, word: str) -> str:
-    """Returns the conclusion on a figure that people are shown. On a busy machine only CPU has one."""
+    """Returns the conclusion to display for a metric: `word`, or "unreliable" if the machine was busy and the
+    metric is not CPU time.
+    """
     return UNRELIABLE if results.was_busy and figure != "cpu" else word
 
 
 def ratios(results: Results, early: bool = False) -> dict[str, list[Ratio]]:
-    """By target, for all but the first. early: with the wider intervals that may end a cell's rounds."""
+    """Returns the speed ratios to the first target, by name of each other target.
+
+    With `early`, uses the wider confidence intervals that are needed to stop measuring early.
+    """
     found: dict[str, list[Ratio]] = {}
     sizes = len({cell.nodes for cell in results.cells}) > 1
     for cell in results.compared:
@@ -89,7 +104,9 @@ def ratios(results: Results, early: bool = False) -> dict[str, list[Ratio]]:
 
 
 def undecided(results: Results) -> set[Cell]:
-    """Those that are worth another round."""
+    """Returns the benchmark configurations whose comparison is still too noisy, and so worth another
+    round.
+    """
     found = set()
     for target, its in ratios(results, early=True).items():
         for ratio in its:
@@ -100,17 +117,21 @@ def undecided(results: Results) -> set[Cell]:
 
 
 def _reach(its: Sequence[Ratio]) -> int:
-    """The chart goes so many doublings to either side of 1. Intervals may go further."""
+    """Returns how many doublings the chart's axis extends to either side of 1. Confidence intervals may
+    extend further.
+    """
     return max(1, math.ceil(max(abs(math.log2(ratio.speed.middle)) for ratio in its) + 0.2))
 
 
 def _place(value: float, reach: int) -> float:
-    """From 0 to 1."""
+    """Returns the position of a ratio on the chart's logarithmic axis, from 0 to 1."""
     return (math.log2(min(max(value, 2.0**-reach), 2.0**reach)) / reach + 1) / 2
 
 
 def svg_chart(its: Sequence[Ratio], was_busy: bool = False) -> str:
-    """Returns a chart of the speeds. If the machine was busy, it calls none of them faster or slower."""
+    """Returns an SVG chart of the speed ratios. If the machine was busy, all are labelled unreliable instead
+    of faster or slower.
+    """
     reach, height = _reach(its), _ROW * (len(its) + 1)
     labels = max(_LABELS, _LETTER * max(len(ratio.name) for ratio in its) + 20)
 
