@@ -1,4 +1,4 @@
-"""A fault of the catalogue as an activity beside a load."""
+"""Injects a fault from the catalog as a background activity during a benchmark."""
 
 from __future__ import annotations
 
@@ -25,7 +25,9 @@ from gauntlet.workloads.client import Client
 
 
 class FaultActivity(Activity):
-    """The fault is in force for the planned time. The activity ends when every member serves again."""
+    """A background activity that injects a fault for the planned time of a benchmark measurement. It ends
+    when every member serves again.
+    """
 
     fault: ClassVar[type[Fault]]
     sizes = ()
@@ -95,7 +97,7 @@ class FaultActivity(Activity):
 
 
 def as_activity(kind: type[Fault]) -> type[Activity]:
-    """Returns the activity that injects this fault."""
+    """Returns a benchmark activity class that injects this fault."""
 
     class OfFault(FaultActivity):
         fault = kind

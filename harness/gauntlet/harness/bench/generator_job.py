@@ -1,4 +1,4 @@
-"""What a load generator process is asked to do, and what it reports."""
+"""The jobs that load generator processes receive, and the results that they send back."""
 
 from __future__ import annotations
 
@@ -25,7 +25,9 @@ POLL_SECONDS: Final = 0.02
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """This process's share of a load; `load` is a name of LOADS, or a workload class as MODULE:CLASS."""
+    """One generator process's share of a benchmark load. `load` is a name in LOADS, or a workload class as
+    MODULE:CLASS.
+    """
 
     load: str
     sizes: Sizes
@@ -42,7 +44,9 @@ class Job:
 
 
 class Turn(NamedTuple):
-    """What came of one turn, as in `Tally`."""
+    """A load generator's report on one short turn of a benchmark: the number of operations, and the total
+    seconds that its callers ran past the end of the turn.
+    """
 
     operations: int
     overtime: float
@@ -72,7 +76,7 @@ class Callers(Protocol):
 
 
 def histogram(encoded: bytes | None = None) -> Histogram:
-    """Of microseconds."""
+    """Returns a histogram of latencies in microseconds: empty, or decoded from `encoded`."""
     found = Histogram()
     if encoded is not None:
         found.decode_and_add(encoded)
@@ -80,7 +84,7 @@ def histogram(encoded: bytes | None = None) -> Histogram:
 
 
 def encoded(latencies: Sequence[float]) -> bytes:
-    """latencies: seconds."""
+    """Returns the latencies, given in seconds, as an encoded HdrHistogram of microseconds."""
     found = histogram()
     for us, count in Counter(max(1, round(latency * 1e6)) for latency in latencies).items():
         found.record_value(min(us, LONGEST_US), count)
@@ -90,7 +94,10 @@ def encoded(latencies: Sequence[float]) -> bytes:
 async def run_callers(
     job: Job, callers: Callers, idle: asyncio.Event, pipe: Connection, clock: Clock
 ) -> None:
-    """Returns when the load is over. The callers set `idle` when they are done, for a turn or for good."""
+    """Lets the callers run, in turns if the job requires that, and returns when the load is over.
+
+    The callers set `idle` when they have finished a turn or the whole load.
+    """
     tally = callers.tally
 
     async def until_idle() -> None:
@@ -118,7 +125,9 @@ async def run_callers(
 
 
 def measured(tally: Tally, cpu: float, now: float) -> Measured:
-    """cpu: seconds that the load has cost this process, up to now."""
+    """Builds a generator process's report from its counters. `cpu` is the CPU seconds that this process has
+    spent on the load up to `now`.
+    """
     busy = cpu / max(now - tally.window.start, 1e-3)
     return Measured(
         encoded(tally.latencies),

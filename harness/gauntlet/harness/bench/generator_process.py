@@ -1,11 +1,14 @@
-"""One process that puts load on a cluster. Started by generators.py, which tells it what to do.
+"""A load generator process, which generators.py starts and controls over a pipe. It sends its requests
+through api.wire.
 
-It speaks through api.wire. What it is told comes over a pipe:
+The protocol on the pipe repeats these steps until the pipe is closed:
 
-    we get a Job; we connect, prepare, and say None; we get a Window; we give a Measured; and so on, until
-    the pipe ends. What goes wrong is said in a sentence, in place of what we would have said.
+1. The process receives a Job. It connects, prepares, and replies None.
+2. It receives a Window, runs the load, and replies with a Measured.
 
-For a job that takes turns, the Window is followed by the time at which each turn ends, to which we respond
+On an error, it sends a message as a string in place of the reply.
+
+For a job that takes turns, the Window is followed by the end time of each turn, to which the process replies
 with a Turn, and then by None.
 """
 
@@ -36,7 +39,9 @@ FEW: Final = 500  # connections that `select` can wait for, which measures in mi
 
 
 class _Scheduler:
-    """The running loop with an exact clock: uvloop's counts milliseconds, and its timers may be one early."""
+    """Schedules callbacks on the running event loop by a precise clock. uvloop's own clock counts
+    milliseconds, and its timers may fire one millisecond early.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self.time = clock.time
@@ -52,7 +57,11 @@ class _Scheduler:
 
 
 def _event_loop(job: Job) -> asyncio.AbstractEventLoop:
-    """uvloop leaves the server most of the machine. But requests that are planned need finer timers."""
+    """Returns a new event loop for the job: uvloop for built-in closed-loop loads, and otherwise a selector
+    loop.
+
+    uvloop leaves the most CPU time to the server, but requests at a fixed rate need finer timers.
+    """
     if job.load in BUILT_IN and not job.rate:
         with suppress(ImportError):  # it does not exist for every platform
             import uvloop
@@ -89,7 +98,10 @@ async def measure(job: Job, pipe: Connection, clock: Clock) -> Measured:
 
 
 def work(job: Job, pipe: Connection, clock: Clock) -> Measured | str:
-    """Without garbage collection, which would stand in the way of answers now and then."""
+    """Runs one job, and returns its measurements or an error message.
+
+    Garbage collection is disabled meanwhile, because its pauses would delay responses.
+    """
     gc.collect()
     gc.disable()
     try:

@@ -1,7 +1,7 @@
-"""The processes that put load on a cluster, and what they measured together.
+"""Controls the load generator processes of a benchmark, and merges their measurements.
 
-They stay from one measurement to the next, unless one fails. Each is told when to begin and when to end, by a
-clock that it shares with the harness. Several loads can run at once, each in processes of its own.
+The processes are reused from one measurement to the next, unless one fails. Each gets its start and end time
+on a clock that it shares with the harness. Several loads can run at once, each in its own processes.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ OPEN_END: Final = 3600.0  # seconds by which a load may outlast its planned time
 
 
 class BenchError(HarnessError):
-    """No measurement, and why."""
+    """Raised if a benchmark measurement cannot be made. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """What all processes of one job measured."""
+    """The combined measurements of all generator processes that ran one load."""
 
     latencies: Histogram  # us
     operations: int
@@ -52,14 +52,15 @@ class Load:
 
 
 class Generators:
-    """Use it as an async context manager. Its methods raise BenchError if a load fails.
+    """A pool of load generator processes, used as an async context manager. Its methods raise BenchError if a
+    load fails.
 
-    After `connect` comes either `run`, or `begin_turns`, `take_turn` several times, and `end_turns`. They
-    return one result for each job.
+    After `connect`, call either `run`, or `begin_turns`, `take_turn` several times, and `end_turns`. `run`,
+    `take_turn` and `end_turns` return one result for each job.
     """
 
     def __init__(self, processes: int, directory: Path) -> None:
-        """processes: for each job."""
+        """`processes` is the number of generator processes for each job."""
         self._count = processes
         self._directory = directory
         self._processes: list[_Process] = []
@@ -81,7 +82,9 @@ class Generators:
         return [process.handle for process in self._processes]
 
     async def connect(self, *jobs: Job) -> None:
-        """Returns when all clients are ready. The jobs have one guard and one budget, which they share."""
+        """Distributes the jobs over the generator processes, and returns when all clients are connected and
+        ready. The jobs share one request guard and one write budget.
+        """
         self.jobs = jobs
         divided = shares(jobs, self._count)
         self._start_processes(sum(map(len, divided)))
@@ -95,10 +98,10 @@ class Generators:
     async def run(
         self, seconds: float, lag: float = 0.0, during: Callable[[], Awaitable[object]] | None = None
     ) -> list[Load]:
-        """Runs the loads for so many seconds after their warm-up.
+        """Runs the loads for `seconds` after their warm-up, and returns the measurements of each.
 
-        The warm-up is longer by `lag`, the seconds that a response takes. `during` is awaited after the
-        warm-up, and then the loads last until it returns.
+        The warm-up is extended by `lag`, the seconds that a response takes. If `during` is given, it is
+        awaited after the warm-up, and the loads last until it returns.
         """
         warm_up = WARM_UP * seconds + lag
         if any(job.guard and writes(job.load) for job in self.jobs):  # A warm-up could take all the budget.
@@ -114,13 +117,19 @@ class Generators:
         return await self._collect(0.0)
 
     def begin_turns(self, seconds: float) -> Window:
-        """Stops the clock, and returns the window that the turns have to fill."""
+        """Prepares a measurement in short turns: pauses the measurement clock, and returns the time window
+        that the turns must fill.
+        """
         self.clock.pause()
         self._window = self._tell_window(0.0, WARM_UP * seconds, seconds)
         return self._window
 
     async def take_turn(self, until: float) -> list[Turn]:
-        """Has callers begin operations until the clock says `until`, and runs it until all have ended."""
+        """Runs the loads for one turn, and returns a report for each job.
+
+        Callers start operations until the measurement clock reaches `until`. The clock runs until all have
+        finished.
+        """
         self.clock.resume()
         self._tell_all(until)
         reports = await self._hear_all(self._window.end - self.clock.time())
@@ -153,21 +162,25 @@ class Generators:
         return window
 
     async def _collect(self, seconds: float) -> list[Load]:
-        """Returns the results of loads that end in so many seconds."""
+        """Waits for the loads, which are due to end in `seconds`, and returns the measurements of each."""
         reports: list[list[Measured]] = await self._hear_all(seconds)
         if (guard := self.jobs[0].guard) is not None:
             guard.join([part.guard for team in reports for part in team if part.guard])
         return list(map(_together, reports))
 
     async def _hear_all(self, seconds: float) -> list[list[Any]]:
-        """Returns what each process says next, by job. That is due in so many seconds."""
+        """Returns the next message from each generator process, grouped by job. The messages are expected
+        within `seconds`.
+        """
         timeout = 2 * seconds + GRACE + SETUP_SECONDS
         async with self._stopped_on_failure():
             return [[await process.hear(self.clock, timeout) for process in team] for team in self._teams]
 
     @asynccontextmanager
     async def _stopped_on_failure(self) -> AsyncIterator[None]:
-        """Otherwise the other processes would write on, while their keys are removed."""
+        """Stops all generator processes if the block raises. Otherwise they would keep writing while their
+        keys are being removed.
+        """
         try:
             yield
         except BaseException:
@@ -177,16 +190,19 @@ class Generators:
 
 
 def shares(jobs: Sequence[Job], processes: int) -> list[list[Job]]:
-    """Returns what each process does, by job. A job gets fewer processes if it has not enough to share.
+    """Splits each job into one share for each generator process. A job with too few connections or callers
+    gets fewer processes.
 
-    Watchers are not shared: each process writes a key of its own, which has them all.
+    Watchers are not split: each process writes its own key, which has the full number of watchers.
     """
     counts = [min(processes, job.connections, job.callers) for job in jobs]
     total, guard = sum(counts), jobs[0].guard
     guards = guard.split(total, jobs[0].budget) if guard else []
 
     def share(job: Job, count: int, number: int, part: int) -> Job:
-        """Returns the job's share `number` of `count`. Among those of all jobs, it is number `part`."""
+        """Returns share `number` of the job's `count` shares. `part` is its index among the shares of all
+        jobs.
+        """
 
         def of(whole: int, number: int = number) -> int:
             return len(range(number, whole, count))

@@ -1,4 +1,6 @@
-"""A sweep over two sizes as heat maps: each target's throughput, and its speed relative to the first."""
+"""Draws heat maps for a benchmark that varies two sizes: each target's throughput, and its speed relative to
+the first target.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,9 @@ _DEEPEST_RATIO: Final = 2.0
 
 
 class Sweep(NamedTuple):
-    """Closed loops that differ in two dimensions only. `cells` has them by those two values."""
+    """A grid of closed-loop benchmark configurations that differ only in the two settings `down` and
+    `across`. `cells` maps each pair of values to its configuration.
+    """
 
     title: str
     down: str
@@ -34,8 +38,11 @@ class _Field(NamedTuple):
 
 
 def sweeps(results: Results) -> Iterator[Sweep]:
-    """Yields a load's sweeps over its first two varied sizes. Where only one varies, the callers are the
-    second. Each value of a further dimension gets a sweep of its own."""
+    """Yields a grid of configurations for each closed-loop load, over the first two size settings that vary.
+
+    If only one size varies, the number of callers is the second dimension. Each value of a further dimension
+    gets its own grid.
+    """
     by_load: dict[Cell, list[Cell]] = {}
     for cell in results.cells:
         if cell.callers:
@@ -54,7 +61,9 @@ def sweeps(results: Results) -> Iterator[Sweep]:
 
 
 def heat_maps(results: Results) -> Iterator[str]:
-    """Yields HTML: for each sweep, a map of each target's rate, and one of each later target's speed."""
+    """Yields the HTML for each grid of benchmark configurations: a heat map of each target's throughput, and
+    one of each other target's speed relative to the first.
+    """
     for sweep in sweeps(results):
         maps = [_rates(results, sweep, target) for target in results.targets]
         maps += (_speeds(results, sweep, target) for target in results.targets[1:])
@@ -62,7 +71,9 @@ def heat_maps(results: Results) -> Iterator[str]:
 
 
 def _rates(results: Results, sweep: Sweep, target: str) -> str:
-    """All targets of a sweep share one logarithmic scale."""
+    """Returns an HTML heat map of the target's throughput. The maps of all targets share one logarithmic
+    color scale.
+    """
     rates = (results.shown(cell, name, "rate") for cell in sweep.cells.values() for name in results.targets)
     logs = [math.log(rate) for rate in rates if rate]
 

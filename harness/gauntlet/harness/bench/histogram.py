@@ -23,7 +23,9 @@ _ENVELOPE_COOKIE, _HEADER_COOKIE = 0x1C849314, 0x1C849313
 
 
 def supports(count: float, percentile: float) -> bool:
-    """Do so many latencies have enough beyond this percentile for it to mean something?"""
+    """Returns whether `count` latencies leave enough values beyond this percentile for it to be
+    meaningful.
+    """
     return round(count * (100 - percentile) / 100, 6) >= BEYOND
 
 
@@ -41,7 +43,9 @@ class Histogram:
         return self._counts.total()
 
     def get_value_at_percentile(self, percentile: float) -> int:
-        """The highest value of the bucket that holds it; 0 if nothing was recorded."""
+        """Returns the highest value of the bucket that contains the percentile, or 0 if nothing was
+        recorded.
+        """
         rank = max(int(percentile * self.get_total_count() / 100 + 0.5), 1)
         for bucket, count in sorted(self._counts.items()):
             if (rank := rank - count) <= 0:
@@ -50,7 +54,9 @@ class Histogram:
         return 0
 
     def encode(self) -> bytes:
-        """In base64. The counts follow each other, and -N stands for N empty buckets."""
+        """Returns the histogram in HdrHistogram's compressed V2 format, in base64. The bucket counts follow
+        each other, and -N stands for N empty buckets.
+        """
         body, position = bytearray(), 0
         for bucket, count in sorted(self._counts.items()):
             if bucket > position:
@@ -78,7 +84,7 @@ def _bucket_of(value: int) -> int:
 
 
 def _zigzag(number: int) -> Iterator[int]:
-    """The bytes of a signed varint."""
+    """Yields the bytes of the number as a zigzag-encoded varint."""
     rest = 2 * abs(number) - (number < 0)
     while rest > 0x7F:
         yield rest & 0x7F | 0x80

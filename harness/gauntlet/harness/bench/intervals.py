@@ -1,14 +1,14 @@
-"""Confidence intervals of ratios: Student's, of their logarithms.
+"""Confidence intervals of ratios, computed as Student's t intervals of their logarithms.
 
 Rules:
-1. All intervals of a benchmark together miss with a chance of at most ERROR_RATE (Bonferroni).
-2. One share of that is for the speeds that are shown. Another is for stopping early: whoever looks after
-   every round and stops at a difference would find one in the end. So a cell gets no more rounds only when a
-   wider interval decides it, and all looks divide that share.
+1. The probability that any interval of a benchmark misses its true value is at most ERROR_RATE (Bonferroni).
+2. One share of that error rate is for the reported speeds. Another is for stopping early, because testing
+   after every round and stopping at a difference would eventually find one by chance. So a cell gets no more
+   rounds only when a wider interval decides it, and the tests after all rounds divide that share.
 3. A third share is for tail latency, CPU and memory. The rest is a reserve for noise that is not normally
    distributed.
-4. Against a baseline, both ends of an interval rise with every new round. So the noise is estimated from the
-   baseline alone: a new round that widened the interval by being worse could hide the others.
+4. Against a baseline, both ends of an interval must rise with the value of every new round. So the noise is
+   estimated from the baseline alone: a bad new round that widened the interval could hide the others.
 """
 
 from __future__ import annotations
@@ -31,7 +31,9 @@ _STALL_FACTOR_OF_THREE: Final = 1.6  # Two rounds often agree by luck, so the th
 
 
 class Spread(NamedTuple):
-    """An estimate and its interval; or, from `of`, the median and the range of some rounds."""
+    """An estimate with its confidence interval. If created by `of`, it is instead the median and the range of
+    some values.
+    """
 
     middle: float
     low: float
@@ -50,7 +52,9 @@ class Spread(NamedTuple):
         return Spread(1 / self.middle, 1 / self.high, 1 / self.low if self.low else math.inf)
 
     def to_json(self) -> dict[str, float | None]:
-        """Null for what has no bound."""
+        """Returns the estimate and its bounds for JSON, with None for an unbounded interval or an infinite
+        estimate.
+        """
         low, high = (self.low, self.high) if self.bounded else (None, None)
         return {"estimate": self.middle if self.middle < math.inf else None, "low": low, "high": high}
 
@@ -60,19 +64,27 @@ class Spread(NamedTuple):
 
 
 def error_rate(comparisons: int, early_at: int = 0) -> float:
-    """For one of so many comparisons. early_at: the round after which it may get no more."""
+    """Returns the error probability allowed for one of `comparisons` confidence intervals.
+
+    If `early_at` is given, returns the smaller probability for deciding to stop measuring after that round.
+    """
     share = _EARLY * LEAST_ROUNDS / (early_at * (early_at + 1)) if early_at else _SHOWN
     return ERROR_RATE * share / max(comparisons, 1)
 
 
 def cost_error_rate(comparisons: int) -> float:
-    """Returns the chance of a miss for one of so many figures that are compared beside the speeds."""
+    """Returns the error probability allowed for one of `comparisons` confidence intervals of tail latency,
+    CPU or memory.
+    """
     return ERROR_RATE * _COSTS / max(comparisons, 1)
 
 
 def paired(ratios: Sequence[float], error: float, resolution: float = 0.0) -> Spread:
-    """The geometric mean of positive ratios, one from each round. resolution: the least standard deviation of
-    their logarithms, for figures that come in steps and may agree by chance."""
+    """Returns the geometric mean of positive ratios, one from each round, with its confidence interval.
+
+    `resolution` is a lower bound on the standard deviation of their logarithms, for quantized metrics whose
+    values may agree by chance.
+    """
     logs, count = [math.log(ratio) for ratio in ratios], len(ratios)
     if count < LEAST_ROUNDS:
         return _around(fmean(logs), math.inf)
@@ -81,7 +93,7 @@ def paired(ratios: Sequence[float], error: float, resolution: float = 0.0) -> Sp
 
 
 def without_stalls(values: Sequence[float]) -> list[float]:
-    """Returns the positive values of some rounds, without those that lie far from the majority."""
+    """Returns the values, which must be positive, without the outliers that lie far from their median."""
     middle = median(map(math.log, values))
     distances = [abs(math.log(value) - middle) for value in values]
     factor = _STALL_FACTOR if len(values) > LEAST_ROUNDS else _STALL_FACTOR_OF_THREE
@@ -90,7 +102,9 @@ def without_stalls(values: Sequence[float]) -> list[float]:
 
 
 class Noise(NamedTuple):
-    """The standard deviation of the logarithms of some rounds, and its degrees of freedom."""
+    """The noise between benchmark rounds: the standard deviation of the logarithms of their values, and its
+    degrees of freedom.
+    """
 
     deviation: float
     degrees: int
@@ -108,10 +122,11 @@ class Noise(NamedTuple):
 
 
 def baseline_reach(before: Sequence[float], rounds: int, error: float, pooled: Noise | None = None) -> float:
-    """Returns by how much chance can move the median of so many new rounds from that of `before`.
+    """Returns how far noise alone can move the median of `rounds` new rounds from the median of `before`.
 
-    The result is a logarithm. `pooled` is the noise of the same figure in all cells of the baseline. Few
-    rounds may agree by luck, and the other cells tell how much noise that can have hidden.
+    The result is the logarithm of a factor. `pooled` is the noise of the same metric in all configurations of
+    the baseline. A few rounds may agree by luck, and the other configurations show how much noise that may
+    hide.
     """
     if min(len(before), rounds) < LEAST_ROUNDS:
         return math.inf
@@ -129,10 +144,12 @@ def baseline_reach(before: Sequence[float], rounds: int, error: float, pooled: N
 def unpaired(
     before: Sequence[float], now: Sequence[float], error: float, pooled: Noise | None = None
 ) -> Spread:
-    """Returns the median of `now` over that of `before`, both positive, with an interval by rule 4.
+    """Returns the median of `now` divided by that of `before`, with a confidence interval. All values are
+    positive.
 
-    The new rounds may be noisier than the old. So the interval also spans the bounds that their ranks give
-    for their median, measured from the opposite quartiles of the baseline.
+    The noise is estimated from the baseline `before` alone. The new rounds may be noisier, so the interval
+    also spans the bounds that their ranks give for their median, measured from the opposite quartiles of the
+    baseline.
     """
     found = _around(math.log(median(now) / median(before)), baseline_reach(before, len(now), error, pooled))
     old = sorted(without_stalls(before))
@@ -159,7 +176,9 @@ def _around(middle: float, reach: float) -> Spread:
 
 @lru_cache(maxsize=4096)
 def t_quantile(error: float, degrees: int) -> float:
-    """What Student's t exceeds, to either side, with this chance."""
+    """Returns the two-sided critical value of Student's t distribution: |t| exceeds it with probability
+    `error`.
+    """
     low, high = 0.0, math.pi / 2
     for _ in range(50):
         angle = (low + high) / 2
@@ -168,7 +187,9 @@ def t_quantile(error: float, degrees: int) -> float:
 
 
 def _within(angle: float, degrees: int) -> float:
-    """The chance that |t| is below sqrt(degrees) * tan(angle): a finite series in the cosine."""
+    """Returns the probability that Student's |t| is below sqrt(degrees) * tan(angle), computed as a finite
+    series in the cosine.
+    """
     odd, cosine = degrees % 2, math.cos(angle)
     series, term = 0.0, cosine if odd else 1.0
     for power in range(odd, degrees - 1, 2):

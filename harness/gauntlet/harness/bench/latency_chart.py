@@ -1,4 +1,6 @@
-"""The chart of one cell's latency over time, with its activities marked."""
+"""Draws the chart of latency over time for one benchmark configuration, with its background activities
+marked.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,7 @@ _BOTTOM = _TOP + _HEIGHT
 
 
 class _Axes:
-    """Time is linear, and latency is logarithmic over whole decades."""
+    """The axes of the latency chart. Time is linear, and latency is logarithmic over whole decades."""
 
     def __init__(self, samples: Sequence[Sample]) -> None:
         times = [seconds for sample in samples for seconds, _ in sample.timeline]
@@ -48,7 +50,9 @@ class _Axes:
 
 
 def latency_chart(results: Results, cell: Cell) -> str:
-    """Returns an SVG element with each target's median round by p99, or "" if no round has a timeline."""
+    """Returns an SVG chart of latency over time, for each target's median round by p99. Returns "" if no
+    round recorded latency over time.
+    """
     samples = []
     for target in results.targets:
         rounds = [sample for sample in results.of(cell, target) if sample.timeline]
@@ -85,7 +89,9 @@ def latency_chart(results: Results, cell: Cell) -> str:
 
 
 def _curve(sample: Sample, axes: _Axes, colour: str, refusals_at: int) -> Iterator[str]:
-    """Yields the line of the served requests, which is broken where any were refused, and marks for those."""
+    """Yields SVG elements for one round: the latency line of the served requests, which has gaps where
+    requests were refused, and a dot for each such time.
+    """
     path = []
     is_broken = True
     for seconds, ms in sample.timeline:

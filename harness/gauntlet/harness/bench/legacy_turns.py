@@ -1,6 +1,7 @@
-"""Short turns as release 0.4.0 took them, which serve only to compare with its baselines.
+"""Alternates between benchmark targets in the way that release 0.4.0 did. This is used only for comparisons
+with that release's baselines.
 
-Outside its turns, a target's members and load generators are suspended, and its clock stands still. Requests
+Outside its turns, a target's members and load generators are suspended, and its clock is paused. Requests
 stay in flight. The members' timers and disks go on meanwhile, so a stall looks shorter than it is, and a
 member may react to the time that it has missed.
 """
@@ -25,7 +26,9 @@ LONGEST_SUSPENSION: Final = 0.8  # seconds; less than the default election timeo
 
 @dataclass(frozen=True)
 class Participant:
-    """The members and load generators of one measurement, and its clock."""
+    """The member and load generator processes of one benchmark target, which are suspended and resumed
+    together with its measurement clock.
+    """
 
     processes: Collection[psutil.Process]
     clock: Clock
@@ -44,7 +47,8 @@ class Participant:
 
 
 def turn_seconds(response_seconds: Sequence[float]) -> float | None:
-    """Returns the length of a turn for targets that take so long for a request without load.
+    """Returns how long each target runs before the next gets its turn, given each target's response time
+    without load.
 
     Returns None if they cannot alternate, because each would be suspended for too long.
     """
@@ -56,7 +60,9 @@ def turn_seconds(response_seconds: Sequence[float]) -> float | None:
 
 @asynccontextmanager
 async def alternating(participants: Sequence[Participant], seconds: float) -> AsyncIterator[None]:
-    """Lets one participant run at a time, for so many seconds. However the block ends, all run afterwards."""
+    """Runs one participant at a time during the block, for `seconds` each, and suspends the others. All are
+    resumed when the block ends, even on an error.
+    """
 
     async def rotate() -> None:
         for participant in cycle(participants):

@@ -1,8 +1,8 @@
-"""What the clients of a benchmark ask. A class for each load; its docstring is what people are shown.
+"""The built-in benchmark loads, one class for each. The docstring of each load is shown to users.
 
 `operation` is called for every operation, and is the generator that request_loops.py describes. Requests are
-made when they are needed, for a space of a million keys has a million of them. What is asked follows from the
-seed.
+built on demand, because a million keys would need a million prepared requests. The seed determines the
+requests.
 """
 
 from __future__ import annotations
@@ -46,7 +46,10 @@ Done = Callable[[Answer], None]
 
 @dataclass(frozen=True, slots=True)
 class Sizes:
-    """What a load is made of. `part`: which of the processes that share it this is."""
+    """The data parameters of a benchmark load, such as the number of keys and the size of values.
+
+    `part` is the index of this generator process among those that share the load.
+    """
 
     keys: int = 10_000
     value_size: int = 256  # bytes
@@ -64,15 +67,19 @@ class Sizes:
 
     @property
     def end(self) -> bytes:
-        """Behind the last key."""
+        """The exclusive end of the key range that contains all keys of the load."""
         return self.prefix[:-1] + b"0"
 
 
 class Described:
-    """Subclasses have a sentence for a docstring."""
+    """The base class of loads and activities whose name and description are shown to users. A subclass's
+    docstring is that description, and should be one sentence.
+    """
 
     version: ClassVar[int] = 1
-    """Raise it when the requests change, so that a comparison with a baseline can say so."""
+    """The version of the load. Increase it when the requests change, so that a comparison with a baseline can
+    report the change.
+    """
 
     @classmethod
     def name(cls) -> str:
@@ -86,25 +93,27 @@ class Described:
 class Load(Described):
     unit: ClassVar[str] = "requests"
     sizes: ClassVar[tuple[str, ...]] = ("keys", "value_size")
-    """The sizes that matter to it, by their names in `Sizes`."""
+    """The names of the fields of `Sizes` that affect this load."""
     writes: ClassVar[bool] = True
     usual_value_size: ClassVar[int] = 0
-    """Bytes, where no size is asked for; 0: as for all loads."""
+    """This load's default value size in bytes, used if the user gives none. 0 means the general default."""
 
     def __init__(self, sizes: Sizes) -> None:
         self.of = sizes
         self.random = Random(f"{sizes.seed}/{sizes.part}/{self.name()}")
         self.value = self.random.randbytes(sizes.value_size)
         self.kind = ""
-        """The kind of the operation which has begun last, if the load has several."""
+        """The kind of the most recently started operation, such as "read", if the load has several kinds."""
 
     @classmethod
     def units(cls, sizes: Sizes) -> int:
-        """What one operation counts for."""
+        """Returns how many units, such as watch events, one operation adds to the measured throughput."""
         return 1
 
     async def begin(self, channels: Sequence[Http2Channel]) -> Sequence[Calls]:
-        """Before the load; gives what carries it."""
+        """Prepares the load before it is measured, and returns the channels, or wrappers of them, that its
+        requests are sent through.
+        """
         return channels
 
     def operation(self) -> Operation:
@@ -115,7 +124,9 @@ class Load(Described):
 
 
 class _OneRequest(Load, ABC):
-    """Always the same, but for the number in its key. It is encoded once."""
+    """The base class of loads that always send the same request, apart from the number in its key. The
+    request is encoded only once.
+    """
 
     def __init__(self, sizes: Sizes) -> None:
         super().__init__(sizes)
@@ -125,7 +136,7 @@ class _OneRequest(Load, ABC):
 
     @abstractmethod
     def request(self, key: bytes) -> tuple[str, Message]:
-        """With its path."""
+        """Returns the gRPC method path and the request message for this key."""
 
     def operation(self) -> Operation:
         yield self._path, b"%s%08d%s" % (self._before, int(self.random.random() * self.of.keys), self._after)
@@ -162,7 +173,10 @@ class Range100(Load):
     writes = False
 
     def operation(self) -> Operation:
-        """By the range's end. With a limit, etcd would count all the keys behind them."""
+        """Reads 100 consecutive keys from a random position.
+
+        The request uses a range end and not a limit, with which etcd would count all the keys that follow.
+        """
         first = self.random.randrange(max(1, self.of.keys - 99))
         yield (
             RANGE,
@@ -205,7 +219,9 @@ class Txn(Load):
         self.known: dict[bytes, int] = {}  # key -> the revision that we know of it
 
     async def begin(self, channels: Sequence[Http2Channel]) -> Sequence[Calls]:
-        """Lists the keys, or the first comparison of each would fail and write nothing."""
+        """Lists the keys to learn their revisions. Otherwise the first compare-and-swap of each key would
+        fail and write nothing.
+        """
         request = pb.RangeRequest(key=self.of.prefix, range_end=self.of.end, limit=PAGE, keys_only=True)
         while True:
             page = pb.RangeResponse.FromString(
@@ -221,7 +237,9 @@ class Txn(Load):
         yield from self.swap(key, pb.RequestOp(request_put=pb.PutRequest(key=key, value=self.value)))
 
     def swap(self, key: bytes, change: pb.RequestOp) -> Operation:
-        """As API servers do it: after a conflict the client has what there is, and tries again."""
+        """Applies `change` to the key by compare-and-swap. After a conflict it retries with the revision that
+        the failed transaction returned, as Kubernetes API servers do.
+        """
         look = pb.RequestOp(request_range=pb.RangeRequest(key=key))
         while True:
             unchanged = pb.Compare(
@@ -244,7 +262,9 @@ class Kubernetes(Txn):
     version = 2
 
     async def begin(self, channels: Sequence[Http2Channel]) -> Sequence[Calls]:
-        """An API server has a connection for each kind of object."""
+        """Opens the watches and lists the keys. The watches are spread over the connections, because an API
+        server has a connection for each kind of object.
+        """
         idle = [b"%sidle/%d/" % (self.of.prefix, number) for number in range(IDLE_WATCHES)]
         creates = [
             pb.WatchCreateRequest(key=key, range_end=key[:-1] + b"0", prev_kv=True, progress_notify=True)
@@ -278,8 +298,9 @@ class Kubernetes(Txn):
 
 
 class Watch(Load):
-    """One key is written, and all its watchers are told: events, and the time until the last watcher has
-    it."""
+    """One key is written, and all its watchers get the event. Each event counts, and the latency lasts until
+    the last watcher has it.
+    """
 
     unit = "events"
     sizes = ("watchers", "value_size")
@@ -296,7 +317,10 @@ class Watch(Load):
         return sizes.watchers
 
     async def begin(self, channels: Sequence[Http2Channel]) -> Sequence[Calls]:
-        """One stream a connection, with its share of the watchers, as etcd's client does it."""
+        """Opens one watch stream on each connection, with its share of the watchers, as etcd's client does.
+
+        Returns wrappers of the channels, on which a put completes only when all watchers have its event.
+        """
         self._key = self.of.key(self.of.part)
         create = pb.WatchCreateRequest(key=self._key)
         self._readers = []
@@ -308,7 +332,9 @@ class Watch(Load):
         return [_Told(channel, self) for channel in channels]
 
     def operation(self) -> Operation:
-        """The value ends with the number of the write, and so does the request."""
+        """Writes the watched key. The value, and so the encoded request, ends with the sequence number of the
+        write.
+        """
         self._written += 1
         value = self.value[: -_NUMBER.size] + _NUMBER.pack(self._written)
         yield PUT, pb.PutRequest(key=self._key, value=value).SerializeToString()
@@ -346,7 +372,7 @@ class Watch(Load):
 
 
 class _Told:
-    """A write on this connection is answered when all watchers have been told."""
+    """A wrapper of a channel, on which a write completes only when all watchers have received its event."""
 
     def __init__(self, channel: Http2Channel, watch: Watch) -> None:
         self._channel = channel
@@ -364,7 +390,9 @@ class Lease(Load):
     writes = False
 
     async def begin(self, channels: Sequence[Http2Channel]) -> Sequence[Calls]:
-        """The same leases each time, so that there are never more of them."""
+        """Grants the leases, and returns a keep-alive stream for each channel. Every measurement uses the
+        same lease IDs, so that leases do not accumulate.
+        """
         first = 1 + self.of.part * FAR
         self._leases = range(first, first + self.of.leases)
         if self.of.lease_ids is not None:
@@ -388,7 +416,9 @@ class Lease(Load):
 
 
 class _Renewals:
-    """Answers come in the order of the requests."""
+    """Sends lease keep-alives on one stream, and passes each response to the callback of the oldest pending
+    request.
+    """
 
     def __init__(self, stream: ClientStream) -> None:
         self._stream = stream
@@ -449,16 +479,18 @@ LOADS: Final[dict[str, type[Load]]] = {
     for load in (Put, Range, Serializable, Range100, Pages, Kubernetes, Txn, Watch, Lease, Grant, Lock)
 }
 BUILT_IN: Final = LOADS | {Lists.name(): Lists}
-"""With the one that runs only beside another load: many callers of it would exhaust a member's memory."""
+"""All built-in loads by name, including `lists`. That one runs only in the background of another load,
+because many callers of it would exhaust a member's memory.
+"""
 
 
 def writes(load: str) -> bool:
-    """May the load of this name write? Workload classes may."""
+    """Returns whether the load with this name may write. This is assumed for every workload class."""
     return load not in BUILT_IN or BUILT_IN[load].writes
 
 
 async def open_watches(channel: Http2Channel, creates: Sequence[pb.WatchCreateRequest]) -> ClientStream:
-    """A stream on which all of them have been created."""
+    """Opens a watch stream, creates the given watches on it, and returns it once all are confirmed."""
     stream = await channel.stream(WATCH)
     request = [pb.WatchRequest(create_request=create).SerializeToString() for create in creates]
     for each in request:

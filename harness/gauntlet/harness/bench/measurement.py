@@ -46,10 +46,12 @@ CALLERS_BESIDE_ONCE: Final = 8  # of a load beside what happens once
 
 
 class Visit:
-    """Its steps are `start`, the closed loops, `measure_the_rest` and `stop`, each taken through `attempt`.
+    """The measurement of one part of a benchmark on one target in one round, from starting its cluster to
+    stopping it.
 
-    A closed loop is one call of `measure`, or of the three steps that it is made of. In short turns,
-    `begin_turns`, `take_turn` and `end_turns` take the place of `run_load`.
+    The steps are `start`, the closed loops, `measure_the_rest` and `stop`, each called through `attempt`. A
+    closed loop is measured by `measure`, or by its parts `prepare_load`, `run_load` and `record_load`. When
+    targets alternate in short turns, `begin_turns`, `take_turn` and `end_turns` replace `run_load`.
     """
 
     def __init__(
@@ -63,7 +65,9 @@ class Visit:
         say: Say,
         progress: Say,
     ) -> None:
-        """`say` gets messages that should stay, and `progress` the words for what is being measured."""
+        """`say` receives the messages that should stay on the screen, and `progress` a transient description
+        of what is being measured.
+        """
         self.name = name
         self.cluster = BenchCluster(plan, part, name, directory, say)
         self.failure = ""
@@ -88,7 +92,9 @@ class Visit:
         return f"{for_people(self.name)}, {members(self._part.nodes)}"
 
     async def attempt(self, step: Callable[[Visit], Awaitable[object]]) -> None:
-        """Takes a step. If the target fails it, `failure` says why, and the samples so far are kept."""
+        """Runs one step of the measurement. If the target fails in it, records the reason in `failure`
+        instead of raising, and keeps the samples so far.
+        """
         try:
             await step(self)
             return
@@ -126,7 +132,9 @@ class Visit:
         return Participant(processes, self._generators.clock)
 
     async def measure(self, cell: Cell, lag: float = 0.0) -> None:
-        """Measures a load in one long turn. The warm-up is longer by `lag` seconds."""
+        """Measures one load configuration without alternating with other targets. The warm-up is extended by
+        `lag` seconds.
+        """
         await self.prepare_load(cell)
         await self.run_load(lag)
         await self.record_load()
@@ -167,7 +175,9 @@ class Visit:
         self.cluster.target.check()
 
     async def record_load(self) -> None:
-        """Waits for the work that the members have deferred, and adds the sample."""
+        """Waits until the members have finished the work that they deferred during the load, and records the
+        load's results as a sample.
+        """
         cell, load = self._cell, self._load
         self.cluster.target.check()
         deferred, is_quiet = await settle(self.cluster.members)
@@ -203,7 +213,9 @@ class Visit:
         self._add_sample(cell, figures, load, self._progress.spans, kinds)
 
     async def measure_the_rest(self, only: Sequence[Cell], required: Collection[Cell]) -> None:
-        """Measures the open loops, or what happens once. If `only` has cells, it measures no others."""
+        """Measures what follows the closed loops: the fixed-rate loads, or a one-time operation. If `only` is
+        not empty, no other rates are measured.
+        """
         plan, part = self._plan, self._part
         if part.load in TIMED:
             await self._measure_once(TIMED[part.load]())
@@ -267,7 +279,9 @@ class Visit:
         return kinds
 
     def _has_skipped_cells(self) -> bool:
-        """Returns whether the store is smaller than at this point of a planned round, and so its memory."""
+        """Returns whether this extra round has skipped earlier configurations. The store then holds less data
+        than in a planned round, so its memory use is not comparable.
+        """
         if self._round <= self._plan.rounds:
             return False
         measured = [*(sample.cell for sample in self.samples), self._cell]

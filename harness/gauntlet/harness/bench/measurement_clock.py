@@ -1,4 +1,4 @@
-"""The time of one target's measurement, which stands still during the turns of other targets."""
+"""The clock of one benchmark target's measurement, which is paused while other targets are measured."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class Clock:
         self._shared[_LOAD_IS_OVER] = float(is_over)
 
     async def wait(self, futures: Iterable[asyncio.Future[Any]], seconds: float) -> bool:
-        """Waits for the futures for at most so many seconds of this clock. Returns whether all are done."""
+        """Waits for the futures for at most `seconds` on this clock. Returns whether all are done."""
         deadline = self.time() + seconds
         pending = set(futures)
         while pending and (left := deadline - self.time()) > 0:

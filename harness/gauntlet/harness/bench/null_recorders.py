@@ -1,4 +1,4 @@
-"""What recording clients and faults write to during a benchmark."""
+"""A recorder that discards what clients and faults would record, for use in benchmarks."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 class NoRecords:
-    """Takes the place of a run's history and files, which a benchmark does not keep."""
+    """A no-op replacement for a run's history and record files, which a benchmark does not keep."""
 
     def __init__(self) -> None:
         self._numbers = itertools.count()

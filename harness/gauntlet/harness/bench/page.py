@@ -1,4 +1,4 @@
-"""Results as one HTML page that refers to nothing outside itself: the conclusion, then curves and figures."""
+"""Renders benchmark results as one self-contained HTML page: the conclusion, then charts and tables."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from gauntlet.harness.report.page_frame import document
 from gauntlet.harness.text.target_names import for_people
 
 GROWN: Final = 3
-"""So many values of a size make a curve."""
+"""The least number of values that a size setting must have for a curve to be drawn over it."""
 
 
 def as_html(results: Results) -> str:
@@ -97,7 +97,9 @@ def _costs(results: Results, target: str, its: Sequence[Ratio]) -> str:
 
 
 def _over_time(results: Results) -> Iterator[str]:
-    """Yields a chart for each compared cell. Those with an activity are open, and so is the first."""
+    """Yields a collapsible HTML chart of latency over time for each compared configuration. The first chart,
+    and those with a background activity, start expanded.
+    """
     charts = {cell: chart for cell in results.compared if (chart := latency_chart(results, cell))}
     if charts:
         yield (
@@ -112,7 +114,9 @@ def _over_time(results: Results) -> Iterator[str]:
 
 
 def _curves(results: Results, nodes: int) -> Iterator[str]:
-    """Latency over what was answered, of open loops. Rates that few rounds climbed to are left out."""
+    """Yields charts of latency against achieved throughput for the fixed-rate loads. Rates that fewer than
+    half of the rounds reached are left out.
+    """
     there = [cell for cell in results.cells if cell.rate and cell.nodes == nodes]
     for series, group in groupby(there, lambda cell: cell.series):
         cells = list(group)
@@ -139,7 +143,9 @@ def _curves(results: Results, nodes: int) -> Iterator[str]:
 
 
 def growth(results: Results) -> list[Panel]:
-    """What a request costs the members as one thing grows and all others stay."""
+    """Returns chart panels of the members' CPU time per request, as one size setting grows and all others
+    stay fixed.
+    """
     panels = []
     for size in ("nodes", *SIZES):
         alike: dict[object, dict[int, Cell]] = {}

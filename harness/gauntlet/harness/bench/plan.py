@@ -1,4 +1,6 @@
-"""What a benchmark measures. Where a size has several values, each is measured."""
+"""The plan of a benchmark: its targets, loads and settings. If a size has several values, each is
+measured.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +26,18 @@ SHORTEST_KEY = len("/bench/00000000")
 
 
 class Usual(tuple[int, ...]):
-    """A size that nobody asked for, so that a load may have its own."""
+    """Marks a size as the default, which the user did not choose, so that a load may use its own default
+    instead.
+    """
 
 
 USUAL_VALUE_SIZE = Usual((256,))
 
 
 class BenchPlanError(HarnessError, ValueError):
-    """A benchmark that cannot be, said in one line."""
+    """Raised if the options of a benchmark are invalid or contradict each other. The message is a single
+    line.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,7 +76,9 @@ class BenchPlan:
 
     @property
     def alternates(self) -> bool:
-        """Whether the targets run at the same time, and take short turns where a cell allows that."""
+        """Whether the targets run at the same time and are measured in short, alternating turns, where the
+        load allows that.
+        """
         if len(self.targets) < 2 or self.turns == LONG or self._why_no_short_turns():
             return False
         # Two copies of a user's command may share a database, which would also go on outside their turns.
@@ -90,7 +98,9 @@ class BenchPlan:
 
     @property
     def names(self) -> dict[str, str]:
-        """The targets by what people are shown of them. One that is given again gets a number."""
+        """The targets by display name. A target that is given more than once gets a number, as in `etcd
+        #2`.
+        """
         found: dict[str, str] = {}
         for target in self.targets:
             name, numbers = redact(target), itertools.count(2)
@@ -100,8 +110,12 @@ class BenchPlan:
         return found
 
     def budget(self, planned: float) -> float:
-        """Seconds in which further rounds may be added, where the planned ones took so many. There are none
-        for who chose the number of rounds, nor where the rounds share a write budget."""
+        """Returns the total seconds within which extra rounds may be added, given that the planned rounds
+        took `planned` seconds.
+
+        Returns 0 if the rounds share a write budget, or if the user chose the number of rounds and no time
+        budget.
+        """
         if any(self.terms.confine(split_target(target)[0]) for target in self.targets):
             return 0.0
         if self.time_budget is None:
@@ -115,7 +129,7 @@ class BenchPlan:
         )
 
     def cluster(self, target: str, nodes: int) -> Options:
-        """Returns the description of one of the targets at one of the sizes."""
+        """Returns the options for a cluster of this target with `nodes` members."""
         spec, flags = split_target(target)
         terms = dataclasses.asdict(self.terms)
         auth = self.auth and TargetSpec.parse(spec).features.managed
@@ -178,7 +192,7 @@ class BenchPlan:
         return found
 
     def command(self) -> str:
-        """The command that repeats this, quoted for a shell."""
+        """Returns the command line that repeats this benchmark, quoted for a shell."""
         words = ["gauntlet", "bench"]
         for field in dataclasses.fields(self):
             value = getattr(self, field.name)
@@ -199,12 +213,14 @@ def _number(value: Any) -> bool:
 
 
 def option(name: str) -> str:
-    """Of a field."""
+    """Returns the command-line option for a field of the plan, such as `--in-flight` for `in_flight`."""
     return {"loads": "--load"}.get(name) or f"--{name.replace('_', '-')}"
 
 
 def split_target(target: str) -> tuple[str, tuple[str, ...]]:
-    """`etcd:3.7.4 --snapshot-count=1000` is a target and flags for its members. A command line is one."""
+    """Splits a target such as `etcd:3.7.4 --snapshot-count=1000` into its spec and the flags for its members.
+    A target that is a command line is not split.
+    """
     if TargetSpec.parse(target).kind is Kind.COMMAND:
         return target, ()
     try:
