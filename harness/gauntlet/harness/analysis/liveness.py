@@ -102,7 +102,7 @@ def _check_trial(trial: Trial, tally: Tally) -> None:
     of_speed = trial.service == EARLIER_SPEED
     guarantee, code = ("speed", Code.MEMBER_STAYS_SLOW) if of_speed else ("serves", Code.SERVICE_UNAVAILABLE)
     undecided = not (trial.served or trial.control_healthy)
-    tally.saw(guarantee, excuse="a slow machine" * undecided)
+    tally.saw(guarantee, excuse="a slow machine" if undecided else "")
     tally.saw("responds", trial.requests)
     brief = f"{trial.member} served no {trial.service} for {trial.seconds:.0f} s ({trial.error})"
     if trial.lost >= LOSSES:
@@ -119,7 +119,8 @@ def _check_trial(trial: Trial, tally: Tally) -> None:
         f"With no fault active and no other load, {brief}. Meanwhile every member served local reads within"
         f" {trial.control_seconds * 1000:.0f} ms, and the leader did not change."
     )
-    text += " It was served once the cluster was written to." * trial.helped
+    if trial.helped:
+        text += " It was served once the cluster was written to."
     records = [to_builtins(trial)]
     tally.fail(Finding(guarantee, code, text, records, at_ns=trial.at_ns, part=trial.member, brief=brief))
 

@@ -65,7 +65,8 @@ def _first_difference(original: Path, replay: Path) -> Iterator[str]:
             if pair[0] != pair[1]:
                 same = sum(1 for _ in takewhile(bool, map(eq, *pair)))
                 begin = max(0, same - _CONTEXT)
+                ellipsis = "..." if begin else ""
                 yield f"{replay.name}, line {number}:"
                 for word, line in zip(("was", "now"), pair, strict=True):
-                    yield printable(f"  {word}  {'...' * bool(begin)}{line[begin : begin + 2 * _CONTEXT]}")
+                    yield printable(f"  {word}  {ellipsis}{line[begin : begin + 2 * _CONTEXT]}")
                 return

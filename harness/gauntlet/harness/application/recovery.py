@@ -59,7 +59,7 @@ class Recovery:
 
     @property
     def records(self) -> list[Recovered]:
-        ends = [Recovered([], 0, None, list(self._ends.values()))] * bool(self._ends)
+        ends = [Recovered([], 0, None, list(self._ends.values()))] if self._ends else []
         return ends if self._ended else self._records + ends
 
     @property
@@ -119,7 +119,7 @@ class Recovery:
             seconds, owed = await self._wait(max(BRIEFLY, self._outage - LONG))
             names = dict.fromkeys(fault["name"] for fault in faults)
             lapses = self._lapses(owed, Gravity.VIOLATION, f"after {', '.join(names)}")
-            habits = self._habits + len(self._copies) * self._ready.asks
+            habits = self._habits + (len(self._copies) if self._ready.asks else 0)
             ids = [fault["id"] for fault in faults]
             self._records.append(Recovered(ids, habits, None if lapses else seconds, lapses))
         self._note_ends()
@@ -194,7 +194,11 @@ class Recovery:
                 lapse,
                 brief=f"{lapse.brief}, {waited}",
                 text=f"{lapse.brief}, {waited}. {lapse.text}".strip()
-                + f" If that is intended, give --known {lapse.code}." * (gravity is Gravity.VIOLATION),
+                + (
+                    f" If that is intended, give --known {lapse.code}."
+                    if gravity is Gravity.VIOLATION
+                    else ""
+                ),
                 by_choice=gravity < Gravity.VIOLATION,
             )
             for gravity, lapse, _ in owed

@@ -226,7 +226,8 @@ class Habits:
             self._start(habit, (stream, number), now, now + CONFIRMED)
             watches[number] = habit, create
             habit.member = line.get("member", "")
-            self._ranges.update([habit] * bool(habit.end))
+            if habit.end:
+                self._ranges.add(habit)
         if response.get("events") and number in watches:
             habit = watches[number][0]
             habit.open[stream, number], habit.broke = now, ""
@@ -236,7 +237,9 @@ class Habits:
             if response.get("compact_revision"):
                 habit, create = watches[number]
                 self.loops.compacted(copy, create.get("start_revision", 0), now)
-                reason, habit.broke = "compacted", habit.broke * ("compacted" in habit.broke)
+                reason = "compacted"
+                if "compacted" not in habit.broke:
+                    habit.broke = ""
             self._end_watch(stream, number, now, f"was cancelled ({reason or 'no reason'})")
 
     def _end_watch(self, stream: int, number: int, now: int, broke: str) -> None:
@@ -289,7 +292,7 @@ class Habits:
             self._handed_over_ns = now
         if expired := now >= lease.renewed_ns + (lease.ttl - 0.25) * SECOND:
             self.failed_ns[habit.copy] = now
-        self._stop(habit, 0, now, "Its lease expired" * expired)
+        self._stop(habit, 0, now, "Its lease expired" if expired else "")
 
     def _habit(self, copy: str, kind: Kind, key: bytes, end: bytes = b"") -> Habit:
         if (copy, kind, key, end) not in self._habits:

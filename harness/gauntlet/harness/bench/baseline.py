@@ -76,7 +76,7 @@ class Change(NamedTuple):
 
 def judged_targets(before: Results, now: Results) -> Sequence[str]:
     together = len(now.targets) > 1 and now.targets[0] == before.targets[0]
-    return now.targets[together:]
+    return now.targets[1:] if together else now.targets
 
 
 def _look(before: Results, now: Results) -> Callable[[Results, Cell, str, str], list[float]]:

@@ -106,7 +106,8 @@ class Comparison:
             for target in plan.targets if part.beside else ():
                 provide_for(plan, target, part)  # which refuses an impossible activity before anything starts
         planned = minutes(plan)
-        most = plan.budget(60 * planned) / 60 * (len(plan.targets) > 1 or self._undecided is not undecided)
+        may_add_rounds = len(plan.targets) > 1 or self._undecided is not undecided
+        most = plan.budget(60 * planned) / 60 if may_add_rounds else 0.0
         further = f", or up to {most:.1f} if the rounds are noisy" if most > planned else ""
         self._say(f"this takes about {planned:.1f} minutes{further}")
         if any(activities_of(part.beside) for part in self._parts):

@@ -93,9 +93,11 @@ def ratios(results: Results, early: bool = False) -> dict[str, list[Ratio]]:
     sizes = len({cell.nodes for cell in results.cells}) > 1
     for cell in results.compared:
         figure = results.speed_figure(cell)
-        name = (
-            cell.words(results.varied) + f": {figure}" * bool(cell.rate) + f", {members(cell.nodes)}" * sizes
-        )
+        name = cell.words(results.varied)
+        if cell.rate:
+            name += f": {figure}"
+        if sizes:
+            name += f", {members(cell.nodes)}"
         for target in results.targets[1:]:
             if speed := results.speed(cell, target, early):
                 rounds = len(results.bounded_ratios(cell, target, figure))

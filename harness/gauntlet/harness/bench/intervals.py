@@ -59,7 +59,8 @@ class Spread(NamedTuple):
         return {"estimate": self.middle if self.middle < math.inf else None, "low": low, "high": high}
 
     def __str__(self) -> str:
-        bounds = f" ({self.low:.2f}-{self.high:.{2 * (self.high < 10)}f})" if self.bounded else ""
+        decimals = 2 if self.high < 10 else 0
+        bounds = f" ({self.low:.2f}-{self.high:.{decimals}f})" if self.bounded else ""
         return f"{self.middle:.2f}{bounds}"
 
 
