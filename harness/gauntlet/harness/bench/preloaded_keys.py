@@ -1,4 +1,4 @@
-"""The keys that are written before a part is measured."""
+"""The keys that a benchmark writes before it measures one of its parts."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from gauntlet.workloads.registry import find
 
 
 def fill_mib(plan: BenchPlan, part: Part) -> float:
-    """Returns what the part's keys take of a write budget."""
+    """Returns how many MiB of the write budget it takes to preload the part's keys."""
     prefix, sizes = new_run_prefix(plan.prefix), part.sizes
     sets = key_sets(plan, part, replace(sizes, prefix=keys_below(prefix)), prefix)
     return sum(sizes.keys * put_cost(len(key(sizes.keys)), sizes.value_size) for key in sets) / MIB
 
 
 def key_sets(plan: BenchPlan, part: Part, sizes: Sizes, run_prefix: str) -> list[Callable[[int], bytes]]:
-    """Returns a function from numbers to keys for each set of keys that is written beforehand."""
+    """Returns, for each set of keys that is preloaded, a function that maps a number to its key."""
 
     def of_class(name: str, number: int) -> bytes:
         return f"{run_prefix}/{name}/{number}".encode()  # as in `Workload.keys`

@@ -1,15 +1,18 @@
-"""Who sends the next request, and from when its time counts. No clock and no socket.
+"""A benchmark's open and closed loops: when requests are sent, and how their latency is measured.
+
+The module has no clock or socket of its own.
 
 Rules:
-1. An open loop plans its operations at an even pace and starts each when its time has come, whatever became
-   of those before. Its time counts from the plan: a server that stands still for a second is charged with all
-   that should have been served in it, as its users would.
-2. A closed loop has so many callers. Each starts its next operation when its last has ended, and the time
-   counts from then. So it says how much a server does for so many callers, and nothing of how long others
-   wait.
-3. An operation is one request, or several of which the next may follow from the last answer.
-4. What ends within the window makes the rate. What was planned for the window makes the latencies of an open
-   loop, and what was under way in it those of a closed one, whenever it ends.
+1. An open loop schedules its operations at an even pace and starts each on time, whether or not earlier ones
+   have ended. Latency counts from the scheduled time: a server that stalls for a second delays every
+   operation that was due in that second, as its users would see it.
+2. A closed loop has a fixed number of callers. Each starts its next operation when its last has ended, and
+   latency counts from then. This measures the throughput for that many callers, but not how long other
+   clients would wait.
+3. An operation is one request, or several, each of which may depend on the previous response.
+4. The rate counts the operations that end within the measurement window. The latencies are those of the
+   operations that were scheduled in the window (open loop) or in flight during it (closed loop), whenever
+   they end.
 5. An operation that is refused or gets no response was never served: its latency is NEVER. After a refusal
    the caller rests for REST seconds, or a server that is down would see more callers than any other.
 6. When the write budget is spent, the window ends.
@@ -33,25 +36,28 @@ REST: Final = 0.1
 NEVER: Final = LONGEST_US / 1e6  # seconds
 SLOT: Final = 0.02  # seconds that share a point in the chart of latency over time
 MOST: Final = 20_000
-"""Operations under way in an open loop, at which it sends no more: the server does not keep up."""
+"""The number of operations in flight at which an open loop stops sending, as the server does not keep up."""
 
 NOT_SENT: Final = "not sent: too many under way"
 NO_RESPONSE: Final = "no answer"
 
 Answer = bytes | RpcError
 Operation = Generator[tuple[str, bytes], bytes, None]
-"""Yields paths and requests, and is sent the answers. An error ends it."""
+"""A generator that yields (gRPC path, request) pairs and is sent each response. An RPC error ends it."""
 
 
 class Calls(Protocol):
-    """What carries requests: an `Http2Channel`, or something on top of one."""
+    """A transport for unary calls: an `Http2Channel`, or a wrapper around one."""
 
     def call(self, path: str, request: bytes, done: Callable[[Answer], None]) -> None:
-        """`done` is called later, once. RpcError when nothing is sent."""
+        """Sends a request, and later calls `done` once with the response or the error.
+
+        Raises RpcError if nothing is sent.
+        """
 
 
 class Scheduler(Protocol):
-    """What an event loop has of these; seconds."""
+    """The clock and timer methods of an asyncio event loop. Times are in seconds."""
 
     def time(self) -> float: ...
     def call_at(self, when: float, callback: Callable[[], object]) -> object: ...
@@ -59,7 +65,10 @@ class Scheduler(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """In the scheduler's time. From `start` on there is load, from `begin` to `end` it counts."""
+    """The times of a measurement, on the scheduler's clock.
+
+    The load starts at `start`, and is measured from `begin` to `end`.
+    """
 
     start: float
     begin: float
@@ -68,7 +77,7 @@ class Window:
 
 @dataclass(slots=True)
 class Tally:
-    """What became of the operations."""
+    """The counts, latencies and errors of a load loop's operations."""
 
     window: Window
     planned: bool  # do latencies go by the plan, or by the end?
@@ -77,11 +86,14 @@ class Tally:
     within: int = 0  # that ended well within the window
     errors: Counter[str] = field(default_factory=Counter)
     slowest: dict[int, float] = field(default_factory=dict)
-    """The longest latency of the operations that started in each SLOT, counted from the window's `begin`."""
+    """The longest latency of the operations that started in each time slot, by slot number.
+
+    A slot lasts SLOT seconds, and they are counted from the window's `begin`.
+    """
     kinds: dict[str, list[float]] = field(default_factory=dict)
-    """The latencies again, by kind, for a load that has several kinds of operation."""
+    """The latencies grouped by kind, for a load that has several kinds of operation."""
     overtime: float = 0.0
-    """The seconds for which operations were still under way after their turn, added up."""
+    """The total seconds for which operations were still in flight after the end of their turn."""
 
     def ended(self, planned: float, now: float, error: str = "", kind: str = "") -> None:
         if error:
@@ -94,7 +106,7 @@ class Tally:
         self._record(planned, now, now - planned, kind)
 
     def refused(self, planned: float, now: float, kind: str = "") -> None:
-        """Records an operation whose errors have been counted already."""
+        """Records the latency NEVER for a refused operation, whose errors have been counted already."""
         self._record(planned, now, NEVER, kind)
 
     def _record(self, planned: float, now: float, latency: float, kind: str) -> None:
@@ -113,7 +125,7 @@ class Tally:
 
 
 class Loop:
-    """An open loop where there is a rate, else a closed one."""
+    """Issues a load's operations: as an open loop if a rate is given, else as a closed loop."""
 
     def __init__(
         self,
@@ -128,9 +140,12 @@ class Loop:
         takes_turns: bool = False,
         kind: Callable[[], str] = str,
     ) -> None:
-        """callers: of a closed loop, spread over `calls`. rate: operations a second of an open one, on
-        `calls` in turn. `over` is called when nothing is under way and nothing more will be, in this turn.
-        `kind` returns that of the operation which has just begun."""
+        """Schedules the start of the load.
+
+        A closed loop has `callers` callers, spread over `calls`. An open loop starts `rate` operations a
+        second, on each of `calls` in turn. `over` is called when no operation is in flight and no more will
+        start in this turn. `kind` returns the kind of the operation that has just begun.
+        """
         self.tally = Tally(window, bool(rate))
         self.operation = operation
         self.kind = kind
@@ -153,7 +168,7 @@ class Loop:
         scheduler.call_at(window.end, self.check)
 
     def begin_turn(self, until: float) -> None:
-        """Lets the callers begin operations until that time."""
+        """Starts a turn of the measurement, in which the callers begin operations until the time `until`."""
         self.again_until = self._turn_end = until
         waiting, self._waiting = self._waiting, []
         for calls in waiting:
@@ -161,25 +176,25 @@ class Loop:
         self.scheduler.call_at(until, self.check)
 
     def wait_for_turn(self, calls: Calls, now: float) -> None:
-        """Keeps a caller whose operation has ended after the turn."""
+        """Parks a caller until the next turn, because its operation ended after the current one."""
         if self._turn_end < inf:
             self.tally.overtime += now - self._turn_end
             self._waiting.append(calls)
 
     def give_up(self) -> None:
-        """Nobody waits any longer for what is under way."""
+        """Stops waiting for the operations in flight, and records them as having got no response."""
         now = self.scheduler.time()
         for caller in self.under_way:
             self.tally.ended(caller.planned, now, NO_RESPONSE, caller.kind)
         self.under_way.clear()
 
     def cut_short(self, caller: _Caller) -> None:
-        """This caller's request was not sent, and no further operation begins."""
+        """Drops a caller whose request the write budget blocked, and stops the loop."""
         self.under_way.remove(caller)
         self.stop()
 
     def stop(self) -> None:
-        """Ends the window now. What is under way may still end."""
+        """Ends the measurement window now. Operations in flight may still complete."""
         self.tally.cut_short(self.scheduler.time())
         self.again_until, self._planning = -inf, False
         self.check()
@@ -196,7 +211,7 @@ class Loop:
             self._over()
 
     def _due(self) -> None:
-        """Starts what should have left by now, `_started` telling how much has."""
+        """Starts the open loop's operations that are due and not yet started, and schedules the next call."""
         window, now = self.tally.window, self.scheduler.time()
         while (planned := window.start + self._started / self._rate) <= now and planned < window.end:
             if len(self.under_way) >= MOST:
@@ -210,7 +225,10 @@ class Loop:
 
 
 class _Caller:
-    """Makes an operation, whose time counts from `planned`; in a closed loop more, until one fails."""
+    """Performs an operation, whose latency counts from the time `planned`.
+
+    In a closed loop it goes on with further operations until one fails.
+    """
 
     __slots__ = ("_calls", "_loop", "_steps", "kind", "planned")
 

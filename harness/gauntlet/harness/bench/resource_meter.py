@@ -1,4 +1,4 @@
-"""What a load costs the members, from what the system and their own /metrics say.
+"""Measures the members' use of CPU, memory and disk, through the operating system and their /metrics.
 
 A member that runs on this machine is metered with its whole process tree. Any other, such as a container, has
 only /metrics: CPU time in steps of 10 ms, and its current memory. Only Linux knows the peak memory of a
@@ -37,7 +37,7 @@ DISK_TRIES, DISK_SECONDS, DISK_BYTES = 200, 1.0, 4096
 
 @dataclass(frozen=True, slots=True)
 class Cost:
-    """Of all members together; None where it cannot be known."""
+    """The resources that one or more members have used in total. A field is None if it cannot be measured."""
 
     cpu: float | None  # seconds since they began
     memory: int | None  # bytes, the most there were
@@ -45,7 +45,7 @@ class Cost:
     syncs: int | None  # of the log and the database
 
     def follows(self, before: Self) -> bool:
-        """Returns False if a counter has fallen, as it does when a member is restarted."""
+        """Returns whether no counter has fallen since `before`. Counters fall when a member is restarted."""
         pairs = ((self.cpu, before.cpu), (self.syncs, before.syncs))
         return all(now is None or then is None or now >= then for now, then in pairs)
 
@@ -57,7 +57,11 @@ class Cost:
 
 
 async def cost(members: Iterable[Member], *, before: bool) -> Cost:
-    """`before` a load or after it: a page of /metrics costs a member some ms, which no load is to pay for."""
+    """Returns the resources that the members have used so far.
+
+    `before` says whether the load is about to start or has ended. It sets the order of the readings, so that
+    the few ms that a member spends on serving /metrics are not charged to the load.
+    """
     there = list(members)
     pids = [member.host_pid for member in there]
     if before:
@@ -112,7 +116,10 @@ def forget_peak(pid: int | None) -> None:
 
 
 def process_cost(pid: int | None) -> Cost | None:
-    """Returns what a process tree has cost so far, or None if there is none or a part of it is hidden."""
+    """Returns the resources that a process tree has used so far.
+
+    Returns None if there is no such process, or if a part of the tree cannot be inspected.
+    """
     if pid is None:
         return None
     costs = []
@@ -126,7 +133,10 @@ def process_cost(pid: int | None) -> Cost | None:
 
 
 def _single_cost(process: psutil.Process) -> Cost:
-    """On Linux the cost includes children that have ended, so that the sum of a tree does not fall."""
+    """Returns the resources that one process has used.
+
+    On Linux this includes children that have ended, so that the sum of a tree does not fall.
+    """
     times = process.cpu_times()
     if sys.platform != "linux":
         return Cost(times.user + times.system, process.memory_info().rss, None, None)
@@ -139,7 +149,7 @@ def _single_cost(process: psutil.Process) -> Cost:
 
 
 async def _metrics(member: Member) -> dict[bytes, float]:
-    """Sums of the families that have several lines."""
+    """Returns the member's /metrics by name, summed over all labels, or nothing if the request fails."""
     try:
         answer = await get_page(member, "/metrics", _METRICS_SECONDS)
     except OSError:
@@ -151,7 +161,7 @@ async def _metrics(member: Member) -> dict[bytes, float]:
 
 
 def fdatasync_ms(directory: Path) -> float:
-    """How long the disk under the directory takes to make 4 KiB durable: the median of up to a second."""
+    """Returns the median time in ms to sync 4 KiB to the directory's disk, measured for up to a second."""
     times: list[float] = []
     end = time.monotonic() + DISK_SECONDS
     path = directory / "fdatasync"
@@ -179,7 +189,10 @@ def _sync_as_etcd(file: int) -> None:
 
 
 def busy_share(seconds: float = 0.5) -> float:
-    """How much of the processors' time is taken now. The load average would remember the last benchmark."""
+    """Returns the machine's CPU utilization over the next `seconds`, from 0 to 1.
+
+    The load average is only a fallback, because it would still reflect the previous benchmark.
+    """
     try:
         return psutil.cpu_percent(seconds) / 100
     except OSError:  # /proc is not mounted

@@ -1,7 +1,7 @@
-"""What was measured, as a file, and what follows from it: medians, and ratios with their intervals.
+"""A benchmark's results: their file format, their medians, and ratios with confidence intervals.
 
-A sample is one cell on one target in one round. Ratios are taken within a round, where the machine was the
-same, and to the first target.
+A sample is the measurement of one cell (a combination of settings) on one target in one round. Ratios are
+relative to the first target, and are taken within a round, where the machine's conditions were the same.
 """
 
 from __future__ import annotations
@@ -41,7 +41,9 @@ CLIENT_BOUND: Final = 85  # per cent of a client's time
 BUSY: Final = 0.25  # the share of all cores, before the first round, above which speeds are unreliable
 
 Timeline = tuple[tuple[float, float], ...]
-"""Seconds since the end of the warm-up, each with the longest latency in ms of the requests begun then."""
+"""Latency over time, as pairs: seconds since the warm-up, and the longest latency in ms of the requests that
+began then.
+"""
 
 
 _Finite = Annotated[float, msgspec.Meta(gt=-1e300, lt=1e300)]  # against NaN, nothing would be a regression
@@ -118,7 +120,7 @@ class _SavedResults(msgspec.Struct):
 
 
 class Kind(NamedTuple):
-    """What a sample has on one kind of request: a step of its load, or a load beside it."""
+    """A sample's measurements for one kind of request: a step of its load, or a background load."""
 
     figures: Mapping[str, float]
     latencies: bytes
@@ -138,7 +140,7 @@ class Sample:
 
     @cached_property
     def count(self) -> int:
-        """Of its latencies; 0 where they cannot be read."""
+        """The number of latencies in the sample's histogram, or 0 if that cannot be decoded."""
         try:
             return histogram(self.latencies).get_total_count()
         except (ValueError, zlib.error, StructError):
@@ -211,11 +213,11 @@ FIGURES: Final = {
     "errors": Figure("errors", "", lower=True),
     "seconds": Figure("time", "s", lower=True),
 }
-"""CPU, bytes and syncs are for one request; memory is the most there was."""
+"""The figures that a benchmark reports, by name. CPU, bytes and syncs are per request; memory is the peak."""
 
 
 def in_digits(figure: str, value: float) -> str:
-    """Returns the value of one of FIGURES as people are shown it."""
+    """Formats the value of one of FIGURES for display."""
     if figure in PERCENTILES and value >= NEVER_MS / 2:  # The median of an even number of rounds is a mean.
         return "never"
     if figure in ("rate", "written", "memory", "busy", "errors"):
@@ -242,7 +244,10 @@ class Results:
         return float(self.about.get("machine", {}).get("busy", 0)) > BUSY
 
     def size(self, nodes: int) -> str:
-        """Returns the clusters' sizes in words. A running cluster has its own, whatever `nodes` is."""
+        """Returns the clusters' sizes in words, such as "3 members".
+
+        An external cluster has its actual size, whatever `nodes` is.
+        """
         running: Mapping[str, int] = self.about.get("members") or {}
         sizes = {running.get(target, nodes) for target in self.targets} or {nodes}
         if len(sizes) == 1:
@@ -251,7 +256,9 @@ class Results:
 
     @cached_property
     def cells(self) -> list[Cell]:
-        """In the order of the loads; of each the closed loops first, then the open ones."""
+        """All measured cells (combinations of settings), ordered by load, with closed loops before open
+        ones.
+        """
         found = dict.fromkeys(sample.cell for sample in self.samples)
         loads = list(dict.fromkeys((cell.load, cell.beside) for cell in found))
         return sorted(
@@ -268,8 +275,11 @@ class Results:
 
     @cached_property
     def compared(self) -> list[Cell]:
-        """The cells that get a conclusion. Of open loops they are all that were asked for, or the one that
-        keeps the fastest target half busy."""
+        """The cells (combinations of settings) for which a conclusion, such as "faster", is drawn.
+
+        All closed loops are included. Of a load's open loops, these are all rates that the user gave, or else
+        the one rate that keeps the fastest target half busy.
+        """
         found: list[Cell] = []
         for _, group in groupby(self.cells, lambda cell: cell.series):
             cells = list(group)
@@ -280,7 +290,7 @@ class Results:
 
     @cached_property
     def varied(self) -> set[str]:
-        """The sizes that are not the same in all cells of a load."""
+        """The names of the size parameters, such as the value size, that vary between the cells of a load."""
         seen: dict[tuple[str, str], set[int]] = {}
         for cell in self.cells:
             for name, value in cell.sizes:
@@ -289,7 +299,10 @@ class Results:
 
     @cached_property
     def by_kind(self) -> Results:
-        """The compared cells again, with a cell for each kind of request, and intervals of their own."""
+        """The results of the compared cells, split into one cell for each kind of request.
+
+        Their confidence intervals are computed separately from those of the whole cells.
+        """
         samples = [
             Sample(replace(sample.cell, kind=name), sample.target, sample.round, *kind)
             for sample in self.samples
@@ -299,23 +312,31 @@ class Results:
         return Results({**self.about, "given_rates": True}, self.targets, samples)
 
     def name_of(self, cell: Cell) -> str:
-        """Returns words that tell the cell from the others."""
+        """Returns a label that distinguishes the cell from the other cells of these results."""
         if len({other.nodes for other in self.cells}) > 1:
             return f"{cell.words(self.varied)}, {members(cell.nodes)}"
         return cell.words(self.varied)
 
     def _half(self, cells: Sequence[Cell]) -> Cell:
-        """Of the rates that were measured most often, the nearest to half of the highest saturation."""
+        """Returns the open-loop cell whose rate is nearest to half of the best target's saturation rate.
+
+        Only the rates that were measured most often are considered.
+        """
         half = max(self.saturation(cells[0], target) for target in self.targets) / 2
         measured = Counter(sample.cell for sample in self._planned())
         return min(cells, key=lambda cell: (-measured[cell], abs(cell.rate - half)))
 
     def _planned(self) -> list[Sample]:
-        """Of the rounds that measure everything."""
+        """Returns the samples of the planned rounds, which measure every cell, without those of extra
+        rounds.
+        """
         return [sample for sample in self.samples if sample.round <= self.about.get("rounds", inf)]
 
     def saturation(self, like: Cell, target: str) -> float:
-        """The highest planned rate of this load that the target kept up with: the median of the rounds."""
+        """Returns the highest scheduled rate that the target kept up with, as the median of the rounds.
+
+        It considers the cells that differ from `like` only in their rate.
+        """
         highest: dict[int, float] = {}
         for sample in self._planned():
             rate = sample.cell.rate
@@ -331,11 +352,17 @@ class Results:
         return [sample.figures[name] for sample in self.of(cell, target) if name in sample.figures]
 
     def figure(self, cell: Cell, target: str, name: str) -> Spread | None:
-        """The median and the range of the rounds."""
+        """Returns the median and the range of the figure `name` over the rounds, or None if it was not
+        measured.
+        """
         return Spread.of(values) if (values := self.values(cell, target, name)) else None
 
     def shown(self, cell: Cell, target: str, name: str) -> float | None:
-        """The median, or of WORST the worst round. None for a percentile of too few latencies."""
+        """Returns the value to display for a figure: the median of the rounds, or the worst for those in
+        WORST.
+
+        Returns None if the figure was not measured, or is a percentile of too few latencies.
+        """
         if (spread := self.figure(cell, target, name)) is None or name in WORST:
             return spread and spread.high
         if name in PERCENTILES:
@@ -345,7 +372,7 @@ class Results:
         return spread.middle
 
     def ratios(self, cell: Cell, target: str, name: str) -> list[float]:
-        """To the first target, in each round that has both."""
+        """Returns the target's figure divided by the first target's, for each round that measured both."""
         first = {sample.round: sample.figures.get(name) for sample in self.of(cell, self.targets[0])}
         return [
             sample.figures[name] / base
@@ -354,7 +381,9 @@ class Results:
         ]
 
     def bounded_ratios(self, cell: Cell, target: str, name: str) -> list[float]:
-        """Returns `ratios`, where a round in which only one side served anything has the widest ratio."""
+        """Returns the per-round `ratios`, with WIDEST or its inverse where only one target served
+        anything.
+        """
         ratios = [max(ratio, 1 / WIDEST) for ratio in self.ratios(cell, target, name)]
         if name == "rate":
             served = {sample.round for sample in self.of(cell, target) if sample.figures.get(name)}
@@ -366,7 +395,11 @@ class Results:
         return {sample.round for sample in self.of(cell, target) if sample.figures.get("rate") == 0}
 
     def ratio(self, cell: Cell, target: str, name: str, early: bool = False) -> Spread | None:
-        """With its interval. early: the wider one that may end the cell's rounds."""
+        """Returns the ratio of the target's figure to the first target's, with its confidence interval.
+
+        `early` gives the wider interval that decides whether the cell needs no more rounds. Returns None if
+        no round measured both targets.
+        """
         if not (ratios := self.bounded_ratios(cell, target, name)):
             return None
         others = len(self.targets) - 1
@@ -377,19 +410,25 @@ class Results:
         return paired(ratios, error, self._resolution(cell, target) if name == "rate" else 0.0)
 
     def _resolution(self, cell: Cell, target: str) -> float:
-        """Callers that are answered together end whole batches within a measurement, so rates come in steps
-        of one latency. Two such roundings differ with a standard deviation of 0.4 steps."""
+        """Returns the relative error of a ratio of rates that results from the measurement's limited length.
+
+        Callers that are answered together end whole batches within a measurement, so rates come in steps of
+        one latency. Two such roundings differ with a standard deviation of 0.4 steps.
+        """
         waits = [ms for name in (self.targets[0], target) for ms in self.values(cell, name, "p50")]
         return 0.4 * median(waits or [0.0]) / 1000 / (self.about.get("seconds") or inf)
 
     def speed(self, cell: Cell, target: str, early: bool = False) -> Spread | None:
-        """How many times as fast as the first target."""
+        """Returns how many times as fast as the first target `target` was, with the confidence interval."""
         ratio = self.ratio(cell, target, name := self.speed_figure(cell), early)
         return ratio.inverse() if ratio and FIGURES[name].lower else ratio
 
     def speed_figure(self, cell: Cell) -> str:
-        """In an open loop it is p99, or p50 where that has too few latencies. If the first target refuses too
-        many requests to have a p99, it is the rate of those that were served."""
+        """Returns the name of the figure by which the targets' speed is compared in this cell.
+
+        In an open loop it is p99, or p50 if there are too few latencies for p99. If the first target refuses
+        too many requests to have a p99, it is the rate of the requests that were served.
+        """
         if cell.kind:  # Its rate only follows its share of the load.
             return "p50"
         if not cell.rate:
@@ -405,7 +444,7 @@ class Results:
         return name in PERCENTILES and bool(values) and median_low(values) >= NEVER_MS
 
     def cost_figures(self, cell: Cell) -> list[str]:
-        """Returns the figures that get a conclusion beside the speed. Of each, less is better."""
+        """Returns the names of the figures that are compared besides the speed. For each, less is better."""
         names = ["p99", "cpu", "memory"]
         if cell.beside or cell.once:  # One long stall may hold up too few requests to show in p99.
             names.insert(1, "max")
@@ -419,7 +458,10 @@ class Results:
         return sum(len(self.cost_figures(cell)) for cell in self.compared)
 
     def check_about(self, path: Path) -> None:
-        """HarnessError unless it has what the tables and pages need. A baseline needs none of it."""
+        """Raises HarnessError unless the metadata in `about` has all that the tables and pages need.
+
+        Results that serve only as a baseline need none of it.
+        """
         try:
             msgspec.convert(self.about, _About, strict=False)
         except msgspec.ValidationError as error:

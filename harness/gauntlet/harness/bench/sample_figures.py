@@ -1,4 +1,7 @@
-"""Turns what the load generators and the meter report into the figures of a sample (see results.py)."""
+"""Computes a benchmark sample's figures from the reports of the load generators and the resource meter.
+
+results.py defines the figures.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,10 @@ TIMELINE_POINTS: Final = 150
 
 
 def load_figures(load: Load, units: int) -> dict[str, float]:
-    """Returns what the clients saw. One operation counts for so many `units`, such as events."""
+    """Returns the figures measured by the clients: latencies, rate, errors and the clients' own CPU use.
+
+    One operation counts as `units` units in the rate, such as watch events.
+    """
     return latency_figures(load.latencies) | {
         "rate": load.rate * units,
         "client": load.cpu / max(load.operations * units, 1) * 1e6,
@@ -26,8 +32,10 @@ def load_figures(load: Load, units: int) -> dict[str, float]:
 
 
 def kinds_of(load: Load, units: int, name: str = "") -> dict[str, Kind]:
-    """Returns the load's kinds of request, if it has several. A load beside the measured one has a `name`,
-    and is a kind itself."""
+    """Returns the measurements of each kind of request in the load, if it has several kinds.
+
+    `name` is given for a background load, which as a whole is reported as one more kind.
+    """
     kinds = {}
     if name:
         figures = latency_figures(load.latencies) | {"rate": load.rate * units, "errors": load.errors.total()}
@@ -51,7 +59,10 @@ def latency_figures(latencies: Histogram) -> dict[str, float]:
 
 
 def cost_figures(before: Cost, after: Cost, deferred: float, requests: int) -> dict[str, float]:
-    """Returns what a request cost the members. Of their CPU time, `deferred` seconds came after the load."""
+    """Returns the members' peak memory, and their CPU time, written bytes and syncs per request.
+
+    `deferred` is the part of their CPU time, in seconds, that they used after the load had ended.
+    """
     figures = {}
     if before.cpu is not None and after.cpu is not None:
         figures["cpu"] = (after.cpu - before.cpu) / requests * 1e6
@@ -67,7 +78,9 @@ def cost_figures(before: Cost, after: Cost, deferred: float, requests: int) -> d
 
 
 def timeline_of(slowest: Mapping[int, float]) -> Timeline:
-    """Merges the slots of a tally into about TIMELINE_POINTS points at most, and keeps every peak."""
+    """Reduces the longest latency of each time slot to about TIMELINE_POINTS points at most, keeping
+    peaks.
+    """
     if not slowest:
         return ()
     width = math.ceil((max(slowest) - min(slowest) + 1) / TIMELINE_POINTS)

@@ -51,9 +51,9 @@ async def send_all(to: Http2Channel, path: str, requests: Iterator[Message]) -> 
 
 
 async def write_keys(to: Http2Channel, sizes: Sizes, key_of: Callable[[int], bytes] | None = None) -> None:
-    """Writes every key once: in large transactions, or key by key for stores that serve only API servers.
+    """Writes every key once: in large transactions, or key by key for stores that serve only Kubernetes.
 
-    `key_of` returns the key with a number, if they are not those of the built-in loads.
+    `key_of` maps a number to its key. By default, the keys are those of the built-in loads.
     """
     key = key_of or sizes.key
     value = bytes(sizes.value_size)
@@ -102,7 +102,7 @@ async def response_seconds(to: Http2Channel, sizes: Sizes) -> float:
 
 
 async def find_leader(members: Sequence[Member], dialer: Dialer) -> Member:
-    """Returns the member that says that it leads, or else the first one."""
+    """Returns the member that reports itself as the leader, or else the first member."""
     if len(members) == 1:
         return members[0]
     for member in members:
@@ -118,7 +118,7 @@ async def find_leader(members: Sequence[Member], dialer: Dialer) -> Member:
 
 
 async def snapshot(to: Http2Channel) -> AsyncIterator[bytes]:
-    """Yields the responses of a backup."""
+    """Requests a snapshot (Maintenance.Snapshot), and yields the serialized messages of the stream."""
     stream = await to.stream(SNAPSHOT, LONGEST)
     await stream.send(b"")
     await stream.half_close()

@@ -1,4 +1,4 @@
-"""The sentences with which a benchmark ends on a terminal, and with which its pages begin."""
+"""The sentences that summarize a benchmark, at the end of its terminal output and the top of its pages."""
 
 from __future__ import annotations
 
@@ -47,7 +47,10 @@ _COSTS: Final = {
 
 
 class _Finding(NamedTuple):
-    """One figure of a cell. `ratio` is the target's figure divided by the first target's."""
+    """The comparison of one figure in one benchmark cell, with its conclusion in `word`.
+
+    `ratio` is the target's figure divided by the first target's.
+    """
 
     cell: Cell
     figure: str
@@ -56,14 +59,20 @@ class _Finding(NamedTuple):
 
 
 def answers(results: Results) -> list[str]:
-    """Returns a sentence for each target but the first, or one for the only target. None has a full stop."""
+    """Returns the benchmark's summary sentences, without full stops.
+
+    There is one for each target but the first, or one for the only target.
+    """
     if len(results.targets) == 1:
         return _alone(results)
     return list(conclusions(results).values())
 
 
 def conclusions(results: Results) -> dict[str, str]:
-    """Returns a sentence for each target but the first. On a busy machine it speaks only of CPU."""
+    """Returns, for each target but the first, a sentence that compares it with the first.
+
+    If the machine was busy, the sentence compares only CPU use.
+    """
     return {target: _conclusion(results, target, its) for target, its in ratios(results).items()}
 
 
@@ -127,11 +136,16 @@ def _contrary_costs(results: Results, target: str, its: Sequence[Ratio]) -> list
 
 
 def _where(results: Results, findings: Sequence[_Finding], word: str) -> str:
-    """Returns the cells that have this conclusion, with their ratios: by name if they are few."""
+    """Returns a phrase that lists the cells whose conclusion is `word`, with their ratios.
+
+    A few cells are named. Of more, it gives the number and the range of the ratios.
+    """
     chosen = [finding for finding in findings if finding.word == word]
 
     def of(figure: str) -> str:
-        """A clause on what is higher or lower has named its figure already."""
+        """Returns the figure's name to put after a ratio, or "" in a "higher" or "lower" clause, which has
+        named it already.
+        """
         return "" if word in (HIGHER, LOWER) else f" the {_NOUNS[figure]}"
 
     if len(chosen) > MOST_NAMED:
@@ -150,8 +164,11 @@ def _where(results: Results, findings: Sequence[_Finding], word: str) -> str:
 
 
 def _alone(results: Results) -> list[str]:
-    """Returns a sentence on the highest throughput of each load, or else on the duration of what happens
-    once. Given rates have sentences of their own."""
+    """Returns the summary sentence of a benchmark with a single target, or an empty list.
+
+    It gives the highest throughput of each load, or else the durations of the one-time operations. Rates that
+    the user gave have sentences of their own.
+    """
     (target,) = results.targets
     fastest: dict[Cell, Cell] = {}
     closed_loops = [cell for cell in results.compared if cell.callers]
@@ -179,7 +196,7 @@ def _alone(results: Results) -> list[str]:
 
 
 def _short_name(results: Results, cell: Cell) -> str:
-    """Returns words for a cell within a sentence. They leave out what all cells have in common."""
+    """Returns a cell's name for use in a sentence, without the settings that all cells have in common."""
     name = replace(cell, callers=0).words(results.varied)
     if cell.callers and len({other.callers for other in results.compared} - {0}) > 1:
         name += f" with {cell.callers:,} in flight"

@@ -1,4 +1,4 @@
-"""Did a target sustain the rates that were asked for?"""
+"""Decides whether each target of a benchmark sustained the request rates given with --rates."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ _WORST_FIRST: Final = (NOT_SUSTAINED, UNDECIDED, SUSTAINED)
 
 
 class GivenRate(NamedTuple):
-    """One cell with a rate on one target. `served`: operations a second, in the median round."""
+    """The verdict on whether a target sustained one rate of --rates.
+
+    `served` is the number of operations a second in the median round.
+    """
 
     cell: Cell
     target: str
@@ -32,7 +35,9 @@ class GivenRate(NamedTuple):
 
 
 def given_rates(results: Results) -> list[GivenRate]:
-    """Returns a verdict on each rate of --rates, which is that of its worst round."""
+    """Returns, for each rate of --rates and each target, whether it was sustained. The worst round
+    decides.
+    """
     if not results.about.get("given_rates"):
         return []
     return [
@@ -58,7 +63,10 @@ def _judge(results: Results, cell: Cell, target: str) -> GivenRate:
 
 
 def _judge_round(sample: Sample, seconds: float) -> tuple[str, str]:
-    """Returns a verdict, and its reason unless the rate was sustained. Loads beside it count too."""
+    """Returns the verdict on whether one round sustained its rate, and the reason if it did not.
+
+    Background loads must be sustained too.
+    """
     verdict, why = _judge_load(sample, seconds)
     for name in sorted(sample.kinds.keys() & sample.cell.beside.split("+")):
         cell = replace(sample.cell, load=name, rate=0.0 if name in NAMED_LOADS else sample.cell.rate)

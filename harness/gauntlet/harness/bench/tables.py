@@ -1,4 +1,4 @@
-"""The full tables and the notes that the pages share, and the page in Markdown."""
+"""The full tables and the notes that a benchmark's report pages share, and the report in Markdown."""
 
 from __future__ import annotations
 
@@ -42,7 +42,9 @@ SPEED, CONCLUSION, ROUNDS = "speed", "conclusion", "rounds"
 
 
 class Row(NamedTuple):
-    """A cell on a target. `first`: is it the first target's, with which a cell begins?"""
+    """A table row with the figures of one benchmark cell on one target. `first` marks the cell's first
+    row.
+    """
 
     cell: Cell
     name: str
@@ -69,7 +71,9 @@ class Table(NamedTuple):
         return any(row.cell.kind for row in self.rows)
 
     def columns(self, wanted: Sequence[str]) -> list[str]:
-        """Those that say something."""
+        """Returns the `wanted` columns that have a value in some row. All-zero ones are omitted, except the
+        rate.
+        """
         telling = {
             name for row in self.rows for name, text in row.figures.items() if text != "0" or name == "rate"
         }
@@ -81,7 +85,9 @@ def title(results: Results) -> str:
 
 
 def how_to_read(results: Results) -> list[str]:
-    """For whoever meets these tables for the first time."""
+    """Returns the notes that explain the tables to a new reader, after the benchmark's failures and
+    caveats.
+    """
     first, rounds = for_people(results.targets[0]), results.about["rounds"]
     further = ", and more while it was undecided" * any(sample.round > rounds for sample in results.samples)
     start = "each load began on a new cluster" if "loads" in results.about else "the loads shared one store"
@@ -140,7 +146,7 @@ def how_to_read(results: Results) -> list[str]:
 
 
 def machine_of(results: Results) -> str:
-    """What a reader has to know of the place and the time."""
+    """Returns a line that describes the benchmark's date, machine and software versions."""
     about = results.about
     begin, end = about["machine"]["begin"], about["machine"]["end"]
     versions = about["versions"]
@@ -159,7 +165,7 @@ def machine_of(results: Results) -> str:
 
 
 def warnings(results: Results) -> list[str]:
-    """What nobody may miss who reads the conclusion."""
+    """Returns the warnings to show with the conclusion: a busy machine, unserved requests, damaged data."""
     busy = results.about["machine"].get("busy", 0)
     said = f"WARNING: other work kept the machine {busy:.0%} busy. Speeds are unreliable: compare only CPU."
     found = [said] if results.was_busy else []
@@ -187,7 +193,7 @@ def warnings(results: Results) -> list[str]:
 
 
 def _most_frequent_error(results: Results, target: str) -> str:
-    """Returns the end of a sentence, or an empty text if no error was recorded."""
+    """Returns a clause that names the target's most frequent error, or "" if no error was recorded."""
     errors: Counter[str] = Counter()
     for sample in results.samples:
         if sample.target == target:
@@ -196,8 +202,11 @@ def _most_frequent_error(results: Results, target: str) -> str:
 
 
 def cost_table(results: Results, target: str, its: Sequence[Ratio]) -> list[list[str]]:
-    """Returns the heads and a row for each cell: its tail latency, CPU and memory relative to the first
-    target, with intervals and conclusions. It is empty if there are no such figures."""
+    """Returns a table of the target's tail latency, CPU and memory relative to the first target.
+
+    It has a header row, and a row with intervals and conclusions for each cell. It is empty if there are no
+    such figures.
+    """
     by_cell: list[dict[str, str]] = []
     for ratio in its:
         by_cell.append({})
@@ -257,13 +266,13 @@ def _figures(results: Results, cell: Cell, target: str) -> dict[str, str]:
 
 
 def _bound(results: Results, cell: Cell, target: str) -> str:
-    """What a speed beside the first target's must not stand without."""
+    """Returns ", client-bound" if the load generator limited this target or the first one, else ""."""
     clients = (results.figure(cell, each, "busy") for each in (results.targets[0], target))
     return ", client-bound" * any(each.middle > CLIENT_BOUND for each in clients if each)
 
 
 def as_markdown(results: Results) -> str:
-    """A whole page."""
+    """Returns the benchmark's whole report as a Markdown page."""
     parts = [
         f"# Benchmarks: {markdown_text.as_text(title(results))}",
         *(f"**{markdown_text.as_text(each)}**" for each in warnings(results)),

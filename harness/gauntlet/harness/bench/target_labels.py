@@ -1,4 +1,4 @@
-"""What people are shown of a benchmark's targets. Saved results and `--json` keep the names as typed."""
+"""The display names of a benchmark's targets. Saved results and `--json` keep the names as typed."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ LONGEST_LABEL: Final = 14  # Two of them fit into 80 columns, with a figure's ti
 
 
 def short_name(target: str) -> str:
-    """Returns the words for a target in a table."""
+    """Returns the name under which a target is shown in a table."""
     return for_people(target).replace(OWN_NODE, "Python node")
 
 

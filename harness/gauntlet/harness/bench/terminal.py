@@ -1,4 +1,4 @@
-"""Results for a terminal: what was tested, one table, what limits it, and the answer as the last lines."""
+"""Formats benchmark results for a terminal: a heading, one table, caveats, and the conclusion last."""
 
 from __future__ import annotations
 
@@ -24,11 +24,13 @@ TOO_FEW: Final = "-"  # stands for a percentile of too few latencies
 _RATIO: Final = f"ratio ({1 - ERROR_RATE:.0%} interval)"
 
 Line = Sequence[str] | str
-"""The fields of a row, or a text that stands on a line of its own."""
+"""A line of a table: the fields of a row, or a text that takes the whole line."""
 
 
 def as_text(results: Results, width: int | None) -> str:
-    """Returns the whole output. Sentences are folded to `width` columns, if that is given."""
+    """Returns the results as text for a terminal. Sentences are wrapped at `width` columns, if that is
+    given.
+    """
 
     def fold(sentences: Sequence[str]) -> list[str]:
         return [folded(sentence, width, indent="  ") for sentence in sentences]
@@ -41,7 +43,7 @@ def as_text(results: Results, width: int | None) -> str:
 
 
 def _heading(results: Results) -> list[str]:
-    """Returns what was measured and how often, and the names of the targets that the table numbers."""
+    """Returns the heading: the targets, the number of rounds, and a legend for targets shown by number."""
     names, legend = [], []
     for target, label in labels(results.targets).items():
         name = for_people(target)
@@ -75,7 +77,7 @@ def _cells(results: Results) -> Iterator[tuple[Results, Cell]]:
 
 
 def _value(results: Results, cell: Cell, target: str, figure: str) -> str:
-    """Returns a field of the table. It is empty if the figure is missing, or is a count of no errors."""
+    """Formats a figure for the table. Returns "" if the figure is missing, or is an error count of zero."""
     if figure == "saturation":
         has_climbed = cell.rate and results.of(cell, target) and not results.about.get("given_rates")
         return in_digits("rate", results.saturation(cell, target)) if has_climbed else ""
@@ -176,7 +178,7 @@ def _client_limit(results: Results) -> list[str]:
 
 
 def _rates(results: Results) -> list[str]:
-    """Returns a sentence for each given rate, but only one for several that were sustained."""
+    """Returns a sentence on whether each rate of --rates was sustained. Several sustained rates share one."""
     rates = given_rates(results)
     missed = [rate.sentence for rate in rates if rate.verdict != SUSTAINED]
     if len(rates) - len(missed) < 2:

@@ -1,4 +1,4 @@
-"""What happens once, and how long it takes."""
+"""Benchmarks of one-time operations, such as a restart or a failover, which measure their duration."""
 
 from __future__ import annotations
 
@@ -49,11 +49,15 @@ class Timed(Described, ABC):
 
     @abstractmethod
     async def measure(self, scene: Scene) -> dict[str, float]:
-        """Figures by their names in results.py, `seconds` among them; `cpu` only of others than the
-        members. Leaves the cluster whole."""
+        """Performs the operation, and returns its figures by their names in results.py, including `seconds`.
+
+        A `cpu` figure covers only processes other than the members. The cluster is left intact.
+        """
 
     async def measure_with_cost(self, scene: Scene) -> dict[str, float]:
-        """Returns the figures of `measure`, with what it has cost the members that run on this machine."""
+        """Returns the figures of `measure`, plus the resources that the members on this machine used for
+        it.
+        """
         before = _costs(scene.target)
         for pid in before:
             forget_peak(pid)
@@ -72,13 +76,13 @@ class Timed(Described, ABC):
 
 
 def _costs(target: Target) -> dict[int | None, Cost]:
-    """Returns what the members that run on this machine have cost so far, by process ID."""
+    """Returns the resources that each member on this machine has used so far, by process ID."""
     pids = [member.host_pid for member in target.members.values()]
     return {pid: cost for pid in pids if (cost := process_cost(pid))}
 
 
 class Restart(Timed):
-    """The leader is told to end; from its next start until it completes a linearizable read."""
+    """Stops the leader, and measures the time from its next start until it completes a linearizable read."""
 
     async def measure(self, scene: Scene) -> dict[str, float]:
         leader = scene.leader
@@ -95,8 +99,9 @@ def _local_members(target: Target) -> list[LocalMember]:
 
 
 class Restore(Timed):
-    """All members lose their disks; from then until their own tool has restored a snapshot for each, and they
-    complete linearizable reads."""
+    """Wipes all members' disks, and measures the time until their own tool has restored a snapshot for each
+    and they complete linearizable reads.
+    """
 
     @classmethod
     def possible(cls, target: Target) -> bool:
@@ -123,7 +128,7 @@ class Restore(Timed):
 
 
 class Failover(Timed):
-    """The leader is killed; from then until another member has acknowledged a write."""
+    """Kills the leader, and measures the time until another member has acknowledged a write."""
 
     members = 3
 
@@ -143,7 +148,7 @@ class Failover(Timed):
 
 
 class _OneActivity(Timed):
-    """An activity happens once, while a bystander reads from the member's memory."""
+    """Times one execution of an activity, while a light background load reads from the member's memory."""
 
     activity: ClassVar[type[Activity]]
     processes = False
@@ -159,15 +164,18 @@ class _OneActivity(Timed):
 
 
 class Snapshot(_OneActivity):
-    """A client fetches the whole store, as `etcdctl snapshot save` does. Latencies are a bystander's."""
+    """A client fetches the whole store, as `etcdctl snapshot save` does. Latencies are those of a concurrent
+    reader.
+    """
 
     activity = background_activities.Backup
     whole_store = True
 
 
 class Hash(_OneActivity):
-    """A client asks for the hash of the whole store, as members do to compare. Latencies are a
-    bystander's."""
+    """A client asks for the hash of the whole store, as members do to compare their data. Latencies are those
+    of a concurrent reader.
+    """
 
     activity = background_activities.Hash
 
@@ -181,16 +189,18 @@ class _Puts(Activity):
 
 
 class Commit(_OneActivity):
-    """12,000 puts, eight at a time: many commits of the database, and a snapshot that cuts the log.
-    Latencies are a bystander's."""
+    """12,000 puts, eight at a time, cause many commits of the database and a snapshot that truncates the log.
+    Latencies are those of a concurrent reader.
+    """
 
     activity = _Puts
     requests = 12_000
 
 
 class Join(Timed):
-    """A member with an empty disk is added as a learner; from its start until it has the store, is promoted,
-    and completes a linearizable read."""
+    """Adds a learner with an empty disk, and measures the time from its start until it has the store, is
+    promoted, and completes a linearizable read.
+    """
 
     spares = 1
 
@@ -217,13 +227,16 @@ TIMED: Final[dict[str, type[Timed]]] = {
 
 
 def _children_cpu() -> float:
-    """Microseconds, of those that have ended."""
+    """Returns the CPU time, in microseconds, of the child processes that have ended."""
     times = os.times()
     return (times.children_user + times.children_system) * 1e6
 
 
 async def _when_allowed(to: Http2Channel, path: str, request: Message) -> bytes:
-    """Members that have just begun refuse that others come and go; a learner that lags is not promoted."""
+    """Retries a membership request until it succeeds, for up to LONGEST seconds, and returns the response.
+
+    Members that have just started refuse membership changes, and a learner that lags cannot be promoted.
+    """
     end = time.monotonic() + LONGEST
     while True:
         try:
@@ -235,7 +248,10 @@ async def _when_allowed(to: Http2Channel, path: str, request: Message) -> bytes:
 
 
 def _patience(target: Target) -> float:
-    """Returns the seconds for a member to serve. A large store takes longer than any that a run makes."""
+    """Returns how many seconds to wait for a member to serve requests.
+
+    A benchmark's large store takes longer to load than any store that a run creates.
+    """
     return max(LONGEST, deadlines_of(target).recovery)
 
 
@@ -251,7 +267,11 @@ async def _until_it_serves(member: Member, seconds: float) -> None:
 
 
 async def _first_write(channels: list[Http2Channel], request: bytes) -> None:
-    """Asks everybody again and again: a write that met no leader may wait, or be refused."""
+    """Sends the put on every channel again and again, and returns when one has succeeded.
+
+    A single attempt is not enough, because a write that arrives while there is no leader may hang or be
+    refused.
+    """
     end, under_way = time.monotonic() + LONGEST, set[asyncio.Task[bytes]]()
     try:
         while time.monotonic() < end:

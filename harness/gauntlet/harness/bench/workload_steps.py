@@ -1,7 +1,8 @@
-"""The steps of a workload class, timed like the operations of any other load.
+"""Benchmarks a workload class, by timing its steps like the operations of any other load.
 
-The same class that `gauntlet run` takes. Its clients record nothing here, but they build and read whole
-messages: each costs ten times what a request of loads.py does, and the client's share tells.
+It is the same class that `gauntlet run` takes. Its clients record no history here, but they build and parse
+whole messages: each costs ten times what a request of loads.py does, which shows in the figures of the
+client's CPU use.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ BEGIN_SECONDS = 5.0  # for the clients' `begin` before the load; it may have to 
 
 
 class _Errors(NoRecords):
-    """Of the history that clients write, what went wrong is all that is kept."""
+    """A stand-in for the clients' history that records nothing but their errors."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -51,8 +52,11 @@ class _Errors(NoRecords):
 
 
 async def measure_steps(job: Job, pipe: Connection, clock: Clock | None = None) -> Measured:
-    """Every caller is a client with a connection of its own. In an open loop a step waits for a client that
-    is free, and its time counts all the same."""
+    """Runs the steps of the job's workload class, and returns their measurements.
+
+    Every caller is a client with a connection of its own. In an open loop, a step waits for a free client,
+    and the wait counts toward its latency.
+    """
     history, members, shared = _Errors(), list(job.endpoints), dict[str, Any]()
     guard, clock, logins = job.guard, clock or Clock(), Logins()
     settings = Settings(
@@ -100,12 +104,12 @@ async def measure_steps(job: Job, pipe: Connection, clock: Clock | None = None) 
 
 
 def _is_beginning(client: Workload) -> bool:
-    """Returns whether the client's next turn is for its `begin`, which is no step."""
+    """Returns whether the client has yet to run its `begin` method, which is not timed as a step."""
     return type(client).live is Workload.live and not has_begun(client)
 
 
 class _Callers:
-    """Says when a client takes its next step, which is also when its last one has ended."""
+    """Paces and times the steps of workload clients. A step ends when its client asks for the next one."""
 
     def __init__(self, job: Job, failed: set[object], clock: Clock) -> None:
         self.tally = Tally(Window(inf, inf, inf), bool(job.rate))
@@ -136,7 +140,9 @@ class _Callers:
         self.tally.cut_short(self._clock.time())
 
     def give_up(self) -> None:
-        """Counts the steps that are under way, and those of an open loop that found no free client."""
+        """Records as failed the steps still in flight, and those of an open loop that found no free
+        client.
+        """
         now, window, rate = self._clock.time(), self.tally.window, self._job.rate
         for client, planned in self._under_way.items():
             self.tally.ended(planned, now, NO_RESPONSE, last_step(client))

@@ -1,4 +1,4 @@
-"""`gauntlet bench`."""
+"""The command `gauntlet bench`, which benchmarks clusters side by side."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def _callers(ctx: click.Context, param: click.Parameter, values: Sequence[str]) 
 
 
 def _share(_ctx: click.Context, _param: click.Parameter, value: str) -> float:
-    """Of 10%."""
+    """Parses a percentage, such as "10%", into a fraction."""
     found = re.fullmatch(r"(\d+(?:\.\d+)?)%", value)
     if found is None:
         raise click.BadParameter(f"{value!r} is no share: give it as 10%")
@@ -62,7 +62,10 @@ def _sizes(name: str, about: str, group: str = "Load") -> Callable[[F], F]:
 
 
 def _why_unused(name: str, values: Mapping[str, Any]) -> str:
-    """The options that a measurement has no use for are found later, from its plan."""
+    """Returns why the option `name` has no effect with these values, or "" if it has one.
+
+    Options that a particular measurement ignores are detected later, from its plan.
+    """
     if values["listed"]:
         return "" if name in ("listed", "as_json") else "--list only prints the loads and activities"
     if name == "threshold" and values["baseline"] is None:
@@ -311,7 +314,9 @@ def _with_rates(code: int, results: Results) -> int:
 
 
 def _make_plan(values: dict[str, Any]) -> BenchPlan:
-    """Returns the plan for the command's values, with the project's store and its limits."""
+    """Returns the benchmark plan for the command's options, with the target and limits of the project's
+    settings.
+    """
     given = settings.typed(values)
     others: list[str] = []
     if settings.is_typed("targets"):
@@ -329,7 +334,7 @@ def _make_plan(values: dict[str, Any]) -> BenchPlan:
 
 
 def _unused_options(plan: BenchPlan) -> list[str]:
-    """Returns a sentence for each typed option that does not have its full effect."""
+    """Returns a warning for each option on the command line that does not have its full effect."""
     from gauntlet.harness.bench.cells import classes_of, why_unused
 
     typed = [field.name for field in fields(plan) if settings.is_typed(field.name)]
@@ -343,7 +348,10 @@ def _unused_options(plan: BenchPlan) -> list[str]:
 
 
 def _undecided(before: Results, threshold: float, now: Results) -> set[Cell]:
-    """Of a baseline without intervals, no number of rounds decides anything."""
+    """Returns the cells that need more rounds to decide whether they regressed from the baseline `before`.
+
+    Cells for which the baseline has too few rounds for an interval are left out: more rounds would not help.
+    """
     from gauntlet.harness.bench import baseline
 
     found = baseline.changes(before, now, threshold, early=True)
@@ -361,7 +369,10 @@ def _undecided(before: Results, threshold: float, now: Results) -> set[Cell]:
 def _judge(
     before: Results, now: Results, threshold: float, fail_undecided: bool, quietly: bool
 ) -> tuple[int, dict[str, Any]]:
-    """The exit code, and the same for programs as it prints."""
+    """Compares the results with the baseline `before`, and prints the comparison unless `quietly`.
+
+    Returns the exit code, and the comparison as JSON.
+    """
     from gauntlet.harness.bench import baseline
     from gauntlet.harness.text.target_names import for_people
 

@@ -1,4 +1,4 @@
-"""`gauntlet bisect`."""
+"""The command `gauntlet bisect`, which finds the etcd release that introduced or fixed a bug."""
 
 from __future__ import annotations
 
@@ -117,7 +117,10 @@ def _conclusion(result: Bisection, releases: list[str], found_on: str) -> tuple[
 
 
 def _between(before: str, candidates: list[str]) -> str:
-    """A list of releases may have gaps."""
+    """Returns a phrase for where a change happened: "in A or B", or "after X, by B".
+
+    The second form is used if releases may be missing between `before` and the candidates.
+    """
     old, new = Version.parse(before), Version.parse(candidates[-1])
     are_final = (str(old), str(new)) == (before, candidates[-1])  # pre-releases have gaps that do not show
     if are_final and old[:2] == new[:2] and old[2] + len(candidates) == new[2]:

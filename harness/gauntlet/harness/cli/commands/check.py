@@ -41,7 +41,10 @@ WORST_FIRST = (1, EXIT_CODE, 2, 0)
 
 
 class _Words(NamedTuple):
-    """What is printed for people. `story`: the lines that show a violation, after an empty one."""
+    """The text output for a checked history.
+
+    `story` holds the lines that explain a violation, the first of which is empty.
+    """
 
     verdict: str
     story: Sequence[str] = ()
@@ -49,7 +52,7 @@ class _Words(NamedTuple):
 
 
 Output = tuple[dict[str, Any], _Words | None]
-"""About one file: the JSON, which has `exit_code`, and the text."""
+"""The result for one history file: its JSON, which includes `exit_code`, and its text."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,7 +182,10 @@ def check(
 
 
 def _laid_out(words: _Words) -> list[str]:
-    """A script reads the verdict from the first line. On a terminal it comes last, after its evidence."""
+    """Returns the output's lines in the order for printing.
+
+    For a script the verdict is the first line. On a terminal it comes last, after its evidence.
+    """
     (verdict, story, details), width = words, width_of(sys.stdout)
     gap = [""] * bool(story)
     lines = [*details, *story, *gap, verdict] if width else [verdict, *story, *gap, *details]
@@ -207,7 +213,10 @@ def _verdict_only(verdict: Verdict, reason: str, *details: str) -> Output:
 
 
 def _epochs(file: Path, asked: _Request) -> list[Path]:
-    """Those of a long run, to be checked one by one. None for anything else, or where the whole is needed."""
+    """Returns the directories of a long run's epochs, to be checked one by one.
+
+    The list is empty if `file` is not a long run, or if the request needs the history as a whole.
+    """
     if not os.path.isfile(RunDirectory(file).epoch(1).plan_file):  # which hides every error
         return []
     if asked.html or asked.certificate or asked.verify_certificate:
@@ -225,8 +234,11 @@ def _epochs(file: Path, asked: _Request) -> list[Path]:
 
 
 def _check_epochs(file: Path, epochs: Sequence[Path], asked: _Request) -> Output:
-    """The result of the gravest epoch, with the totals of all. One that a check found nothing to judge in
-    counts only if all are so."""
+    """Checks each epoch of a long run, and returns the worst epoch's result with the totals of all.
+
+    An epoch that is undecided only because a check was not exercised is chosen only if all epochs are like
+    that.
+    """
 
     def gravity(output: Output) -> int:
         undecided = [each for each in output[0]["checks"] if each["verdict"] != "valid"]
@@ -265,7 +277,10 @@ def _properties_of_all(epochs: Sequence[Mapping[str, Any]]) -> dict[str, Propert
 
 
 def _check_one(file: Path, asked: _Request, properties: dict[str, PropertyResult] | None = None) -> Output:
-    """`properties` are shown in place of the file's own, if it is one epoch of several."""
+    """Checks one history, writes the requested certificate and HTML report, and returns the result.
+
+    If the file is one epoch of several, `properties` are shown in place of its own.
+    """
     from gauntlet.checkers.verdict import first_explanation
     from gauntlet.harness.analysis import saved_histories
     from porcupine.files import read_lines, refuse_overwrite
@@ -329,7 +344,10 @@ def _property_rows(properties: Mapping[str, PropertyResult]) -> list[str]:
 
 
 def _diagnose(history: Saved, judged: Judged) -> Diagnosis | None:
-    """Only a history of etcd's calls has members to blame."""
+    """Returns the diagnosis of a violation, or None if there is no violation or the history is not of etcd.
+
+    Only a history of etcd's calls says which member responded.
+    """
     if judged.explanation is None or not history.run.headers:
         return None
     from gauntlet.checkers.explain.diagnosis import diagnose
@@ -426,7 +444,7 @@ def _words(history: Saved, judged: Judged, results: dict[str, Any], diagnosis: D
 
 
 def _why(judged: Judged) -> list[str]:
-    """The reason in a line, and what is behind it."""
+    """Returns the reason for the verdict as a headline, followed by any lines that explain the violation."""
     from porcupine.search import Verdict
 
     if judged.explanation is not None:
@@ -453,7 +471,7 @@ def _why(judged: Judged) -> list[str]:
 
 
 def _undecided(history: Saved, judged: Judged) -> list[str]:
-    """The operations that blew up."""
+    """Returns lines that list the concurrent operations, ten at most, at which the search branched most."""
     crowd = {number for each in judged.checks for number in each.details.get("crowded") or ()}
     if not crowd:
         return []
@@ -465,7 +483,7 @@ def _undecided(history: Saved, judged: Judged) -> list[str]:
 
 
 def _write_html(path: Path, history: Saved, judged: Judged, results: dict[str, Any]) -> None:
-    """Where porcupine searched, its own page; else that of runs."""
+    """Writes the HTML report: porcupine's own page if porcupine did the search, else the page for runs."""
     from gauntlet.harness.report.write import write_page
 
     try:

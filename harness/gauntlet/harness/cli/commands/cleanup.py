@@ -1,4 +1,4 @@
-"""`gauntlet cleanup`."""
+"""The command `gauntlet cleanup`, which removes what killed runs have left in an external cluster."""
 
 from __future__ import annotations
 
@@ -73,8 +73,11 @@ def cleanup(as_json: bool, **values: str) -> int:
 async def _remove(
     cluster: EndpointsTarget, prefix: str, say: Callable[[str], None]
 ) -> tuple[dict[str, dict[str, int]], list[str]]:
-    """Returns what became of each run, and the prefixes of runs whose keys have no marker. Those keys are
-    never deleted, whichever prefix is given."""
+    """Deletes the keys and leases of the runs below `prefix` that are no longer running.
+
+    Returns the outcome for each run, and the prefixes of runs that have keys but no marker key. Those keys
+    are never deleted, whichever prefix is given.
+    """
     import asyncio
 
     from gauntlet.harness.confinement.cleanup import existing, remove

@@ -1,4 +1,4 @@
-"""`gauntlet completion`."""
+"""The command `gauntlet completion`, which prints a shell completion script."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`gauntlet conformance`."""
+"""The command `gauntlet conformance`, which tests a target's API against etcd's."""
 
 from __future__ import annotations
 
@@ -251,7 +251,7 @@ def conformance(
 
 
 def _chosen(profile: Profile, areas: Sequence[str], globs: Sequence[str]) -> list[Case]:
-    """Those of the profile, or of the areas if some are named, whose names fit."""
+    """Returns the cases to run: those of `areas`, or else of the profile, whose names match `globs`."""
     from gauntlet.harness.conformance import (
         cases,  # noqa: F401 - importing them registers them
         numbered_sequences,
@@ -325,7 +325,10 @@ def _run_stages(options: Options, seconds: float, since: str, patch: Patch | Non
 
 
 def _take_random_steps(search: Search, steps: int, seed: int, patch: Patch | None, as_json: bool) -> int:
-    """0 when every response was as the model says, and the same on both targets if there are two."""
+    """Runs `--random`: sends generated steps, prints the result, and returns the exit code.
+
+    The code is 0 if every response matched the model, and was the same on both targets if there are two.
+    """
     from gauntlet.harness.conformance.expect import NotPossible
     from gauntlet.harness.conformance.sequences.search import run_random
     from gauntlet.harness.tools.tasks import run_until_interrupted

@@ -1,4 +1,4 @@
-"""`gauntlet ctl` among the other commands: its line in the help, and its words for completion."""
+"""Registers `gauntlet ctl` as a subcommand, for the help and for shell completion."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ import click
 
 
 class _Ctl(click.Command):
-    """Passes its arguments on unread. Only a shell that asks for completions sees the commands inside."""
+    """A command that passes its arguments on unparsed. Its subcommands are loaded only for shell
+    completion.
+    """
 
     def make_context(
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any

@@ -1,4 +1,4 @@
-"""`gauntlet examine`."""
+"""The command `gauntlet examine`, which compares the members of a running cluster without writing."""
 
 from __future__ import annotations
 
