@@ -1,4 +1,4 @@
-"""What a shell offers after Tab. Each word is loaded from where it is known, when somebody asks."""
+"""The candidates for shell completion. Each list is imported from its registry only when it is needed."""
 
 from __future__ import annotations
 
@@ -10,14 +10,16 @@ Words = list[tuple[str, str]]  # word, what it is
 
 
 def offer(words: Callable[[str], Words]) -> Callable[[object, object, str], list[CompletionItem]]:
-    """The `shell_complete` of a parameter that takes these words."""
+    """Returns a click `shell_complete` callback that offers those of `words` that begin with the typed
+    text.
+    """
     return lambda _ctx, _param, incomplete: [
         CompletionItem(word, help=about) for word, about in words(incomplete) if word.startswith(incomplete)
     ]
 
 
 def faults(incomplete: str) -> Words:
-    """After a comma the next one."""
+    """Returns the completions for the next fault or fault group in a comma-separated list."""
     from gauntlet.harness.faults.registry import GROUPS, known_faults
 
     before, comma, _ = incomplete.rpartition(",")
@@ -84,7 +86,7 @@ def toxiproxies(_incomplete: str) -> Words:
 
 
 def loads(incomplete: str) -> Words:
-    """After a comma the next one."""
+    """Returns the completions for the next benchmark load in a comma-separated list."""
     from gauntlet.harness.bench.loads import LOADS
     from gauntlet.harness.bench.timed_operations import TIMED
 

@@ -1,4 +1,4 @@
-"""The external cluster of a command that makes no run."""
+"""Resolves the external cluster for commands that make no run, such as `examine` and `cleanup`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def with_plain_addresses(_context: click.Context, _param: click.Parameter, text: str | None) -> str | None:
-    """Returns a list of addresses, as etcdctl takes it, as an `endpoints:` target. Other targets stay."""
+    """Converts an etcdctl-style list of addresses into an `endpoints:` target. Other values are unchanged."""
     if text is None:
         return None
     target = endpoints_target(text)
@@ -28,8 +28,11 @@ def with_plain_addresses(_context: click.Context, _param: click.Parameter, text:
 
 
 def attach_to(command: str, values: dict[str, str]) -> EndpointsTarget:
-    """Returns the cluster that the command line or the project's settings name, or else the variable of the
-    command's --target, if it has one. It sends no request."""
+    """Returns the external cluster that `command` is to work on, without sending it any request.
+
+    The cluster is named by the command line or the project's settings, or else by the environment variable of
+    the command's --target, if it has one.
+    """
     from gauntlet.harness.targets.provision import attach
 
     given = settings.typed(values)

@@ -1,4 +1,4 @@
-"""How commands and their help look, whatever they do."""
+"""The click classes that all commands share, which format their help and their errors."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _ALL, _ARGUMENTS = "gauntlet.help_all", "gauntlet.arguments"  # in a context's m
 
 
 class Option(click.Option):
-    """`group` is the heading that it stands under in the help."""
+    """A click option that the help lists under the heading `group`."""
 
     def __init__(self, *args: Any, group: str = "Options", **more: Any) -> None:
         more.setdefault("show_default", more.get("default") != "")
@@ -38,7 +38,7 @@ class Option(click.Option):
 
 
 class OneOf(click.Choice[str]):
-    """A word of a few; `what` they are."""
+    """A choice among a few words. `what` names their kind, such as "shell", in the error message."""
 
     def __init__(self, what: str, *words: str) -> None:
         super().__init__(words)
@@ -49,10 +49,10 @@ class OneOf(click.Choice[str]):
 
 
 class Command(click.Command):
-    """A command whose help has its options in groups, and which drops no value in silence.
+    """A click command whose help groups its options, and which never ignores a value silently.
 
-    Before the work begins, it tells of the values that are replaced or that `why_unused` has a reason for,
-    and refuses an output path that cannot be written.
+    Before it runs, it warns of values that a later one replaces or that `why_unused` reports as unused, and
+    it refuses an output path that cannot be written.
     """
 
     def __init__(
@@ -131,7 +131,10 @@ _HELP_ALL = click.Option(
 
 
 class Wrapper(Command):
-    """Gets the words after `--` as `application`. Without the dashes, a stray word is still an error."""
+    """A command that takes another program's command line after `--`, as its parameter `application`.
+
+    Without the dashes, a stray word is still an error.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         cut = args.index("--") if "--" in args else len(args)
@@ -175,7 +178,9 @@ class Group(click.Group):
         return list(self.commands)  # in the order in which they were added
 
     def invoke(self, ctx: click.Context) -> Any:
-        """click has an exit code of its own for an interrupt."""
+        """Runs the subcommand. On an interrupt it returns Gauntlet's error exit code instead of click's
+        own.
+        """
         try:
             result = super().invoke(ctx)
             sys.stdout.flush()
@@ -185,7 +190,10 @@ class Group(click.Group):
 
 
 def fail(message: str) -> int:
-    """The exit code. On a terminal the line is folded between words."""
+    """Prints an error message to standard error, and returns the exit code for a failure of the harness.
+
+    On a terminal the message is wrapped between words.
+    """
     print(
         folded(" ".join(redact(message).split()), width_of(sys.stderr), "gauntlet: ", "  "), file=sys.stderr
     )

@@ -1,7 +1,7 @@
-"""Finds the values of a command line that have no effect, and tells the user.
+"""Finds the values of a command line that have no effect, and warns the user.
 
-Each sentence goes to standard error before the work begins, because not every command has a summary. Those
-that have one repeat it there.
+Each warning goes to standard error before the work begins, because not every command has a summary. Commands
+that have one repeat the warning there.
 """
 
 from __future__ import annotations
@@ -16,26 +16,28 @@ from gauntlet.harness.cli.text_layout import say
 from gauntlet.harness.settings.option_declaration import ONLY_THE_LAST, as_given, split_lists
 
 WhyUnused = Callable[[str, Mapping[str, Any]], str]
-"""Takes the name of a typed parameter and the values of all. Returns why that parameter has no effect beside
-the others, or an empty text if it has one."""
+"""A function that returns why a command-line parameter has no effect, or "" if it has one.
+
+It takes the parameter's name and the values of all parameters.
+"""
 
 _TOLD: Final = "gauntlet.told"  # in a context's meta
 
 
 def tell(subject: str, why: str) -> None:
-    """Says that the current command ignores something, and keeps the sentence for its summary."""
+    """Warns that the current command ignores `subject`, and keeps the warning for the command's summary."""
     sentence = f"ignored {subject}: {why}"
     click.get_current_context().meta.setdefault(_TOLD, []).append(sentence)
     say(sentence)
 
 
 def told() -> list[str]:
-    """Returns the sentences that `tell` has said for the current command."""
+    """Returns the warnings about ignored options that `tell` has printed for the current command."""
     return list(click.get_current_context().meta.get(_TOLD, ()))
 
 
 def tell_of_replaced(context: click.Context, arguments: Sequence[str]) -> None:
-    """Tells of each value among the arguments that a later value of the same option has replaced."""
+    """Warns of each value among the arguments that a later value of the same option has replaced."""
     for option, values in _typed_values(context, arguments).items():
         result = context.params.get(str(option.name))
         if not option.multiple:
@@ -49,7 +51,7 @@ def tell_of_replaced(context: click.Context, arguments: Sequence[str]) -> None:
 
 
 def tell_of_unused(context: click.Context, why_unused: WhyUnused) -> list[click.Parameter]:
-    """Tells of the typed options that have no effect beside the others, and returns them."""
+    """Warns of the options on the command line that `why_unused` reports as ineffective, and returns them."""
     by_reason: dict[str, list[click.Parameter]] = {}
     for param in context.command.params:
         name = str(param.name)
@@ -64,8 +66,10 @@ def tell_of_unused(context: click.Context, why_unused: WhyUnused) -> list[click.
 
 
 def _typed_values(context: click.Context, arguments: Sequence[str]) -> dict[click.Option, list[Any]]:
-    """Returns all values of each typed option. Click keeps only the last, so this parses the arguments again
-    as if every option were repeatable."""
+    """Returns all values that the command line gives to each option.
+
+    Click keeps only the last, so this parses the arguments again as if every option were repeatable.
+    """
     params = context.command.get_params(context)
     repeatable = [copy.copy(param) for param in params]
     for param in repeatable:
@@ -83,6 +87,6 @@ def _flag(param: click.Parameter, value: object) -> str:
 
 
 def _as_typed(option: click.Option, value: object) -> str:
-    """A value that is no text stands for a flag that was typed without one."""
+    """Returns the option with its value as on the command line, or the flag alone if `value` is no string."""
     flag = _flag(option, value)
     return as_given(flag, value) if isinstance(value, str) else flag

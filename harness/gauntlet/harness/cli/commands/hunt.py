@@ -1,4 +1,4 @@
-"""`gauntlet hunt`: run after run with ever new seeds, until the time is up."""
+"""The command `gauntlet hunt`, which makes runs with one new seed after another until the time is up."""
 
 from __future__ import annotations
 
@@ -117,7 +117,10 @@ def hunt(
 
 
 def _with_the_projects_settings(asked: Mapping[str, Any], out: Path | None) -> dict[str, Any]:
-    """Returns the values that the seeds do not choose. A hunt that is resumed keeps those that it has."""
+    """Returns the options that are fixed for all seeds, from the command line and the project's settings.
+
+    A resumed hunt keeps its saved options in place of the project's.
+    """
     from gauntlet.harness.hunt.directory import HUNT, read_asked
 
     given = {name: value for name, value in asked.items() if value or type(value) in (int, float)}
@@ -150,7 +153,10 @@ def _error(message: str, repairs: list[str]) -> HarnessError:
 
 
 def _patch(since: str | None, target: str | None, out: Path | None) -> Patch | None:
-    """Returns what has changed since the ref. A hunt that is resumed without one has that of before."""
+    """Returns the changes in the etcd checkout since the git ref `since`, or None if there is no ref.
+
+    A hunt that is resumed without a ref uses its saved one.
+    """
     from gauntlet.harness.hunt.directory import HUNT, read_asked
     from gauntlet.harness.targets.instrumented_etcd.build import Build
     from gauntlet.harness.targets.instrumented_etcd.patch import Patch

@@ -1,4 +1,4 @@
-"""`gauntlet init`."""
+"""The command `gauntlet init`, which writes a first test and a CI job into a repository."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`gauntlet faults`, `gauntlet workloads`, `gauntlet checks`: what there is, with a sentence for each."""
+"""The commands `gauntlet faults`, `workloads` and `checks`, which list names with a description of each."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class Entry(NamedTuple):
 
 
 def show(entries: Sequence[Entry], note: str, as_json: bool) -> int:
-    """Entries of one group stand together. `note` comes last."""
+    """Prints the entries under their groups' headings, followed by `note`, or else as JSON. Returns 0."""
     if as_json:
         print(json.dumps([OUTPUT_FORMAT.stamped(entry._asdict()) for entry in entries], indent=2))
         return 0

@@ -1,4 +1,4 @@
-"""`gauntlet recheck`."""
+"""The command `gauntlet recheck`, which checks a saved run again without a cluster."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`gauntlet replay`."""
+"""The command `gauntlet replay`, which repeats a simulated run and compares it with the original."""
 
 from __future__ import annotations
 

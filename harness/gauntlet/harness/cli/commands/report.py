@@ -1,4 +1,4 @@
-"""`gauntlet report`."""
+"""The command `gauntlet report`, which writes the report of a saved run again."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""`gauntlet run`. A run shows itself before what it needs is loaded. For signals see tools/interrupt.py."""
+"""The command `gauntlet run`, which tests a cluster under faults.
+
+The progress display appears before the slow imports are loaded. For signals see tools/interrupt.py.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,7 @@ if TYPE_CHECKING:
 
 
 def run_options(function: F) -> F:
-    """What `run` and `up` take beside the fields of a plan."""
+    """Decorates a command with the options that `run` and `up` take besides those of the run's plan."""
     options = (
         output(
             "--out",
@@ -91,7 +94,10 @@ def run_with(
 
 
 def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: LivePage | None = None) -> int:
-    """The exit code of the verdict. HarnessError when there is none, or when the run was interrupted."""
+    """Records and checks a run, prints its result, and returns the exit code of its verdict.
+
+    Raises HarnessError if there is no verdict, or if the run was interrupted.
+    """
     import asyncio
 
     from gauntlet.api.memory import keep_little_free_memory
@@ -135,7 +141,10 @@ def execute(plan: Plan, out: Path | None, verbose: bool, as_json: bool, page: Li
 
 
 async def _record(plan: Plan, path: Path, observer: Observer) -> RunDirectory:
-    """The first signal asks the run to stop; another one changes nothing, for stopping is under way."""
+    """Performs the run, and returns the directory with its records.
+
+    The first interrupt signal asks the run to stop. Further signals have no effect.
+    """
     import asyncio
 
     from gauntlet.harness.engine.progress import Stop

@@ -1,4 +1,4 @@
-"""`gauntlet runs`: a line for each run, and a page with all of them."""
+"""The command `gauntlet runs`, which lists saved runs and writes an index page of them."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def runs(folder: Path, as_json: bool) -> int:
 
 
 def _is_hunt(folder: Path) -> bool:
-    """FormatError for one of a later release."""
+    """Returns whether the folder holds a hunt. Raises FormatError if a later release of Gauntlet wrote it."""
     from gauntlet.harness.records.run_listing import HUNT_FILE
 
     if not (folder / HUNT_FILE).exists():
@@ -89,8 +89,11 @@ def _show(folder: Path, listing: Listing, page: Path) -> None:
 
 
 def _table(listing: Listing, width: int | None) -> list[str]:
-    """Columns as wide as their widest cell; where a run has nothing to tell stands its directory. A narrow
-    terminal gets fewer columns. Earlier attempts at tests come first, and are marked."""
+    """Returns the lines of the table of runs, with fewer columns on a narrow terminal.
+
+    A run without a verdict shows its test or directory in place of its details. Earlier attempts at tests
+    come first, and are marked.
+    """
     earlier = [replace(run, test=f"{run.test} (earlier)") for run in listing.earlier]
     found = [*earlier, *listing.current]
     rows = [dict(zip(_HEADS, cells, strict=True)) for cells in (_HEADS, *map(_cells, found))]
@@ -145,7 +148,7 @@ def _time(started: str) -> str:
 
 
 def _cut_target(tested: str) -> str:
-    """Its version and mutant stay."""
+    """Truncates a long target name, but keeps the version and mutant in parentheses after it."""
     target, bracket, rest = tested.rpartition(" (")
     return f"{_cut(target)}{bracket}{rest}" if bracket else _cut(tested)
 

@@ -1,4 +1,4 @@
-"""`gauntlet simulate`: whole clusters in virtual time, by the thousand or one that is told as a story."""
+"""The command `gauntlet simulate`, which runs clusters in virtual time: many seeds, or one in detail."""
 
 from __future__ import annotations
 
@@ -139,7 +139,9 @@ def simulate(
 
 
 def _print_seeds(found: Findings, first: int, kept: list[Path | None], plan: Plan) -> None:
-    """Prints the result of many seeds. `kept` has the directory of each finding that counts."""
+    """Prints the result of a search over many seeds. `kept` has the saved run of each finding that counts as
+    a failure.
+    """
     from gauntlet.harness.hunt import summary
     from gauntlet.harness.hunt.findings import REPEAT, campaign_series
 
@@ -197,7 +199,10 @@ def run_one(
     original: RunDirectory | None = None,
     as_json: bool = False,
 ) -> int:
-    """Prints the result, and gives the exit code. original: the run that this one has to match."""
+    """Simulates one run, prints its result, and returns the exit code.
+
+    For a replay, `original` is the saved run that this one has to match.
+    """
     from gauntlet.harness.analysis.replay_divergence import divergence
     from gauntlet.harness.cli.terminal.result import show_json, show_result
     from gauntlet.harness.engine.progress import Observer

@@ -1,4 +1,4 @@
-"""`gauntlet tools`."""
+"""The command `gauntlet tools`, which installs and lists the external programs that runs need."""
 
 from __future__ import annotations
 

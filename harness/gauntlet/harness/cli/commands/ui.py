@@ -1,4 +1,4 @@
-"""`gauntlet ui`."""
+"""The command `gauntlet ui`, which serves a web page with the keys, leases and members of a cluster."""
 
 from __future__ import annotations
 

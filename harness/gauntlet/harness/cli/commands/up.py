@@ -1,4 +1,4 @@
-"""`gauntlet up`."""
+"""The command `gauntlet up`, which keeps a cluster running under faults for the user's own clients."""
 
 from __future__ import annotations
 

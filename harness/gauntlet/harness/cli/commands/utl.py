@@ -1,5 +1,7 @@
-"""`gauntlet utl`: etcdutl's commands, for whoever has no Go. What they do lies with the node, whose files
-they are about (gauntlet.reference.utl, which is looked up by name).
+"""The command `gauntlet utl`, which offers etcdutl's commands without needing Go.
+
+They are implemented in gauntlet.reference.utl, as part of the Python node whose files they work on. That
+package is imported by name.
 """
 
 from __future__ import annotations
@@ -24,11 +26,13 @@ _FILE = click.argument("file", metavar="FILE", type=a_file)
 
 class EtcdCommand(Command):
     def check_values(self, ctx: click.Context) -> None:
-        """Does nothing, because etcdutl takes the last value of a repeated option in silence."""
+        """Skips the warnings about ignored values, because etcdutl silently takes a repeated option's last
+        one.
+        """
 
 
 class EtcdGroup(Group):
-    """Its commands end with etcdutl's exit codes, also when they are called wrongly."""
+    """A command group that exits with etcdutl's exit codes, also on usage errors."""
 
     command_class = EtcdCommand
     wrong_arguments = FAILED
@@ -54,7 +58,10 @@ def _help(ctx: click.Context) -> None:
 
 
 def _kept(name: str) -> Callable[[click.Context, click.Parameter, Any], Any]:
-    """What stands before a command counts for it too, as with etcdutl."""
+    """Returns a click callback that stores an option's value in the context under `name`.
+
+    An option given before a subcommand then applies to that subcommand too, as with etcdutl.
+    """
 
     def keep(ctx: click.Context, _param: click.Parameter, value: Any) -> None:
         if value is not None:
@@ -264,7 +271,7 @@ def dump_db(context: click.Context) -> None:
 @_FILE
 @_TIMEOUT
 def list_bucket(file: Path) -> int:
-    """Print the names of its buckets.
+    """Print the names of a database's buckets.
 
     FILE is a data directory, a snapshot or a database.
     """

@@ -67,11 +67,12 @@ GO = {
 
 
 def init(repository: Path, given: str | None, ci: str | None, source: str | None) -> int:
-    """Writes the files and settings that are not there yet. `given` is the target, if one was named; `ci` is
-    a key of JOBS, or None to tell by the repository; `source` is what pip installs Gauntlet from, or None
-    for a wheel that is written too.
+    """Writes the test files, CI job and settings that the repository lacks, and returns the exit code.
 
-    HarnessError for a file that cannot be written and, before any is, for a malformed target.
+    `given` is the target, if one was named. `ci` is a key of JOBS, or None to detect it from the repository.
+    `source` is what pip installs Gauntlet from, or None for a wheel that is written too.
+
+    Raises HarnessError for a file that cannot be written and, before writing any, for a malformed target.
     """
     config = read_config(repository)
     if config.path and config.folder != repository.absolute():  # the job will not have that file
@@ -116,13 +117,19 @@ def init(repository: Path, given: str | None, ci: str | None, source: str | None
 
 
 def _strictness(config: Config, repository: Path) -> str:
-    """Returns the switch to turn on. In a suite of an earlier release, `strict-tests` could fail tests."""
+    """Returns the name of the strictness setting that `gauntlet init` turns on.
+
+    An existing suite gets the milder FAIL_UNSEEN, because `strict-tests` could fail tests that were written
+    for an earlier release.
+    """
     has_a_suite = FAIL_UNSEEN in config.values or any((repository / SUITE).glob("*.py"))
     return FAIL_UNSEEN if has_a_suite and STRICT_TESTS not in config.values else STRICT_TESTS
 
 
 def _other_targets(config: Config, repository: Path, target: str) -> list[str]:
-    """Returns a sentence for each narrower setting that names a target, and that the job will not read."""
+    """Returns a warning for each more specific setting that names a target, but that the CI job won't
+    read.
+    """
     others = [setting for setting in unread_pytest_targets(repository) if setting.value != target]
     if STORE not in config.values:
         others += [setting for setting in project_layers(config)[-1] if setting.name == "target"]
@@ -135,7 +142,7 @@ def _has_separate_clusters(spec: TargetSpec) -> bool:
 
 
 def _files(repository: Path, spec: TargetSpec, ci: str, source: str | None) -> Iterator[tuple[str, bytes]]:
-    """Path in the repository, and content."""
+    """Yields the path in the repository and the content of each file that `gauntlet init` writes."""
     tests = (TEMPLATES / "test_faults.py.txt").read_bytes()
     if spec.own_class or not spec.features.takes_flags:  # which may have no members to isolate
         tests = tests.replace(b"isolate,", b"client-cut,")
@@ -169,13 +176,19 @@ def _files(repository: Path, spec: TargetSpec, ci: str, source: str | None) -> I
 
 
 def _may_install_xdist(repository: Path) -> bool:
-    """Requirements that exist are kept, and those of an earlier release lack it."""
+    """Returns whether the CI job will have pytest-xdist: its requirements file is new, or lists it.
+
+    An existing file is kept, and one written by an earlier release lacks pytest-xdist.
+    """
     path = repository / REQUIREMENTS
     return not path.is_file() or XDIST in path.read_text(errors="replace")
 
 
 def _lacks_test_stage(repository: Path) -> bool:
-    """GitLab rejects a whole pipeline for one job in a stage that it does not list. The default is `test`."""
+    """Returns whether the GitLab pipeline lists its stages without `test`, the default stage of a job.
+
+    GitLab rejects a whole pipeline for one job in a stage that it does not list.
+    """
     text = (repository / PIPELINE).read_text(errors="replace") if (repository / PIPELINE).is_file() else ""
     stages = re.search(r"^stages:.*(\n[-\s\]].*)*", re.sub("#.*", "", text), re.MULTILINE)
     return stages is not None and "test" not in re.findall(r"[\w.-]{2,}", stages[0])
@@ -186,7 +199,7 @@ def _lines(*lines: str) -> bytes:
 
 
 def _create(path: Path, content: bytes) -> bool:
-    """False when something has that name already."""
+    """Writes a new file and returns True, or returns False if the path exists already."""
     if path.exists() or path.is_symlink():
         return False
     try:

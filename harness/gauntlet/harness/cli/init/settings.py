@@ -19,14 +19,14 @@ _HEADER = re.compile(rf"(?m)^\ufeff?[ \t]*\[ *tool\.{TABLE} *\][^\n]*\n")
 
 @dataclass(frozen=True, slots=True)
 class Edit:
-    """`text`: all of the new file. `added`: its new settings, in a line."""
+    """A pending change to a pyproject.toml: its whole new `text`, and the `added` settings in one line."""
 
     path: Path
     text: str
     added: str
 
     def write(self) -> None:
-        """In one step. HarnessError."""
+        """Replaces the file atomically. Raises HarnessError if it cannot be written."""
         path = self.path.resolve()
         partial = path.with_name(f"{path.name}.partial")
         try:
@@ -39,8 +39,11 @@ class Edit:
 
 
 def with_settings(config: Config, repository: Path, wanted: Mapping[str, Any]) -> Edit | None:
-    """The repository's file, whose table is `config`, with the settings that it lacks. None if it lacks none.
-    HarnessError if they cannot be added."""
+    """Returns an edit that adds the missing `wanted` settings to the repository's pyproject.toml.
+
+    `config` holds its current settings. Returns None if none is missing, and raises HarnessError if they
+    cannot be added.
+    """
     missing = {name: value for name, value in wanted.items() if name not in config.values}
     if not missing:
         return None
