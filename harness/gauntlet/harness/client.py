@@ -1,10 +1,10 @@
-"""A client of one etcd member whose answers are fit to be recorded.
+"""A client of a single etcd member that never retries, so that its calls can be recorded in a history.
 
 Rules:
 1. One attempt per operation. Nothing below retries: not the channel, not a service config, not this file.
    A retry that the recorder does not see turns one operation into two.
-2. One endpoint per client, on a connection that it shares with nobody, so that a fault on this link is felt
-   here and nowhere else, and an answer came from the member that was asked.
+2. One endpoint per client, on a connection of its own, so that a fault on this link affects only this client,
+   and a response comes from the member that was asked.
 3. Every unary call has a deadline. Nothing waits for a connection to come up, except `ready`.
 4. Every failure is a `gauntlet.api.errors.RpcError`, classified definite or indefinite there. Cancelling the
    calling task is the one exception: that raises asyncio.CancelledError, and the operation is indefinite.
@@ -42,7 +42,10 @@ def _parse(kind: type[Response], data: bytes) -> Response:
 
 
 def _look_at(reading: asyncio.Future[bytes | None]) -> None:
-    """Who closes a stream may not wait for the end of a read, and asyncio reports forgotten errors."""
+    """Retrieves a finished read's exception, so that asyncio does not log it as never retrieved.
+
+    The code that closes a stream may not wait for the read to end.
+    """
     if not reading.cancelled():
         reading.exception()
 
@@ -68,9 +71,10 @@ class Stream(Generic[Request, Response]):
         await self._call.half_close()
 
     async def receive(self, timeout: float | None = None) -> Response | None:
-        """The next answer, or None when the server has ended the call with OK.
+        """Returns the next response, or None when the server has ended the call with OK.
 
-        timeout: seconds; TimeoutError when they pass, and then nothing is lost: the next receive goes on.
+        Raises TimeoutError after `timeout` seconds. No response is lost then: the next call continues the
+        read.
         """
         if timeout is None and self._reading is None and isinstance(self._call, ClientStream):
             data = await self._call.receive()  # unlike grpcio's, it survives a cancellation without a task
@@ -114,7 +118,7 @@ class Stream(Generic[Request, Response]):
 
 
 class Connection:
-    """One channel to one endpoint, and calls by path."""
+    """A gRPC connection to one endpoint, which makes calls by their method path."""
 
     def __init__(
         self,
@@ -125,11 +129,11 @@ class Connection:
         timeout: float = 5.0,
         dial: Dial = grpc_channel,
     ) -> None:
-        """Must be made inside a running event loop. Dials at the first call.
+        """Creates the connection, which dials at the first call. An event loop must be running.
 
-        tls: given, or an https endpoint: the connection is encrypted.
+        tls: if it is given, or the endpoint is https, the connection is encrypted.
         metadata: sent with every call.
-        timeout: seconds a unary call may take where the call does not say.
+        timeout: the default timeout of a unary call, in seconds.
         dial: makes the channel.
         """
         self.endpoint = endpoint
@@ -141,7 +145,7 @@ class Connection:
         self._closed = False
 
     async def ready(self, timeout: float) -> None:
-        """Wait until the connection stands. TimeoutError when it does not within `timeout` seconds."""
+        """Waits until the connection is established. Raises TimeoutError after `timeout` seconds."""
         if self._closed:
             raise CLOSED.fresh()
         async with asyncio.timeout(timeout):
@@ -193,7 +197,7 @@ class Connection:
         return stream
 
     async def close(self) -> None:
-        """Cancel what is under way and close the connection. Safe to call twice."""
+        """Cancels the calls in flight and closes the connection. Safe to call twice."""
         if not self._closed:
             self._closed = True
             await self._channel.close()
@@ -281,7 +285,7 @@ class EtcdClient(Connection):
     # ---- Watch ----
 
     async def watch(self, *requests: pb.WatchRequest) -> Stream[pb.WatchRequest, pb.WatchResponse]:
-        """A watch stream; more watchers can be made, and made to end, with its `send`."""
+        """Opens a watch stream with these requests. Its `send` can create and cancel further watchers."""
         stream = await self.stream("/etcdserverpb.Watch/Watch", *requests)
         return cast("Stream[pb.WatchRequest, pb.WatchResponse]", stream)
 
@@ -382,7 +386,7 @@ class EtcdClient(Connection):
         return await self._do("/etcdserverpb.Maintenance/Alarm", request, pb.AlarmResponse, timeout)
 
     async def move_leader(self, member: int, *, timeout: float | None = None) -> pb.MoveLeaderResponse:
-        """Works only when this client's member is the leader."""
+        """Transfers the leadership to the member with this ID. This client's member must be the leader."""
         request = pb.MoveLeaderRequest(targetID=member)
         return await self._do("/etcdserverpb.Maintenance/MoveLeader", request, pb.MoveLeaderResponse, timeout)
 
@@ -392,7 +396,7 @@ class EtcdClient(Connection):
         return await self._do("/etcdserverpb.Maintenance/Defragment", request, pb.DefragmentResponse, timeout)
 
     async def snapshot(self, *, timeout: float | None = None) -> Stream[Message, pb.SnapshotResponse]:
-        """The member's database in pieces, followed by its sha256."""
+        """Opens a stream of the member's database in chunks, followed by its SHA-256."""
         stream = await self.stream(
             "/etcdserverpb.Maintenance/Snapshot", pb.SnapshotRequest(), timeout=timeout
         )

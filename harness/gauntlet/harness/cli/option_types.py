@@ -26,7 +26,10 @@ an_output_folder = OutputPath(check_output_folder)
 
 
 class Duration(click.types.FloatParamType):
-    """A time in seconds. `unit`: the seconds that a bare 1 stands for; None requires a unit, as Go does."""
+    """A click type that parses a duration into seconds.
+
+    `unit` is the number of seconds that a bare 1 stands for. With None a unit is required, as in Go.
+    """
 
     name = "time"
 
@@ -50,12 +53,12 @@ def at_least_one(_ctx: click.Context, _param: click.Parameter, value: int | None
 
 
 def split(_ctx: click.Context, _param: click.Parameter, values: Sequence[str]) -> tuple[str, ...]:
-    """The words of a repeated option, each of which may be a list with commas."""
+    """Returns the items of a repeated option, each value of which may be a comma-separated list."""
     return split_lists(values)
 
 
 def times(ctx: click.Context, param: click.Parameter, values: Sequence[str]) -> tuple[float, ...]:
-    """Returns the seconds of a repeated option, each value of which may be a list with commas."""
+    """Returns the durations, in seconds, of a repeated option whose values may be comma-separated lists."""
     return tuple(Duration().convert(word.strip(), param, ctx) for text in values for word in text.split(","))
 
 

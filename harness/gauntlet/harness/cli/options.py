@@ -1,4 +1,4 @@
-"""Click's options for the declarations of settings/options.py, and others that several commands share."""
+"""Builds click options from the declarations in settings/options.py, and defines other shared options."""
 
 from __future__ import annotations
 
@@ -46,8 +46,11 @@ result_as_json = output(
 
 
 def plan_options(*names: str, defaults: Plan | None = DEFAULT, **overrides: Any) -> Callable[[F], F]:
-    """Gives a command the options for these fields of a plan. Without `defaults`, an option that is not given
-    is None, False or empty. `overrides` are arguments of `option`."""
+    """Returns a decorator that gives a command the options for these fields of a run's plan.
+
+    Without `defaults`, an option that is not given is None, False or empty. `overrides` are passed to
+    `option`.
+    """
 
     def decorate(function: F) -> F:
         for name in reversed(names):

@@ -29,7 +29,7 @@ _NOT_LOADED = click.Command(None)
 
 
 class _Commands(UserDict[str, click.Command]):
-    """Each is imported when it is asked for."""
+    """The subcommands by name. Each command's module is imported on first access."""
 
     def __init__(self) -> None:
         self.data = dict.fromkeys(_NAMES, _NOT_LOADED)
@@ -64,7 +64,7 @@ def main(context: click.Context, version: bool) -> None:
 
 
 def call(arguments: Sequence[str]) -> int:
-    """The exit code of `gauntlet ARGUMENTS`."""
+    """Runs `gauntlet ARGUMENTS` in this process, and returns its exit code."""
     code = _exit_code(arguments)
     return failure_code(arguments) if code == EXIT_CODE else code
 
@@ -85,7 +85,7 @@ def _exit_code(arguments: Sequence[str]) -> int:
 
 
 def _wrong_usage(error: click.UsageError) -> str:
-    """What is wrong, and where: in the project's file, or in what was typed."""
+    """Returns the message for a usage error, with a pointer to the help or to the project's settings file."""
     context, param = error.ctx, getattr(error, "param", None)
     if context is None:
         return f"{error.format_message()} (see {PROGRAM} --help)"

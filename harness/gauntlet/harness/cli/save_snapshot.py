@@ -1,5 +1,4 @@
-"""Saves the state of a running member as `etcdctl snapshot save` does: the database, and its SHA-256 behind
-it."""
+"""Saves a running member's database, followed by its SHA-256, as `etcdctl snapshot save` does."""
 
 from __future__ import annotations
 
@@ -17,7 +16,7 @@ _CALL_SECONDS = 10.0
 
 
 def save_snapshot(path: Path, endpoint: str, credentials: str) -> int:
-    """The exit code."""
+    """Saves a snapshot of the member at `endpoint` to `path`, and returns etcdctl's exit code."""
     try:
         print(asyncio.run(_fetch(path, endpoint, Credentials.read(credentials))))
     except (RpcError, CredentialsError, OSError, ValueError) as error:
@@ -27,7 +26,7 @@ def save_snapshot(path: Path, endpoint: str, credentials: str) -> int:
 
 
 async def _fetch(path: Path, endpoint: str, credentials: Credentials) -> str:
-    """Returns what to print."""
+    """Downloads the member's snapshot to `path`, and returns the message to print."""
     async with EtcdClient(endpoint, tls=credentials.tls, timeout=_CALL_SECONDS) as client:
         try:
             await client.ready(_CALL_SECONDS)

@@ -1,4 +1,4 @@
-"""Resolves the options of the current command with the project's settings, and says what is passed over."""
+"""Merges the current command's options with the project's settings, and reports those that are ignored."""
 
 from __future__ import annotations
 
@@ -43,7 +43,10 @@ _REPLACES: Final = {
 
 
 def no_config(reads_all: bool = False) -> Callable[[F], F]:
-    """Makes a command read the project's store, or with `reads_all` its whole table, unless told not to."""
+    """Returns a decorator that makes a command read [tool.gauntlet], and adds `--no-config` to prevent that.
+
+    The command reads only the settings of the project's store, or with `reads_all` the whole table.
+    """
     return option(
         "--no-config",
         is_flag=True,
@@ -64,7 +67,7 @@ def _read_project(reads_all: bool, context: click.Context, _param: click.Paramet
 
 
 def _output_defaults(config: Config) -> dict[str, Any]:
-    """Returns the table's values for the options that are in no plan, by the names of their parameters."""
+    """Returns the project's defaults for output options, such as `out` and `verbose`, by parameter name."""
     out = config.get("out", str)
     defaults = {
         "out": out and path_from(config.folder, out, exists=False),
@@ -81,14 +84,15 @@ def is_typed(name: str) -> bool:
 
 
 def typed(values: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns those of a command's values that stand on the command line and are options of a plan."""
+    """Returns the values that were given on the command line and are options of a run's plan."""
     return {name: value for name, value in values.items() if name in OPTIONS and is_typed(name)}
 
 
 def resolve_command(given: Mapping[str, Any], other_targets: Sequence[str] = ()) -> Resolved:
-    """Combines the typed values with the project's. `other_targets` are typed beside the main one.
+    """Merges the values from the command line with the project's settings.
 
-    A typed permission holds for the external clusters that are typed. If none is, it holds for the store.
+    `other_targets` are targets that the command line names besides the main one. A permission on the command
+    line applies to the external clusters named there, or to the project's store if none is named.
     """
     meta = click.get_current_context().meta
     named = (given["target"], *other_targets) if "target" in given else other_targets
@@ -102,7 +106,7 @@ def resolve_command(given: Mapping[str, Any], other_targets: Sequence[str] = ())
 
 
 def make_plan(values: Mapping[str, Any], resolved: Resolved) -> Plan:
-    """Returns the plan of `run`, `up` or `simulate`. `values` are those of its options, typed or not."""
+    """Returns the plan of `run`, `up` or `simulate`. `values` has all of its options, including defaults."""
     if is_typed("phases") and is_typed("faults"):
         raise click.UsageError("--plan says what the faults are: leave --faults out")
     defaults = {name: value for name, value in values.items() if not is_typed(name)}
@@ -121,7 +125,7 @@ def make_plan(values: Mapping[str, Any], resolved: Resolved) -> Plan:
 
 
 def note_unused(resolved: Resolved, *clusters: Options) -> None:
-    """Notes the settings that these clusters do not use, and the typed ones that others make superfluous."""
+    """Records as ignored the settings that these clusters do not use, and redundant command-line options."""
     resolved.note_unused(*clusters)
     for name in resolved.names_from(Source.COMMAND_LINE):
         reasons = [why_superfluous(options, name) for options in clusters if not why_unused(options, name)]
@@ -130,9 +134,9 @@ def note_unused(resolved: Resolved, *clusters: Options) -> None:
 
 
 def _drop_excluded(resolved: Resolved, load: Mapping[str, Any]) -> None:
-    """Passes over the project's settings that cannot go with the command line.
+    """Drops the project's settings that conflict with the command line.
 
-    What is wrong with the table itself, or with the command line, stays for the plan to report.
+    Errors within the settings themselves, or within the command line, are left for the plan to report.
     """
 
     def fit(names: Iterable[str], **changes: Any) -> bool:
@@ -171,7 +175,10 @@ def _resolved() -> Resolved:
 
 
 def warn_of_cluster_settings(has_saved_target: bool = False) -> None:
-    """Says before the start, and not only beside the verdict, which settings the cluster does not get."""
+    """Warns of the settings that will not apply to the cluster, before the work starts.
+
+    The warnings are repeated beside the verdict.
+    """
     if has_users_endpoints() and not (has_saved_target or "target" in _resolved().settings):
         ignored_options.tell(
             ENDPOINTS_VARIABLE, "without --target, Gauntlet tests its own node, not that cluster"
@@ -181,7 +188,7 @@ def warn_of_cluster_settings(has_saved_target: bool = False) -> None:
 
 
 def notes() -> list[str]:
-    """Returns a sentence for each thing that the current command has passed over."""
+    """Returns a sentence for each option or setting that the current command has ignored."""
     return [*ignored_options.told(), *_resolved().notes()]
 
 

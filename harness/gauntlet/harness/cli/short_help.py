@@ -1,4 +1,4 @@
-"""What `--help` shows: the commands by their use, and of each its first options and two examples."""
+"""The content of `--help`: the commands grouped by purpose, and each one's main options and two examples."""
 
 from __future__ import annotations
 
@@ -41,7 +41,11 @@ TARGET: Final = "reference (Gauntlet's own node), etcd:VERSION, etcd:PATH, endpo
 
 
 class FirstDay(NamedTuple):
-    """`options`: separated by spaces; all if there are none. `examples`: what follows the command's name."""
+    """The options and examples that a command's short help shows to a new user.
+
+    `options` are separated by spaces, and an empty string means all. Each of `examples` is the text after the
+    command's name.
+    """
 
     options: str
     examples: tuple[str, str]

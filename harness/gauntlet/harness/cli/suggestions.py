@@ -1,4 +1,6 @@
-"""What somebody means who types an option or a command of Jepsen, etcd's tools or another command of ours."""
+"""Suggestions for unknown options and commands, such as those of Jepsen, etcd's tools or another
+subcommand.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +55,10 @@ _COMMANDS: Final = {
 
 
 def unknown_option(typed: str, command: str, options: Mapping[str, Collection[str]]) -> str:
-    """options: those of each command, by its whole name."""
+    """Returns the error message for an unknown option, with a suggestion if there is one.
+
+    `options` maps each command's full name to its options.
+    """
     own, word = options[command], typed.lstrip("-")
     meant = [_PHRASES[word]] if word in _PHRASES and _PHRASES[word].split()[0] in own else []
     synonyms = (name for names in _SYNONYMS if word in names.split() for name in names.split())
@@ -71,5 +76,8 @@ def unknown_option(typed: str, command: str, options: Mapping[str, Collection[st
 
 
 def unknown_command(typed: str, commands: Collection[str]) -> str:
-    """commands: those of `gauntlet`, or of a group within it."""
+    """Returns the error message for an unknown command, with a suggestion if there is one.
+
+    `commands` are those of `gauntlet`, or of a group within it.
+    """
     return unknown("command", typed, commands, meant=_COMMANDS if "run" in commands else None)

@@ -1,7 +1,7 @@
-"""Text for people, as wide as their terminal.
+"""Wraps text to the width of the terminal.
 
-Words move to the next line whole, also paths that are longer than a line, so that they can be copied. Where
-the output is no terminal nothing is folded: whoever reads lines gets one for each thing.
+Words are never split, not even paths that are longer than a line, so that they can be copied. Output that
+does not go to a terminal is not wrapped, so that scripts get one line for each item.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ WIDEST = 100  # columns; longer lines are hard to read
 
 
 def width_of(stream: IO[str]) -> int | None:
-    """Columns to fill; None for anything but a terminal."""
+    """Returns the number of columns at which to wrap text for the stream, or None if it is not a terminal."""
     return min(shutil.get_terminal_size().columns, WIDEST) if stream.isatty() else None
 
 
 def columns(rows: Iterable[tuple[str, str]], width: int | None, margin: str = "  ") -> list[str]:
-    """Names, and beside each what it is."""
+    """Formats (name, description) rows as two aligned columns, wrapped to `width`."""
     rows = list(rows)
     wide = max((len(name) for name, _ in rows), default=0)
     indent = margin + " " * (wide + 2)
@@ -35,8 +35,10 @@ def columns(rows: Iterable[tuple[str, str]], width: int | None, margin: str = " 
 
 
 def command(text: str, width: int | None, first: str = "", indent: str = "") -> str:
-    """A command for a shell; folded it stays one, with a backslash at the end of each line but the last. An
-    option keeps its value beside it."""
+    """Wraps a shell command to `width` with backslashes, so that it stays one command.
+
+    An option and its value stay on the same line.
+    """
     if width is None or len(first) + len(text) <= width:
         return first + text
     lines, line = [], first

@@ -1,9 +1,9 @@
-"""One run's share of an external cluster, from its announcement to the removal of its keys and leases.
+"""Reserves a key prefix on an external cluster for one run, and removes the run's keys and leases at the end.
 
     async with Claim(target, prefix, budget, "30 clients for 20 s", print) as claim:
         client = claim.connect(endpoint, 5.0)
 
-The room in the cluster is measured again while the run goes on, because other clients and runs use it too.
+The cluster's free space is measured again during the run, because other clients and runs use it too.
 """
 
 from __future__ import annotations
@@ -43,7 +43,9 @@ _LOST: Final = "the run's marker vanished: the store lost it, or another client 
 
 
 def announcement(load: str, prefix: str, budget: float, cleanup_command: str) -> str:
-    """What is about to be done to the cluster. budget: bytes."""
+    """Returns the notice that tells the user what a run will do to an external cluster. `budget` is in
+    bytes.
+    """
     return (
         f"external cluster: {load}\n"
         f"  uses only keys below {prefix}/ and leases of its own, and writes at most {in_mib(budget)}\n"
@@ -52,8 +54,11 @@ def announcement(load: str, prefix: str, budget: float, cleanup_command: str) ->
 
 
 class Claim:
-    """An async context manager. TargetError when the prefix cannot be had. `trouble` says what went wrong
-    with giving it back: that must not pass, but what the run has found is still worth reporting."""
+    """An async context manager that holds a key prefix on an external cluster, and cleans it up on exit.
+
+    Entering raises TargetError if the prefix cannot be used. A failed cleanup is described in `trouble` and
+    not raised: it must not go unnoticed, but the run's findings are still worth reporting.
+    """
 
     def __init__(
         self,
@@ -64,7 +69,11 @@ class Claim:
         say: Callable[[str], None],
         allow_used_prefix: bool = False,
     ) -> None:
-        """prefix: from `new_run_prefix`. budget: MiB. load: what will be done at what rate, in words."""
+        """Prepares a claim on `prefix`, which comes from `new_run_prefix`.
+
+        `budget` is the write budget in MiB. `load` describes the load and its rate, for the notice to the
+        user.
+        """
         self.guard = Guard(prefix, int(budget * MIB))
         self.trouble = self.warning = ""
         self._allow_used_prefix = allow_used_prefix
@@ -74,12 +83,18 @@ class Claim:
         self._say = say
 
     def connect(self, endpoint: str, timeout: float) -> EtcdClient:
-        """Like the target's, behind the guard."""
+        """Returns a client for the endpoint whose requests the guard confines to the run's prefix and
+        budget.
+        """
         return EtcdClient(endpoint, timeout=timeout, dial=guarded(self._target.dial, self.guard))
 
     def is_ahead(self, progress: float) -> bool:
-        """Has the run written more than its budget allows at this share of its duration? A load that waits
-        meanwhile lasts to its end, and leaves some for the requests that are under way."""
+        """Returns whether the run has written more than its budget allows at `progress`, a share of its
+        duration.
+
+        A load that pauses while this is true lasts to the end of the run, and leaves some budget for the
+        requests in flight.
+        """
         ahead = self.guard.spent > self.guard.budget * min(0.1 + 0.6 * progress, 0.8)
         self._slowed |= ahead
         return ahead
@@ -98,7 +113,7 @@ class Claim:
         )
 
     async def clear(self) -> None:
-        """Removes the keys and leases so far. RpcError."""
+        """Removes the keys and leases that the run has created so far. May raise RpcError."""
         await cleanup.clear(self._session, self.guard.prefix, tuple(self.guard.granted))
         self.guard.granted.clear()
 
@@ -177,9 +192,10 @@ class Claim:
 async def claim_cluster(
     target: Target, terms: Terms, load: str, say: Callable[[str], None]
 ) -> AsyncIterator[Claim | None]:
-    """Says what is about to be done to an external cluster, and holds its prefix unless it is disposable.
+    """Announces the load on an external cluster, and holds a key prefix there unless it is disposable.
 
-    The prefix of `terms` is one from `new_run_prefix`. `load` says in words what will be done at what rate.
+    Yields the `Claim`, or None if the run is not confined. The prefix of `terms` comes from `new_run_prefix`.
+    `load` describes the load and its rate.
     """
     if terms.confine(target.name):
         async with Claim(
@@ -195,7 +211,7 @@ async def claim_cluster(
 def claimed(
     plan: Plan, target: Target, say: Callable[[str], None]
 ) -> AbstractAsyncContextManager[Claim | None]:
-    """Returns `claim_cluster` for a run."""
+    """Returns the `claim_cluster` context for a run, with the load described from the run's plan."""
     load = f"{plan.clients} clients run {plan.workload} for {plan.duration:g} s"
     load += f", at up to {plan.rate:g} steps a second"
     if plan.scripted:

@@ -271,7 +271,7 @@ def dump_db(context: click.Context) -> None:
 @_FILE
 @_TIMEOUT
 def list_bucket(file: Path) -> int:
-    """Print the names of a database's buckets.
+    """Print the names of its buckets.
 
     FILE is a data directory, a snapshot or a database.
     """

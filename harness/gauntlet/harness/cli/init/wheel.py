@@ -23,7 +23,10 @@ METADATA = ("METADATA", "WHEEL", "entry_points.txt", "licenses/LICENSE")
 
 
 def pack() -> tuple[str, bytes]:
-    """File name and content; the same files give the same bytes. HarnessError unless it is installed."""
+    """Packs the installed Gauntlet as a wheel, and returns the wheel's file name and content.
+
+    The same files give the same bytes. Raises HarnessError if Gauntlet is not installed.
+    """
     try:
         installed = metadata.distribution("etcd-gauntlet")
     except metadata.PackageNotFoundError as error:
@@ -44,7 +47,10 @@ def pack() -> tuple[str, bytes]:
 
 
 def _package_files() -> Iterator[tuple[str, bytes]]:
-    """Found by the import path, because an editable installation does not list its files."""
+    """Yields the name in the wheel and the content of each file of Gauntlet's packages.
+
+    They are found by the import path, because an editable installation does not list its files.
+    """
     for package in PACKAGES:
         for folder in map(Path, import_module(package).__path__):
             for path in folder.rglob("*"):

@@ -1,1 +1,1 @@
-"""What the commands show of a run."""
+"""The terminal output of the commands: the progress and the results of runs."""

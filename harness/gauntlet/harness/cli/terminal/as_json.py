@@ -1,4 +1,4 @@
-"""`--json` of the commands whose result is no saved file."""
+"""Prints the `--json` output of the commands whose result is not a saved file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is printed of `conformance --for`, for people or as JSON. The verdict comes last."""
+"""Formats the result of `gauntlet conformance --for` as text, with the verdict last, or as JSON."""
 
 from __future__ import annotations
 
@@ -97,7 +97,9 @@ def _described(entry: SetAside) -> Iterator[str]:
 
 
 def _of_the_base(stages: Stages) -> Iterator[str]:
-    """Yields the clauses of the last line."""
+    """Yields the verdict line's clauses on whether failures also occur on the base commit, without the
+    patch.
+    """
     if has := stages.done[-1].base:
         yield (
             "the patch causes the failure" if has is Has.LACKS else "cannot tell whether the base has it too"
@@ -110,7 +112,10 @@ def _of_the_base(stages: Stages) -> Iterator[str]:
 
 
 def _changed_lines(stages: Stages) -> list[str]:
-    """Nothing after a failure: the later stages have not run, and a member that panics saves no coverage."""
+    """Returns the coverage report for the lines that the patch changed.
+
+    It is empty after a failure: the later stages have not run, and a member that panics saves no coverage.
+    """
     if stages.patch is None or stages.verdict is Verdict.INVALID:
         return []
     if not stages.coverage.profile.reached:

@@ -1,4 +1,4 @@
-"""What is printed of a hunt, for people or as JSON. The verdict comes last."""
+"""Formats the result of a hunt as text, with the verdict last, or as JSON."""
 
 from __future__ import annotations
 
@@ -26,7 +26,11 @@ from msgspec import to_builtins
 
 @dataclass(frozen=True, slots=True)
 class HuntResult:
-    """`patch`: what is said of its coverage. `cut_short`: the hunt was interrupted, or could not go on."""
+    """The result of a hunt, to be printed as text or JSON.
+
+    `patch` holds the lines that report the coverage of the code changed since `--since`. `cut_short` means
+    that the hunt was interrupted, or could not go on.
+    """
 
     search: Search
     directory: HuntDirectory
@@ -45,12 +49,16 @@ class HuntResult:
 
     @property
     def error(self) -> str:
-        """The exception of a run that makes the hunt end with an error. Only a new finding outranks it."""
+        """The exception of a run that makes the hunt end with an error, or "". A new finding takes
+        precedence.
+        """
         return exception_in(self.search.findings) if self.series.ends_in_error else ""
 
     @property
     def stopped(self) -> int:
-        """The number of runs in which a duration that the hunt chose has stopped the command."""
+        """The number of runs in which the user's command was stopped at a time limit that the user did not
+        set.
+        """
         if "duration" in self.directory.asked["given"]:
             return 0
         return sum(outcome.stopped_command for outcome in self.directory.outcomes)
@@ -143,6 +151,8 @@ class HuntResult:
 
 
 def _command(finding: Finding) -> str:
-    """A known bug fails a run only with --strict."""
+    """Returns the command that reproduces a finding. For a known bug it has --strict, so that the run
+    fails.
+    """
     plan = finding.example.plan
     return replace(plan, strict=plan.strict or finding.symptom.known).command()

@@ -1,4 +1,4 @@
-"""`gauntlet run --ui`: what the web page is told of a run."""
+"""Supplies a run's progress and verdict to the web page of `gauntlet run --ui`."""
 
 from __future__ import annotations
 
@@ -19,12 +19,15 @@ MOST_SAMPLES = 2000  # over the planned duration, besides those at which the lea
 
 
 def _duration(view: View) -> float:
-    """Without a time limit, the time axis grows by minutes."""
+    """Returns the length of the page's time axis in seconds. Without a time limit, it grows by minutes."""
     return 60 * (view.elapsed // 60 + 1) if view.plan.unlimited else view.plan.duration
 
 
 class LivePage:
-    """The `Run` of gauntlet.ui.server. The display calls `look`, and the server's thread `progress`."""
+    """The state of a run for its live web page. It implements the `Run` protocol of gauntlet.ui.server.
+
+    The terminal display calls `look`, and the server's thread calls `progress`.
+    """
 
     server: Any
 
@@ -35,7 +38,9 @@ class LivePage:
         self._result: dict[str, Any] | None = None
 
     def look(self, view: View) -> None:
-        """Follows the cluster as it starts and stops, and samples the load."""
+        """Updates the page from the run's current state: its endpoints, and a sample of leader, faults and
+        counts.
+        """
         self._view = view
         endpoints = list(view.endpoints)
         if endpoints != self.server.cluster.endpoints:
@@ -62,7 +67,10 @@ class LivePage:
         }
 
     def progress(self, since: int) -> dict[str, Any]:
-        """Times are seconds since the load began; counts are totals."""
+        """Returns the run's state as JSON for the page, with the samples from index `since` on.
+
+        Times are seconds since the load began, and counts are totals.
+        """
         view = self._view
         return {
             "result": self._result,
@@ -81,7 +89,7 @@ class LivePage:
 
 @contextmanager
 def live_page(plan: Plan, listen: str) -> Iterator[LivePage]:
-    """Serves at [HOST:]PORT."""
+    """Serves the run's live web page at `listen`, which is [HOST:]PORT, for the duration of the context."""
     page = LivePage(plan)
     with serving(listen, run=page) as page.server:
         yield page

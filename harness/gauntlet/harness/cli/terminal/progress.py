@@ -1,8 +1,7 @@
-"""What people see of a run from its first moment to its verdict: a live display on a terminal, plain lines
-elsewhere.
+"""Shows a run's progress until its verdict: as a live display on a terminal, and as plain lines elsewhere.
 
-It says what is waited for, and for how long. It is drawn by a thread of its own, so that it also moves while
-modules are loaded and while the history is judged.
+The display says what the run is waiting for, and for how long. It is drawn by a thread of its own, so that it
+also updates while modules are loaded and while the history is checked.
 """
 
 from __future__ import annotations
@@ -37,14 +36,14 @@ SHOW_CURSOR = "\x1b[?25h"
 
 
 def make_display(console: Console, plan: Plan, verbose: bool = False) -> Display:
-    """The display that suits where the output goes."""
+    """Returns a live progress display if the console is a terminal, else one that prints plain lines."""
     display = (LiveDisplay if console.is_terminal else PlainDisplay)(console, plan)
     display.verbose = verbose
     return display
 
 
 class Rate:
-    """Operations a second over the last moments."""
+    """A moving average of the operations per second."""
 
     def __init__(self) -> None:
         self._samples: deque[tuple[float, int]] = deque()
@@ -59,7 +58,9 @@ class Rate:
 
 
 class Display(Observer):
-    """Use it as a context manager."""
+    """The base class of a run's progress displays: a context manager that redraws from a background
+    thread.
+    """
 
     impatient = True
 
@@ -92,7 +93,7 @@ class Display(Observer):
                 self.also(self.view)
 
     def draw(self, news: bool = False) -> None:
-        """Shows the run as it is now; `news`: another phase has begun."""
+        """Shows the run's current state. `news` is true if a new phase has just begun."""
         raise NotImplementedError
 
     def begin(self, view: View) -> None:
@@ -105,7 +106,7 @@ class Display(Observer):
             self.also(self.view)
 
     def wait_for(self, what: str) -> None:
-        """A phase without a cluster: judging."""
+        """Shows `what` as the current phase, for work that needs no cluster, such as checking the history."""
         self.view.phase = what
         self.phase(self.view)
 
@@ -141,13 +142,15 @@ class Display(Observer):
 
     @property
     def in_the_way(self) -> str:
-        """Which members do not serve yet."""
+        """A phrase that names the members that do not serve yet, such as "waiting for m1", or ""."""
         names = self.view.waiting()
         return f"waiting for {', '.join(names)}" if names else ""
 
 
 class PlainDisplay(Display):
-    """A line a minute. If `verbose`, one for every phase, and one every few seconds."""
+    """A progress display that prints a line a minute. If `verbose`, it prints one per phase and every few
+    seconds.
+    """
 
     def __init__(self, console: Console, plan: Plan) -> None:
         super().__init__(console, plan)
@@ -177,7 +180,7 @@ class PlainDisplay(Display):
 
 
 class LiveDisplay(Display):
-    """One block that is redrawn in place."""
+    """A progress display for a terminal: one block of lines that is redrawn in place."""
 
     def __init__(self, console: Console, plan: Plan) -> None:
         super().__init__(console, plan)
@@ -236,5 +239,7 @@ def counts(view: View) -> str:
 
 
 def restored(console: Console) -> str:
-    """What a terminal needs when the display ends in the middle."""
+    """Returns the text that restores the terminal's cursor if the display is interrupted, or "" for no
+    terminal.
+    """
     return f"{SHOW_CURSOR}\n" if console.is_terminal else ""

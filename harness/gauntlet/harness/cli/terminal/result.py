@@ -26,7 +26,10 @@ def show_result(
     extra: Sequence[Row] = (),
     notes: Sequence[str] = (),
 ) -> None:
-    """`extra` has further rows, and `notes` the sentences on settings that were passed over."""
+    """Prints the summary of a checked run, with the verdict last.
+
+    `extra` has further rows, and `notes` the sentences on settings that were ignored.
+    """
     width = width_of(console.file)
     for line in body(result, width, verbose, extra, notes):
         console.print(line, markup=False, highlight=False, soft_wrap=True)
@@ -53,7 +56,7 @@ def body(
     extra: Sequence[Row] = (),
     notes: Sequence[str] = (),
 ) -> list[str]:
-    """Returns the lines above the verdict."""
+    """Returns the lines of a run's summary that come before the verdict."""
     summary = summary_of(result)
     lines = list(summary_lines(summary, width))
     if verbose:

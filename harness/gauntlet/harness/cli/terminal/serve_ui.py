@@ -19,7 +19,10 @@ SERVER = "gauntlet.ui.server"
 
 @contextmanager
 def serving(listen: str, **options: Any) -> Iterator[Any]:
-    """A PageServer with these options at [HOST:]PORT. HarnessError when it cannot listen there."""
+    """Runs a PageServer with these options at `listen`, which is [HOST:]PORT, and yields it.
+
+    Raises HarnessError if it cannot listen there.
+    """
     address = re.fullmatch(r"(?:([\w.-]+|\[[\w:.]+\]):)?(\d+)", listen)
     if address is None or int(address[2]) > 65535:
         raise HarnessError(f"cannot listen on {listen!r}: give PORT or HOST:PORT")

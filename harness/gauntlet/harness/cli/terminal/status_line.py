@@ -15,7 +15,7 @@ ERASE: Final = "\r\x1b[K"
 
 
 class StatusLine:
-    """Call `clear` before anything else is printed."""
+    """A progress line on standard error. Call `clear` before anything else is printed."""
 
     def __init__(self) -> None:
         self._redraws = sys.stderr.isatty() and os.environ.get("TERM") != "dumb"
@@ -23,7 +23,7 @@ class StatusLine:
         self._said: set[str] = set()
 
     def show(self, status: str) -> None:
-        """Shows what is going on now, behind the time since the start."""
+        """Shows the current status, prefixed with the time since the start."""
         now = time.monotonic()
         minutes, seconds = divmod(int(now - self._began), 60)
         line = f"{minutes}:{seconds:02}  {status}"
@@ -35,7 +35,7 @@ class StatusLine:
             say(line)
 
     def say(self, message: str) -> None:
-        """Prints a message that stays, unless the same one has been printed before."""
+        """Prints a permanent message above the status line, unless the same one has been printed before."""
         if message not in self._said:
             self._said.add(message)
             self.clear()
