@@ -36,7 +36,7 @@ class Removed:
 
 
 def command(target: str, prefix: str, credentials: str) -> str:
-    """That removes what runs have left below this prefix."""
+    """Returns the `gauntlet cleanup` command line that removes what runs have left below this prefix."""
     words = ["--target", TargetSpec.parse(target).members, "--prefix", prefix]
     return shlex.join(
         ["gauntlet", "cleanup", *words, *(["--credentials", credentials] if credentials else [])]
@@ -44,7 +44,7 @@ def command(target: str, prefix: str, credentials: str) -> str:
 
 
 async def clear(session: Session, prefix: str, leases: Iterable[int]) -> Removed:
-    """Deletes the keys of a run and revokes these leases; the marker stays. RpcError."""
+    """Deletes a run's keys, except its marker key, and revokes these leases. May raise RpcError."""
     assert chosen_prefix(prefix) != prefix, "only the prefix of a run is ever cleared"
 
     async def revoke(lease: int) -> bool:
@@ -64,7 +64,10 @@ async def clear(session: Session, prefix: str, leases: Iterable[int]) -> Removed
 
 
 async def remove(session: Session, prefix: str, leases: Iterable[int]) -> Removed:
-    """`clear`, and then the marker. KeysRemain, with the marker left, if an endpoint still has any."""
+    """Deletes a run's keys, revokes these leases, and finally deletes the run's marker key.
+
+    Raises KeysRemain, and keeps the marker, if an endpoint still has keys of the run.
+    """
     removed = await clear(session, prefix, leases)
     await _verify(session, f"{prefix}/".encode())
     await _delete(session, prefix.encode())
@@ -72,7 +75,10 @@ async def remove(session: Session, prefix: str, leases: Iterable[int]) -> Remove
 
 
 async def _verify(session: Session, below: bytes) -> None:
-    """Asks every endpoint that responds, because members that have diverged do not delete the same keys."""
+    """Raises KeysRemain if an endpoint still has keys with the prefix `below`, after repeated deletions.
+
+    It asks every endpoint that responds, because members that have diverged do not delete the same keys.
+    """
     request = pb.RangeRequest(key=below, range_end=prefix_end(below), limit=1)
 
     async def has_keys(client: EtcdClient) -> bool:
@@ -92,7 +98,10 @@ async def _verify(session: Session, below: bytes) -> None:
 
 
 async def existing(session: Session, leases: range) -> list[int]:
-    """Those that the cluster has. A user limited to a prefix may not list leases, and has to try each ID."""
+    """Returns the lease IDs in the range `leases` that exist in the cluster.
+
+    If the user may not list leases, as one limited to a prefix may not, it tries each ID.
+    """
 
     async def exists(lease: int) -> bool:
         return bool(
@@ -111,7 +120,10 @@ async def existing(session: Session, leases: range) -> list[int]:
 
 
 async def _delete(session: Session, key: bytes, end: bytes = b"") -> int:
-    """How many keys were deleted. Stores for Kubernetes may delete only one at a time, by its revision."""
+    """Deletes a key or a range, and returns how many keys were deleted.
+
+    Stores for Kubernetes may lack DeleteRange. There, each key is deleted in a transaction on its revision.
+    """
     try:
         return int(
             (await session.call("KV/DeleteRange", pb.DeleteRangeRequest(key=key, range_end=end))).deleted

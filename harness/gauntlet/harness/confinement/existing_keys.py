@@ -1,8 +1,8 @@
-"""What other clients keep at a chosen prefix. A run leaves their keys alone, but adding keys can harm too.
+"""Checks whether other clients already use the chosen key prefix of an external cluster.
 
-Harm is certain in two cases:
-1. A lock or an election NAME takes every key below NAME/ for a contender, and waits for the oldest.
-2. An API server decodes every key below the prefix of a resource, and fails the list that has one of ours.
+A run leaves their keys alone, but adding keys can harm too. Harm is certain in two cases:
+1. A lock or an election NAME treats every key below NAME/ as a contender, and waits for the oldest.
+2. An API server decodes every key below the prefix of a resource, and fails a list that has a run's key.
 
 Both hold for a prefix further down as well. Nothing that is read here is recorded or printed.
 """
@@ -31,8 +31,11 @@ _API_OBJECT: Final = re.compile(rb'k8s\0|k8s:enc:|\xd9\xd9\xf7|\{"(apiVersion|ki
 
 
 async def look_at_prefix(session: Session, prefix: str, allowed: bool) -> str:
-    """A warning if the user's part of the prefix is in use, else nothing. TargetError where harm is certain,
-    unless it is allowed. RpcError."""
+    """Returns a warning if other clients have keys below the prefix that the user chose, else "".
+
+    Raises TargetError if a run's keys would certainly harm those clients, unless `allowed`. May raise
+    RpcError.
+    """
     chosen = chosen_prefix(prefix)
     names = [chosen[: slash.start()] for slash in re.finditer("/", f"{chosen}/") if slash.start()]
     harm, keys, hidden = "", [], ""
@@ -58,7 +61,9 @@ async def look_at_prefix(session: Session, prefix: str, allowed: bool) -> str:
 
 
 async def _foreign_keys(session: Session, name: str, start: bytes, end: bytes) -> list[bytes]:
-    """The first ones of a range below a name."""
+    """Returns the first keys from `start` to `end` that belong to other clients, not to a run below
+    `name`.
+    """
     found: list[bytes] = []
     for _ in range(PAGES):
         request = pb.RangeRequest(key=start, range_end=end, limit=SAMPLE, keys_only=True)
@@ -72,7 +77,7 @@ async def _foreign_keys(session: Session, name: str, start: bytes, end: bytes) -
 
 
 def _run_of(name: str, key: bytes) -> bytes:
-    """The prefix of the run below `name` that has this key; empty for another client's key."""
+    """Returns the prefix of the run below `name` that owns this key, or b"" for another client's key."""
     parts = key.split(b"/")
     for length in range(name.count("/") + 2, len(parts) + 1):
         run = b"/".join(parts[:length])
@@ -93,7 +98,7 @@ def _is_api_object(kv: mvccpb.KeyValue) -> bool:
 
 
 async def _any(session: Session, keys: list[bytes], test: Callable[[mvccpb.KeyValue], bool]) -> bool:
-    """Of a few, spread evenly."""
+    """Reads a few evenly spaced keys of the list, and returns whether any of them passes `test`."""
     for key in keys[:: max(1, len(keys) // READ)]:
         if any(map(test, (await session.call("KV/Range", pb.RangeRequest(key=key))).kvs)):
             return True

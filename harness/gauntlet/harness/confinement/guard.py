@@ -1,4 +1,4 @@
-"""The allow-list for requests to a cluster that others use. No clock and no socket.
+"""The allow-list for requests to a cluster that others use. It has no clock and does no I/O.
 
 Rules:
 1. A request passes only if `_RULES` has its RPC, and all its fields and enum values are known.
@@ -6,9 +6,9 @@ Rules:
    and in the keys that locks and elections make from a name.
 3. Every lease has an ID from the run's range, which follows from the prefix. So the leases of a killed run
    can be found. A grant without an ID gets the next one of the range.
-4. A request is charged before it leaves with an estimate of what it adds to the database. A put also pays
-   for the tombstone of its key, so deletes are free, and possible when the budget is spent. So is a branch
-   that cannot run.
+4. Before a request is sent, an estimate of what it adds to the database is charged to the write budget. A put
+   also pays for the tombstone of its key, so deletes are free, and possible when the budget is spent. A
+   branch that cannot run is free too.
 5. No transaction passes that is known to make members of any etcd release diverge.
 6. A refusal names no key and no lease: either may be another client's.
 """
@@ -44,7 +44,7 @@ _triggers_a_bug: Final = meets([bug for bug in KNOWN_BUGS if bug.asks is not Non
 
 
 class Refused(Avoided, HarnessError):
-    """The guard did not let a request leave."""
+    """Raised when the guard blocks a request, before it is sent."""
 
     option = DISPOSABLE
 
@@ -61,7 +61,7 @@ class Refused(Avoided, HarnessError):
 
 
 class Skipped(Refused):
-    """A request that workloads do without, and still test what they are meant to test."""
+    """Raised for a blocked request that workloads can do without, such as a compaction. It is not counted."""
 
 
 class OverBudget(Refused):
@@ -77,21 +77,26 @@ class OverQuota(OverBudget):
 
 
 def lease_ids(prefix: str, count: int) -> range:
-    """The lease IDs of the run with this prefix."""
+    """Returns the range of `count` lease IDs that is reserved for the run with this prefix."""
     first = 1 << 62 | int.from_bytes(sha256(prefix.encode()).digest()[:8]) >> 3
     return range(first, first + count)
 
 
 def put_cost(key_bytes: int, value_bytes: int) -> int:
-    """Bytes of the database for a revision and a tombstone. The larger a record, the more of its page may
-    stay unused: one of half a page takes a whole one."""
+    """Estimates the bytes that a put adds to the database, for its revision and a later tombstone.
+
+    The larger a record, the more of its page may stay unused: one of half a page takes a whole page.
+    """
     records = (key_bytes + value_bytes, key_bytes)
     return PUT_BYTES + sum(size + min(2 * size * size // PAGE_BYTES, PAGE_BYTES) for size in records)
 
 
 class Guard:
-    """For one run. `budget` and `spent` are bytes. `granted`: the leases that may exist. `refusals`: how
-    often each kind of request was refused, apart from the `Skipped` ones."""
+    """Filters one run's requests, so that they keep to its key prefix, its leases and its write budget.
+
+    `budget` and `spent` are bytes. `granted` holds the leases that may exist. `refusals` counts how often
+    each kind of request was refused, apart from the `Skipped` ones.
+    """
 
     def __init__(self, prefix: str, budget: int) -> None:
         self.prefix = prefix
@@ -114,11 +119,15 @@ class Guard:
             self.budget, self._over_budget = self.spent + room, OverQuota
 
     def check(self, path: str, request: bytes) -> None:
-        """Refused unless the request could leave now."""
+        """Raises Refused unless the request would be allowed now. Nothing is charged to the budget."""
         self._examine(path, request)
 
     def admit(self, path: str, request: bytes) -> bytes:
-        """What to send for the request, which is charged. Refused if it must not leave."""
+        """Charges the request to the write budget, and returns the bytes to send. Raises Refused if it is
+        blocked.
+
+        A lease grant without an ID is given one from the run's range.
+        """
         message, cost = self._examine(path, request)
         self.spent += cost
         if path == GRANT:
@@ -128,25 +137,32 @@ class Guard:
         return sent
 
     def admit_stream(self, path: str) -> None:
-        """Refused unless a stream of this RPC may be opened. Each of its messages needs `admit`."""
+        """Raises Refused unless a stream of this RPC may be opened. Each of its messages must pass `admit`
+        too.
+        """
         self._rule(path)
 
     def answered(self, path: str, request: bytes, response: bytes) -> None:
-        """Learns from the response to an admitted request. Some stores ignore the ID that a grant names."""
+        """Updates the set of granted leases from the response to an admitted request.
+
+        The response matters because some stores ignore the ID that a grant names.
+        """
         if path == GRANT:
             self.granted.add(pb.LeaseGrantResponse.FromString(response).ID)
         elif path == REVOKE:
             self.granted.discard(pb.LeaseRevokeRequest.FromString(request).ID)
 
     def new_lease(self) -> int:
-        """An unused ID of the run's range."""
+        """Returns an unused lease ID from the run's range. Raises OverBudget if none is left."""
         if not self._unused:
             raise self._counted(OverBudget("exceeds the write budget"), GRANT)
         lease, self._unused = self._unused[0], self._unused[1:]
         return lease
 
     def split(self, count: int, budget: int) -> list[Self]:
-        """Guards for so many processes, which share `budget` bytes. `join` takes them back."""
+        """Returns guards for `count` processes, which share `budget` bytes. `join` merges them back
+        afterwards.
+        """
         parts = [copy.copy(self) for _ in range(count)]
         for number, part in enumerate(parts):
             part.budget, part.spent = min(budget, self.budget - self.spent) // count, 0
@@ -257,7 +273,10 @@ class Guard:
         return 0
 
     def _contend(self, request: Any) -> int:
-        """Without a lease the server would grant one, outside the run's range."""
+        """Checks a Lock or Campaign request, and returns its cost in bytes.
+
+        It must name a lease of the run, because the server would otherwise grant one outside the run's range.
+        """
         self._own_lease(request.lease)
         return self._written(b"%s/%x" % (request.name, request.lease), len(getattr(request, "value", b"")))
 
@@ -270,7 +289,10 @@ class Guard:
         return 0
 
     def _resign(self, request: Any) -> int:
-        """The server renews the leader's lease, too."""
+        """Checks a Resign request, and returns its cost, 0.
+
+        The leader's lease must be the run's too, because the server renews it.
+        """
         self._own_keys(request.leader.key)
         self._own_lease(request.leader.lease)
         return self._observe(request.leader)
@@ -295,13 +317,18 @@ def _decoded(path: str, request: bytes) -> Any:
 
 
 def _cannot_hold(compare: Any) -> bool:
-    """Returns whether it asks for a negative version of one key. A missing key has the version 0."""
+    """Returns whether a comparison is always false because it requires a negative version of one key.
+
+    A missing key has the version 0.
+    """
     is_less = compare.target == pb.Compare.VERSION and compare.result == pb.Compare.LESS
     return is_less and compare.version <= 0 and not compare.range_end
 
 
 def _known_values(message: Any, *enums: str) -> None:
-    """Others crash some releases."""
+    """Raises Refused if one of these enum fields has an unknown value, which would crash some etcd
+    releases.
+    """
     for name in enums:
         if value := getattr(message, name):
             known = message.DESCRIPTOR.fields_by_name[name].enum_type.values_by_number

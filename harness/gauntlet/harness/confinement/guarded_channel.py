@@ -1,4 +1,4 @@
-"""The guard at the places where requests leave: on a channel of any kind, and before a raw HTTP request."""
+"""Applies a confined run's request filter, the guard, to gRPC channels and to raw HTTP requests."""
 
 from __future__ import annotations
 
@@ -16,15 +16,21 @@ _PAGES: Final = re.compile(r"/(version|metrics|health|(livez|readyz)(/\w+)?)(\?[
 
 
 def guarded(dial: Dial, guard: Guard | None) -> Dial:
-    """Makes channels that raise Refused for what the guard does not admit; without one, `dial` itself."""
+    """Wraps `dial` so that its channels raise Refused for requests that the guard blocks.
+
+    Returns `dial` itself if there is no guard.
+    """
     if guard is None:
         return dial
     return lambda endpoint, tls: _GuardedChannel(dial(endpoint, tls), guard)
 
 
 def admit_http(guard: Guard, method: str, target: str, body: bytes | None) -> bytes | None:
-    """The body to send. Refused unless it asks for a status page, or is a call of the JSON gateway that the
-    guard can read whole and admits."""
+    """Checks an HTTP request with the guard, and returns the body to send.
+
+    Raises Refused unless the request is for a status page, or is a call of the JSON gateway that the guard
+    can fully decode and allows.
+    """
     if method in ("GET", "HEAD", "OPTIONS") and not body and _PAGES.fullmatch(target):
         return body
     if method != "POST" or target not in _RPCS:

@@ -1,10 +1,10 @@
-"""The key PREFIX/run-ID, by which a run in an external cluster can be found from any machine.
+"""The marker key PREFIX/run-ID, by which a run in an external cluster can be found from any machine.
 
 Rules:
 1. It is a run's first write, and is deleted last. Its value says how many lease IDs the run has.
 2. A cleanup asks whether the run is alive by adding a question mark to the value.
-3. A run reads its marker every LOOK_SECONDS, and restores it if it has changed. So it answers without a
-   heartbeat, whose revisions would disturb conformance cases.
+3. A run reads its marker every LOOK_SECONDS, and restores it if it has changed. This shows that it is alive
+   without a heartbeat, whose revisions would disturb conformance cases.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _VALUE: Final = re.compile(_HEAD + rb"1, (\d{1,10}) lease IDs\??")
 
 @dataclass(frozen=True, slots=True)
 class Marker:
-    """Its methods raise RpcError."""
+    """The key that marks a run's prefix on an external cluster as in use. Its methods may raise RpcError."""
 
     session: Session
     prefix: str
@@ -43,14 +43,17 @@ class Marker:
         return bool((await _read(self.session, self.prefix)).key)
 
     async def restore(self) -> bool:
-        """Writes it unless it is as it should be. False if it was not there."""
+        """Writes the marker key unless it has the right value already. Returns whether the key existed."""
         found = await _read(self.session, self.prefix)
         if found.value != self._value:
             await self._replace(found, self._value)
         return bool(found.key)
 
     async def run_answers(self) -> bool:
-        """Takes ANSWER_SECONDS. A store that is full can neither ask nor answer."""
+        """Returns whether the run is alive, by changing its marker and seeing whether the run restores it.
+
+        This takes ANSWER_SECONDS. Returns False if the store is full, since neither side can write then.
+        """
         try:
             if (found := await _read(self.session, self.prefix)).key:
                 await self._replace(found, self._value + b"?")
@@ -66,7 +69,10 @@ class Marker:
         return _HEAD + b"1, %d lease IDs" % len(self.leases)
 
     async def _replace(self, found: mvccpb.KeyValue, value: bytes) -> None:
-        """As API servers write, because stores for Kubernetes may have no plain put."""
+        """Sets the marker key to `value`, unless it has changed since it was read as `found`.
+
+        It uses a transaction as API servers do, because stores for Kubernetes may have no plain put.
+        """
         request = pb.TxnRequest(
             compare=[compare(self.prefix, "mod", "=", found.mod_revision)],
             success=[put(self.prefix, value)],
@@ -76,7 +82,10 @@ class Marker:
 
 
 async def markers(session: Session, prefix: str) -> AsyncIterator[Marker]:
-    """Of all runs below a prefix, or of the one whose prefix it is. TargetError for a newer format."""
+    """Yields the markers of all runs below `prefix`, or of the one run whose own prefix it is.
+
+    Raises TargetError for a marker in a newer format.
+    """
     chosen = chosen_prefix(prefix)
     async for run in _keys_of_runs(session, prefix):
         if chosen_prefix(run) != chosen or not (value := (await _read(session, run)).value).startswith(_HEAD):
@@ -104,6 +113,6 @@ async def _keys_of_runs(session: Session, prefix: str) -> AsyncIterator[str]:
 
 
 async def _read(session: Session, key: str) -> mvccpb.KeyValue:
-    """Empty if the key is not there."""
+    """Reads a key, and returns an empty KeyValue if it does not exist."""
     response: pb.RangeResponse = await session.call("KV/Range", pb.RangeRequest(key=key.encode()))
     return next(iter(response.kvs), mvccpb.KeyValue())

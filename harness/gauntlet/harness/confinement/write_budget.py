@@ -1,6 +1,6 @@
-"""How much may be written to an external cluster.
+"""Determines how much may be written to an external cluster.
 
-Nothing compacts our revisions for us, so they count against the quota. One command may use SHARE of the space
+A run's revisions are not compacted, so they count against the quota. One command may use SHARE of the space
 that the fullest member has left below CEILING of its quota.
 """
 
@@ -37,11 +37,14 @@ class Room:
         self._has_alarm = False
 
     async def measure(self) -> int:
-        """Bytes."""
+        """Returns how many bytes may still be written to the cluster, going by its fullest member."""
         return min(await asyncio.gather(*map(self._of, self._members, self._session.clients)))
 
     async def require(self) -> int:
-        """The same; TargetError if that is too little."""
+        """Returns how many bytes may still be written to the cluster.
+
+        Raises TargetError if that is too little, or if the alarm NOSPACE is raised.
+        """
         room = await self.measure()
         causes = []
         if room < LEAST:
@@ -55,7 +58,11 @@ class Room:
         return room
 
     async def _of(self, member: Member, client: EtcdClient) -> int:
-        """Status has the quota only since 3.6, and some releases refuse it to all but root."""
+        """Returns how many bytes may still be written to this member, from its quota and its database's size.
+
+        It falls back on /metrics, because Status has the quota only since 3.6, and some releases refuse
+        Status to all but root.
+        """
         status = pb.StatusResponse()
         with suppress(RpcError):
             status = await self._session.call_at(client, "Maintenance/Status", pb.StatusRequest())
@@ -68,8 +75,11 @@ class Room:
 
 
 async def affordable(spec: str, terms: Terms) -> tuple[float, str]:
-    """For commands that make several runs: the part of the write budget, in MiB, that the cluster has room
-    for, and any warning about the prefix. TargetError if it has no room, or the prefix is refused."""
+    """Returns the MiB of the write budget that the cluster has room for, and any warning about the prefix.
+
+    It is for commands that make several runs. Raises TargetError if the cluster has no room, or the prefix is
+    refused.
+    """
     target = attach(spec, terms)
     if fatal := (await examine(target)).problems_of(Severity.FATAL):
         raise TargetError(in_a_line(fatal))

@@ -1,1 +1,1 @@
-"""What every etcd promises to its clients, as named cases that run against any target."""
+"""Conformance tests: the guarantees of etcd's API, as named cases that run against any target."""

@@ -1,13 +1,14 @@
-"""What a conformance case is, and the table of all of them.
+"""The definition of a conformance case, and the registry of all cases.
 
 Rules:
-1. A case is a coroutine function of one argument, the `Talk` with the target. Its name says what is
-   promised, its docstring says it once more in words where the name is not enough.
-2. A case sees an empty prefix of keys of its own and assumes nothing else about the data of the member,
-   unless it is of the group "alone" (nothing else is there) or declares `fresh` (a member that nobody wrote
-   to). So cases run in any order and any selection.
-3. It declares what it needs: since which version the promise exists (and, rarely, until which), how many
-   members, which flags, which files. A target that cannot give that is not failed, it is told so.
+1. A case is a coroutine function of one argument, a `Talk`: its client of the target. Its name states the
+   guarantee that it tests, and so does its docstring where the name is not enough.
+2. A case gets an empty key prefix of its own and assumes nothing else about the member's data, unless it is
+   of the group "alone" (there is no other data) or declares `fresh` (a member that has had no writes). So
+   cases run in any order and any selection.
+3. It declares what it needs: since which version the guarantee exists (and, rarely, until which), how many
+   members, which flags, which files. On a target that cannot provide that, it is reported as such and does
+   not fail.
 4. A case of the area "sequences" has no such function. It draws steps from the seed, and starts a cluster
    of its own for them (package `sequences`).
 """
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 
 Body = Callable[["Talk"], Awaitable[None]]
 Draw = Callable[[int, "Abilities"], "Script"]
-"""Gets the seed, and what the targets allow."""
+"""A function that generates a sequence's steps from a seed and from what the targets support."""
 
 SEQUENCES = "sequences"
 AREAS = (
@@ -82,7 +83,9 @@ _REPLACES = {  # a case -> the titles of those that a release had in its place
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """What the member or members of a case are. Cases with equal needs share a cluster, unless fresh."""
+    """The cluster that a conformance case requires. Cases with equal needs share a cluster, unless
+    `fresh`.
+    """
 
     nodes: int = 1
     flags: tuple[str, ...] = ()
@@ -91,7 +94,7 @@ class Needs:
 
     @property
     def plain(self) -> bool:
-        """Any running cluster will do, even somebody else's."""
+        """Whether the case can run on any running cluster, even an external one."""
         return self.nodes == 1 and not self.flags and not self.fresh and self.group == "shared"
 
 
@@ -127,7 +130,7 @@ class Case:
 
 
 class Registry:
-    """The cases in the order in which they were written down."""
+    """The registered conformance cases, in the order of their definition."""
 
     def __init__(self) -> None:
         self._cases: dict[str, Case] = {}
@@ -144,7 +147,10 @@ class Registry:
         return sorted(self._cases.values(), key=lambda case: order[case.area])
 
     def select(self, areas: Iterable[str] = (), globs: Iterable[str] = ()) -> list[Case]:
-        """Those of any of the areas and with a name that any of the patterns matches; none given: all."""
+        """Returns the cases that are in one of `areas` and whose name matches one of `globs`.
+
+        An empty argument does not restrict the selection.
+        """
         wanted, patterns = set(areas), tuple(globs)
         return [
             case
@@ -169,7 +175,7 @@ def case(
     compared: bool = True,
     registry: Registry = REGISTRY,
 ) -> Callable[[Body], Body]:
-    """Enters the function below in the table."""
+    """Returns a decorator that registers a coroutine function as a conformance case of `area`."""
 
     def enter(body: Body) -> Body:
         title = getattr(body, "__name__", "")
@@ -193,11 +199,11 @@ def case(
 
 
 def sequence_case(title: str, text: str, draw: Draw) -> Case:
-    """Returns the case of a generated sequence."""
+    """Returns a conformance case whose steps `draw` generates from the seed."""
     since, needs = Version.parse("3.5"), Needs(fresh=True)
     return Case(SEQUENCES, title, None, text, since, None, needs, timeout=0.0, compared=True, draw=draw)
 
 
 def sequence(title: str, text: str, draw: Draw) -> None:
-    """Enters a generated sequence in the table."""
+    """Registers a conformance case whose steps `draw` generates from the seed."""
     REGISTRY.add(sequence_case(title, text, draw))

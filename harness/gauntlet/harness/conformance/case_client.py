@@ -1,8 +1,9 @@
-"""What a case holds in its hands: connections to the target, and words for what is asked.
+"""The client that a conformance case uses: connections to the target, and helpers for common requests.
 
 Keys: a str names a key below the case's own prefix, bytes are sent as they are. `via` names a connection:
 "" is the first to the first member; "m2" is to another member; "m1/b" is a second one to the first.
-Everything asked and answered is kept in `record`, so that two targets can be compared.
+
+Every request and response is kept in `record`, so that two targets can be compared.
 """
 
 from __future__ import annotations
@@ -49,10 +50,10 @@ _RACE = "Internal error from Core"
 async def open_stream(
     client: EtcdClient, path: str, *requests: Message, timeout: float | None = None
 ) -> Stream[Message, Message]:
-    """A stream with its first requests sent.
+    """Opens a stream, sends its first requests, and returns it.
 
-    grpcio forgets how a call ended when the end comes while it still writes (grpc/grpc#36066). Such a call
-    was refused before it did anything, so it is made again.
+    grpcio loses a call's status if the call ends while grpcio still writes (grpc/grpc#36066). Such a call was
+    refused before it did anything, so it is retried.
     """
     for _ in range(9):
         try:
@@ -64,13 +65,13 @@ async def open_stream(
 
 
 def path_of(request: Message) -> str:
-    """The method that takes this request; where several do, the unary one that came first."""
+    """Returns the gRPC path of the method that takes this request. Of several, it is the first unary one."""
     return _PATHS[type(request)]
 
 
 @dataclass(slots=True)
 class Exchange:
-    """One request and what became of it, both normalised."""
+    """One request and its response or error, both as normalised text."""
 
     via: str
     path: str
@@ -87,7 +88,10 @@ def _plainly(address: str, timeout: float) -> EtcdClient:
 
 @dataclass(slots=True)
 class Place:
-    """Where the members are: name to HOST:PORT, the first one first."""
+    """The cluster that conformance cases run against: its members' addresses, version and connection details.
+
+    `addresses` maps names to HOST:PORT, and its first entry is the default member.
+    """
 
     addresses: Mapping[str, str]
     version: Version
@@ -104,7 +108,7 @@ class Place:
     version_suffix: str = ""  # what follows the numbers, such as `-alpha.0` or `+build`
 
     def client(self) -> EtcdClient:
-        """A new one of the first member, for calls beside those of a case."""
+        """Returns a new client of the first member, for calls that are not part of a case."""
         client = self.connect(next(iter(self.addresses.values())), 10.0)
         client.token = self.token
         return client
@@ -129,17 +133,19 @@ class Talk:
     # ---- where ----
 
     def address(self, via: str = "") -> str:
-        """HOST:PORT of the member that the connection leads to."""
+        """Returns the HOST:PORT of the member that the connection `via` goes to."""
         member = via.split("/")[0] or next(iter(self.place.addresses))
         return self.place.addresses[member]
 
     def page_address(self, via: str = "") -> str:
-        """HOST:PORT of the member's HTTP/1.1."""
+        """Returns the HOST:PORT at which the member of the connection `via` serves HTTP/1.1."""
         member = via.split("/")[0] or next(iter(self.place.addresses))
         return self.place.pages.get(member, self.place.addresses[member])
 
     def page_tls(self, via: str = "") -> Tls | None:
-        """What the member's HTTP/1.1 asks of a client; None where it is not encrypted."""
+        """Returns the TLS settings for HTTP/1.1 requests to the member of `via`, or None if they are
+        unencrypted.
+        """
         return self.place.tls.get(via.split("/")[0] or next(iter(self.place.addresses)))
 
     def client(self, via: str = "") -> EtcdClient:
@@ -152,7 +158,7 @@ class Talk:
         return self.prefix + key.encode() if isinstance(key, str) else key
 
     def new_lease(self) -> int:
-        """An id that nobody uses; the case may grant it."""
+        """Returns an unused lease ID, which the case may grant."""
         self._lease += 1
         self.names.known_leases.add(self._lease)
         return self._lease
@@ -162,7 +168,10 @@ class Talk:
     async def call(
         self, request: Message, path: str = "", via: str = "", timeout: float | None = None
     ) -> Any:
-        """The answer; RpcError when there is none. Any, because its type follows from the request's value."""
+        """Makes a unary call, records it, and returns the response. Raises RpcError if it fails.
+
+        The return type is Any because it depends on the request.
+        """
         path = path or path_of(request)
         # Entered when it is asked, not when it is answered: calls side by side keep the order of the case.
         exchange = Exchange(via, path, self.names.message(request), "no response")
@@ -181,8 +190,12 @@ class Talk:
         return answer
 
     async def before_a_change_of_members(self, via: str = "") -> None:
-        """Old etcd answers one before raft knows that it is applied, and drops the next if it comes at
-        once. After another entry of the log, raft knows. Asking for alarms makes one, and changes nothing."""
+        """Commits a harmless log entry, so that the membership change that follows is not dropped.
+
+        Old etcd responds to a change before raft knows that it is applied, and drops the next change if it
+        comes at once. After another log entry, raft knows. Listing the alarms makes such an entry, and
+        changes nothing.
+        """
         request = pb.AlarmRequest(action=pb.AlarmRequest.GET)
         with suppress(RpcError):
             await self.client(via).call(path_of(request), request)
@@ -193,14 +206,14 @@ class Talk:
             self.lacking = f"{error.code.name}: {error.message}"
 
     async def outcome(self, request: Message, path: str = "", via: str = "") -> Any:
-        """The answer, or the error as a value."""
+        """Makes a unary call, and returns its response, or its RpcError instead of raising it."""
         try:
             return await self.call(request, path, via)
         except RpcError as error:
             return error
 
     async def refused(self, request: Message, error: RpcError, path: str = "", via: str = "") -> None:
-        """The request must fail with just this error."""
+        """Sends the request, and fails the case unless it is rejected with exactly this error."""
         expect_error(type(request).__name__, await self.outcome(request, path, via), error)
 
     # ---- KV in few words ----
@@ -220,12 +233,12 @@ class Talk:
         return pb.RangeRequest(key=self.k(key), range_end=self._end(end), **fields)
 
     def all(self, **fields: Any) -> pb.RangeRequest:
-        """Everything below the prefix of the case."""
+        """Returns a RangeRequest for all keys below the case's prefix."""
         return pb.RangeRequest(key=self.prefix, range_end=self.after, **fields)
 
     @property
     def after(self) -> bytes:
-        """The end of the range of everything below the prefix."""
+        """The `range_end` of the range that covers all keys below the case's prefix."""
         return self.prefix[:-1] + bytes([self.prefix[-1] + 1])
 
     def _end(self, end: Key) -> bytes:
@@ -259,18 +272,20 @@ class Talk:
         return pb.RequestOp(request_txn=pb.TxnRequest(compare=compare, success=then, failure=otherwise))
 
     async def grant(self, ttl: int = 60, via: str = "") -> int:
-        """A lease with an id that the case chose."""
+        """Grants a lease of `ttl` seconds with a new, client-chosen ID, and returns the ID."""
         lease = self.new_lease()
         await self.call(pb.LeaseGrantRequest(ID=lease, TTL=ttl), via=via)
         return lease
 
     async def revision(self) -> int:
-        """The store's revision now."""
+        """Returns the store's current revision."""
         answer = await self.client().range(pb.RangeRequest(key=self.prefix, count_only=True))
         return answer.header.revision
 
     async def until_keys(self, count: int) -> None:
-        """So many keys lie below the case's prefix; for what others do in their own time."""
+        """Waits until exactly `count` keys lie below the case's prefix, for changes that happen
+        asynchronously.
+        """
         while True:
             answer = await self.client().range(self.all(count_only=True))
             if answer.count == count:
@@ -280,7 +295,9 @@ class Talk:
     # ---- streams ----
 
     async def open(self, path: str, *requests: Message, via: str = "") -> Channel:
-        """A stream of any kind; it is closed after the case."""
+        """Opens a stream of the method `path`, and sends these first requests. It is closed after the
+        case.
+        """
         stream = await open_stream(self.client(via), path, *requests)
         channel = Channel(self, stream, path, via, requests)
         for request in requests:
@@ -289,7 +306,7 @@ class Talk:
         return channel
 
     async def watch(self, key: Key, end: Key = b"", *, via: str = "", **fields: Any) -> Watcher:
-        """A watcher on a stream of its own, after the server said that it is made."""
+        """Creates a watcher on a new stream, and returns it once the server has confirmed its creation."""
         watcher = Watcher(await self.open("/etcdserverpb.Watch/Watch", via=via))
         await watcher.create(self.watching(key, end, **fields))
         return watcher
@@ -300,7 +317,7 @@ class Talk:
     # ---- users ----
 
     async def login(self, name: str, password: str, via: str) -> None:
-        """The connection `via` sends this user's token from now on."""
+        """Authenticates as this user, and makes the connection `via` send the token with its later calls."""
         answer = await self.call(pb.AuthenticateRequest(name=name, password=password), via=via)
         self.client(via).token = answer.token
 
@@ -322,13 +339,15 @@ class Talk:
         return answer
 
     async def http_stream(self, path: str, body: bytes, via: str = "") -> HttpCall:
-        """POST whose answer comes by and by; the caller closes it."""
+        """Sends an HTTP POST whose response is streamed, and returns the call, which the caller must
+        close.
+        """
         sent = self.admitted("POST", path, body)
         address, tls = self.page_address(via), self.page_tls(via)
         return await HttpCall.send(address, "POST", path, sent, self._with_token(None), tls, verify=True)
 
     def admitted(self, method: str, path: str, body: bytes | None) -> bytes | None:
-        """The body to send in an HTTP request. Refused if the guard does not admit it."""
+        """Returns the body to send in an HTTP request. Raises Refused if a confined run's guard blocks it."""
         return body if self.place.guard is None else admit_http(self.place.guard, method, path, body)
 
     def _with_token(self, headers: Mapping[str, str] | None) -> Mapping[str, str] | None:
@@ -337,7 +356,11 @@ class Talk:
     # ---- the end ----
 
     async def restart(self) -> None:
-        """For a case with a fresh cluster. Its streams and connections end."""
+        """Kills the members and waits until they serve again, after closing the case's streams and
+        connections.
+
+        Only a case with a fresh cluster may call this.
+        """
         assert self.place.restart is not None
         await self.close()
         self._open, self._clients = [], {}
@@ -354,12 +377,12 @@ class Talk:
 
 
 class Channel:
-    """A stream whose answers go into the record."""
+    """A gRPC stream of a conformance case, whose messages are added to the case's record."""
 
     def __init__(
         self, talk: Talk, stream: Stream[Message, Message], path: str, via: str, sent: Sequence[Message] = ()
     ) -> None:
-        """sent: the requests with which the stream was opened."""
+        """Wraps an open stream. `sent` holds the requests with which it was opened."""
         self.talk = talk
         self.path = path
         self.via = via
@@ -377,9 +400,10 @@ class Channel:
         await self._stream.half_close()
 
     async def receive(self, timeout: float = _WAIT, expected: str = "") -> Any:
-        """The next answer, None at the end; RpcError when it ends so; a mismatch when nothing comes.
+        """Returns and records the next response, or None at the end of the stream.
 
-        expected: what the caller waits for, in words.
+        Raises RpcError if the stream ends with an error, and Mismatch on a timeout. `expected` describes what
+        the caller waits for, for the message of that Mismatch.
         """
         try:
             answer = await self.receive_quietly(timeout, expected)
@@ -391,7 +415,10 @@ class Channel:
         return answer
 
     async def receive_quietly(self, timeout: float = _WAIT, expected: str = "") -> Any:
-        """The same, but kept out of the record: for what comes in pieces that vary."""
+        """Returns the next response as `receive` does, but does not record it.
+
+        It is for data whose division into responses varies.
+        """
         try:
             answer = await self._stream.receive(timeout)
         except TimeoutError as error:
@@ -403,7 +430,9 @@ class Channel:
         return answer
 
     def silence(self, expected: str, seconds: float) -> Mismatch:
-        """Returns the mismatch for something that did not come, with the last messages of the stream."""
+        """Returns the Mismatch to raise when `expected` did not arrive in time. It quotes the last
+        messages.
+        """
         got = f"nothing within {seconds:g} s, after {counted(self._responses, 'response')}"
         for verb, messages in (("sent", self._sent), ("received", self._received)):
             for message in messages:
@@ -412,7 +441,7 @@ class Channel:
         return Mismatch(f"stream {self.path}", expected, got)
 
     async def error(self, timeout: float = _WAIT) -> RpcError:
-        """The stream must end with an error: this one."""
+        """Returns the error with which the stream ends next. Raises Mismatch if anything else happens."""
         try:
             answer = await self.receive(timeout, "an error")
         except RpcError as error:
@@ -431,7 +460,7 @@ def _is_progress(response: Any) -> bool:
 
 
 class Watcher:
-    """A watch stream read event by event: how the server groups events into answers is its own business."""
+    """A watch stream that is read event by event, however the server groups the events into responses."""
 
     def __init__(self, channel: Channel) -> None:
         self.channel = channel
@@ -442,7 +471,7 @@ class Watcher:
         self._open: set[int] = set()  # the IDs of watchers
 
     async def create(self, request: pb.WatchCreateRequest) -> Any:
-        """Sends it and returns the answer that says created; `id` is then the watcher's."""
+        """Creates a watcher, sets `id` to its ID, and returns the response that confirms the creation."""
         await self.channel.send(pb.WatchRequest(create_request=request))
         self.created = await self.answer()
         if not self.created.created:
@@ -453,7 +482,10 @@ class Watcher:
         return self.created
 
     async def answer(self, timeout: float = _WAIT) -> Any:
-        """The next answer that is not just events; events before it are kept for `event`."""
+        """Returns the next notice of a watcher's creation, progress or cancellation.
+
+        Events that arrive before it are kept for `event`.
+        """
         while True:
             answer = await self._next(timeout, "a notice of a watch's creation, progress or end")
             stale = answer.watch_id == -1 and not (answer.created or answer.canceled)  # of `progress`
@@ -462,11 +494,11 @@ class Watcher:
                 return answer
 
     async def event(self, timeout: float = _WAIT) -> Any:
-        """The next event of any watcher of the stream."""
+        """Returns the next event of any watcher of the stream."""
         return (await self.event_of(timeout))[1]
 
     async def event_of(self, timeout: float = _WAIT) -> tuple[int, Any]:
-        """The next event and the watcher it belongs to."""
+        """Returns the next event of the stream, as (watcher ID, event)."""
         while not self._events:
             answer = await self._next(timeout, f"event {self._taken + 1}")
             if answer.canceled:
@@ -478,7 +510,9 @@ class Watcher:
         return watcher, event
 
     async def events_by_watcher(self, count: int) -> dict[int, list[Any]]:
-        """So many events of several watchers, which the server serves in any order."""
+        """Returns the next `count` events grouped by watcher ID, since the server serves watchers in any
+        order.
+        """
         mark = len(self.channel.talk.record)
         found: dict[int, list[Any]] = {}
         for _ in range(count):
@@ -490,18 +524,18 @@ class Watcher:
 
     @property
     def arrived(self) -> int:
-        """The events that have come, and were not taken yet."""
+        """The number of events that have been received but not yet consumed."""
         return len(self._events)
 
     async def events(self, count: int) -> list[Any]:
         return [await self.event() for _ in range(count)]
 
     async def progress(self) -> Any:
-        """Asks for progress until told; every event up to that revision has then arrived.
+        """Requests a progress notification, and returns it. Every event up to its revision has then arrived.
 
-        A stream with a watcher that still catches up does not answer, so the question is repeated. etcd
+        A stream with a watcher that is still catching up does not respond, so the request is repeated. etcd
         responds once for the whole stream. Its clients also accept a response for each watcher, and so does
-        this: it then returns the one with the lowest revision.
+        this method, which then returns the one with the lowest revision.
         """
         loop = asyncio.get_running_loop()
         deadline = loop.time() + _WAIT
@@ -522,7 +556,7 @@ class Watcher:
                     raise self.channel.silence("a response to a progress request", _WAIT) from last
 
     async def quiet(self) -> None:
-        """No event has come or is on its way."""
+        """Fails the case if an unread event has arrived or is on its way."""
         await self.progress()
         if self._events:
             raise Mismatch("events", "none", self.channel.talk.names.outcome(self._events[0][1]))

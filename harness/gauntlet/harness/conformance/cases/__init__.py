@@ -1,4 +1,4 @@
-"""The cases, a module for each subject; importing this package enters them all in the table."""
+"""The conformance cases, in one module per subject. Importing this package registers them all."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Authentication: watch, lease, maintenance and the rest under it."""
+"""Conformance cases for watch, lease, maintenance and other calls while authentication is enabled."""
 
 # ruff: noqa: S106 - the passwords of users that live as long as a case
 
@@ -63,7 +63,7 @@ async def putting_with_a_lease_needs_write_permission_for_all_its_keys(t: Talk) 
 
 
 def admin(title: str, request: Any, since: str = "3.4") -> None:
-    """Only root may; alice has every key."""
+    """Registers a case in which `request` must be denied to a non-root user who has access to every key."""
 
     async def body(t: Talk) -> None:
         await alice(t, READWRITE, b"\0", ALL)

@@ -1,4 +1,4 @@
-"""Authentication: what a user may do."""
+"""Conformance cases for the key permissions of authenticated users."""
 
 from __future__ import annotations
 
@@ -116,7 +116,10 @@ async def root_may_do_everything(t: Talk) -> None:
 
 
 def txn_denied(title: str, build: Any, allowed: bool = False) -> None:
-    """alice may write everything from a to n and read nothing."""
+    """Registers a case in which the transaction from `build` must be denied, or with `allowed` succeed.
+
+    The user may write the keys from a to n, and read none.
+    """
 
     async def body(t: Talk) -> None:
         await alice(t, WRITE)

@@ -1,4 +1,4 @@
-"""Authentication: on and off, logging in, tokens."""
+"""Conformance cases for enabling and disabling authentication, logging in, and tokens."""
 
 # ruff: noqa: S105, S106 - the passwords of users that live as long as a case
 
