@@ -1,4 +1,4 @@
-"""Authentication: users and roles, and what is refused."""
+"""Conformance cases for managing users and roles, including the requests that etcd refuses."""
 
 # ruff: noqa: S106, S107 - the passwords of users that live as long as a case
 
@@ -25,7 +25,7 @@ async def user(t: Talk, name: str, password: str = "pw", via: str = "") -> None:
 
 
 async def role(t: Talk, name: str, kind: int | None = None, key: Any = "", end: Any = b"") -> None:
-    """A role, with one permission if a kind is given."""
+    """Adds a role, and grants it a permission on the key or range if the permission type `kind` is given."""
     await t.call(pb.AuthRoleAddRequest(name=name))
     if kind is not None:
         await t.call(pb.AuthRoleGrantPermissionRequest(name=name, perm=permission(t, kind, key, end)))
@@ -36,7 +36,10 @@ def permission(t: Talk, kind: int, key: Any = "", end: Any = b"") -> authpb.Perm
 
 
 async def enable(t: Talk) -> None:
-    """Root exists and authentication is on; the connection "/root" is root's, "" is nobody's."""
+    """Creates the root user, enables authentication, and logs in as root on the connection "/root".
+
+    The default connection, "", stays unauthenticated.
+    """
     await user(t, ROOT, PASSWORD)
     await t.call(pb.AuthRoleAddRequest(name="root"))
     await t.call(pb.AuthUserGrantRoleRequest(user=ROOT, role="root"))
@@ -45,7 +48,9 @@ async def enable(t: Talk) -> None:
 
 
 async def alice(t: Talk, kind: int = READWRITE, key: Any = "a", end: Any = "n") -> None:
-    """User alice with one permission, authentication on, her connection is "/alice"."""
+    """Creates the user alice with one permission, enables authentication, and logs her in on the connection
+    "/alice".
+    """
     await user(t, "alice")
     await role(t, "some", kind, key, end)
     await t.call(pb.AuthUserGrantRoleRequest(user="alice", role="some"))
@@ -145,7 +150,7 @@ async def the_root_role_has_every_permission_without_being_asked(t: Talk) -> Non
 
 @auth_case()
 async def a_hash_from_outside_is_not_taken(t: Talk) -> None:
-    """The member hashes the password itself; what the field hashedPassword brings along is overwritten."""
+    """The member hashes the password itself, and ignores a hash that the client sends in hashedPassword."""
     hashed = "JDJhJDA0JG1VbnRBRGlRNlE5UkFnNk5UMVB4ZS5UTXhHUHF5d1E3WkdQZzBlN0dtVTQueVNodlM2c1d5"  # of "pw"
     await t.call(pb.AuthUserAddRequest(name="a", password="own", hashedPassword=hashed))
     await enable(t)
@@ -182,7 +187,11 @@ async def every_change_raises_the_auth_revision(t: Talk) -> None:
 
 
 def refusal(title: str, request: Any, error: RpcError) -> None:
-    """Given: user u with role r (READ on "a"), user v without role, and role s without permission."""
+    """Registers a case in which `request` must fail with `error`.
+
+    The case first creates the user u with the role r (READ on "a"), the user v without a role, and the role s
+    without a permission.
+    """
 
     async def body(t: Talk) -> None:
         await user(t, "u")

@@ -1,4 +1,7 @@
-"""Cluster: members and how they are changed. One cluster for each case that changes it."""
+"""Conformance cases for the member list and membership changes.
+
+Each case that changes the membership gets a cluster of its own.
+"""
 
 from __future__ import annotations
 
@@ -132,7 +135,7 @@ async def a_learner_may_get_other_urls(t: Talk) -> None:
 
 @case("cluster", fresh=True)
 async def the_only_voter_is_not_removed(t: Talk) -> None:
-    """Strict reconfiguration: the last started member must stay while a learner is all that is left."""
+    """Strict reconfiguration refuses to remove the last started voter while only a learner would be left."""
     member = (await members(t))[0]
     await t.call(pb.MemberAddRequest(peerURLs=NOBODY, isLearner=True))
     error = RpcError(Code.UNKNOWN, errors.MEMBER_NOT_ENOUGH_STARTED.message)
@@ -141,7 +144,7 @@ async def the_only_voter_is_not_removed(t: Talk) -> None:
 
 @case("cluster", fresh=True)
 async def a_second_voter_that_never_started_takes_the_quorum(t: Talk) -> None:
-    """Two of two are needed then: nothing is written any more, and reads that ask nobody else go on."""
+    """Adding a second voter that never starts loses the quorum: writes fail, and serializable reads go on."""
     await t.put("a", "1")
     answer = await t.call(pb.MemberAddRequest(peerURLs=NOBODY))
     expect("isLearner", answer.member.isLearner, False)
@@ -213,7 +216,7 @@ async def leases_work_through_every_member(t: Talk) -> None:
 
 
 async def leader(t: Talk) -> tuple[str, str]:
-    """The connections to the leader and to a follower."""
+    """Returns the names of the connections to the leader and to a follower."""
     ids = {via: (await t.call(pb.StatusRequest(), via=via)) for via in ("m1", "m2", "m3")}
     first = next(via for via, status in ids.items() if status.header.member_id == status.leader)
     return first, next(via for via in ids if via != first)
@@ -260,7 +263,9 @@ async def hashes_of_all_members_are_equal(t: Talk) -> None:
 
 @case("cluster", nodes=3, timeout=30, compared=False)
 async def a_learner_is_added_and_removed_through_a_follower(t: Talk) -> None:
-    """Members must have been connected for 5 s before a change is let through; until then: unhealthy."""
+    """A learner can be added and removed through a follower. Until the members have been connected for 5 s,
+    the change is refused as unhealthy.
+    """
     _, other = await leader(t)
     add = pb.MemberAddRequest(peerURLs=NOBODY, isLearner=True)
     while True:

@@ -1,4 +1,4 @@
-"""The election service."""
+"""Conformance cases for etcd's election service."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Errors: requests that are refused, and calls that are no calls."""
+"""Conformance cases for invalid requests, request metadata, and malformed gRPC calls."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from google.protobuf.message import Message
 
 
 def refusal(title: str, error: RpcError, make: Callable[[Talk], Message], since: str = "3.4") -> None:
-    """Given: the key k with the value b"1"."""
+    """Registers a case in which the request from `make` must fail with `error` and create no revision.
+
+    The case first writes the key k with the value b"1".
+    """
 
     async def body(t: Talk) -> None:
         await t.put("k", "1")
@@ -129,7 +132,7 @@ async def a_token_without_authentication_is_ignored(t: Talk) -> None:
 
 
 async def raw(t: Talk, path: str, data: bytes) -> RpcError | bytes:
-    """Bytes to a path, whatever they are."""
+    """Sends arbitrary bytes as a unary gRPC call to `path`, and returns the response's bytes or the error."""
     if t.place.guard is not None:
         raise Refused("is sent as raw bytes", path)
     async with grpc.aio.insecure_channel(t.address()) as channel:
@@ -153,7 +156,7 @@ async def an_unknown_service_is_not_implemented(t: Talk) -> None:
 
 @case("errors", since="3.5")
 async def a_malformed_path_is_not_implemented(t: Talk) -> None:
-    """The gRPC library of 3.4 says RESOURCE_EXHAUSTED."""
+    """A malformed gRPC path gets UNIMPLEMENTED. The gRPC library of 3.4 returns RESOURCE_EXHAUSTED."""
     got = await raw(t, "/nonsense", b"")
     expect_that("error", isinstance(got, RpcError) and got.code is Code.UNIMPLEMENTED, "UNIMPLEMENTED", got)
 

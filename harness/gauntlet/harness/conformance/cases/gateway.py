@@ -1,4 +1,8 @@
-"""The JSON gateway: POST /v3/..., bytes in base64, 64-bit numbers as strings, streams a line an answer."""
+"""Conformance cases for the JSON gateway.
+
+Calls are POST /v3/..., bytes are in base64, 64-bit numbers are strings, and a stream has one response per
+line.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,9 @@ async def ask(t: Talk, path: str, body: Any) -> HttpAnswer:
 
 
 async def post(t: Talk, path: str, body: Any) -> Any:
-    """The JSON of a good answer."""
+    """POSTs `body` as JSON and returns the parsed response. Fails the case unless that is JSON with status
+    200.
+    """
     answer = await ask(t, path, body)
     if answer.status != 200:
         raise Mismatch(f"status of {path}", "200", f"{answer.status}: {answer.text}")
@@ -80,7 +86,7 @@ async def names_may_be_in_camel_case(t: Talk) -> None:
 
 @case("gateway")
 async def unknown_fields_are_refused_or_ignored_as_they_always_were(t: Talk) -> None:
-    """grpc-gateway ignores what it does not know."""
+    """grpc-gateway ignores unknown fields in a request."""
     answer = await ask(t, "/v3/kv/range", {"key": b64(t.k("a")), "nonsense": 1})
     expect("status", answer.status, 200)
 
@@ -334,7 +340,7 @@ async def zero_values_are_left_out(t: Talk) -> None:
 
 @case("gateway", compared=False)
 async def requests_share_a_connection_with_nobody(t: Talk) -> None:
-    """Many at once, each on its own connection."""
+    """Many concurrent requests succeed, each on its own connection."""
     answers = await asyncio.gather(*(ask(t, "/v3/kv/put", {"key": b64(t.k(f"{n}"))}) for n in range(20)))
     expect("statuses", {answer.status for answer in answers}, {200})
     expect("count", (await t.call(t.all(count_only=True))).count, 20)

@@ -1,4 +1,4 @@
-"""Health: /health, /livez, /readyz, and gRPC's health service."""
+"""Conformance cases for /health, /livez, /readyz, and gRPC's health service."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ page(
 
 @case("health", since="3.5.20", compared=False)
 async def readyz_verbose_lists_its_checks(t: Talk) -> None:
-    """In no particular order."""
+    """/readyz?verbose lists its checks, in no particular order."""
     text = (await t.http("GET", "/readyz?verbose")).text
     checks = ["data_corruption", "linearizable_read", "non_learner", "serializable_read"]
     expect("lines", sorted(text.splitlines()), sorted([f"[+]{name} ok" for name in checks] + ["ok"]))

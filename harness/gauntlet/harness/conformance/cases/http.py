@@ -1,4 +1,4 @@
-"""Plain HTTP on the client port: version, metrics, variables, and what is not there."""
+"""Conformance cases for plain HTTP on the client port: /version, /metrics, /debug/vars and unknown paths."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ for _name in METRICS:
 
 
 async def value(t: Talk, line: str) -> float:
-    """The number behind a name (with its labels)."""
+    """Returns the value of the metric whose name, with its labels, is `line`, or 0 if /metrics lacks it."""
     text = (await t.http("GET", "/metrics")).text
     return next((float(x.rpartition(" ")[2]) for x in text.splitlines() if x.startswith(f"{line} ")), 0.0)
 
@@ -168,7 +168,7 @@ async def grpc_and_http_share_the_port(t: Talk) -> None:
 
 @case("http")
 async def cors_is_answered_for_every_origin(t: Talk) -> None:
-    """--cors is * by default."""
+    """CORS allows every origin, because --cors is * by default."""
     answer = await t.http("GET", "/version", headers={"Origin": "http://example.org"})
     expect("allow-origin", answer.headers.get("access-control-allow-origin"), "*")
 

@@ -1,4 +1,4 @@
-"""What an API server of Kubernetes 1.37 needs of its store, asked in the way in which it asks.
+"""Conformance cases for what an API server of Kubernetes 1.37 needs of its store, with the requests it uses.
 
 An object is a key. It is created, updated and deleted by txns that compare its mod revision; lists come in
 pages of one revision; caches list once and watch from there on. Stores that promise only this (kine is one)
@@ -46,12 +46,14 @@ async def remove(t: Talk, key: str, revision: int) -> Any:
 
 
 async def objects(t: Talk, *names: str) -> list[int]:
-    """Created in this order; their revisions."""
+    """Creates an object for each name, in order, and returns their revisions."""
     return [(await create(t, name, name.encode())).header.revision for name in names]
 
 
 def current(answer: Any) -> Any:
-    """The object that a conflict shows."""
+    """Checks that a txn's comparison failed, and returns the range response with the object's current
+    state.
+    """
     expect("succeeded", answer.succeeded, False)
     expect("number of responses", len(answer.responses), 1)
     return answer.responses[0].response_range
@@ -133,7 +135,9 @@ async def a_list_of_the_future_is_refused(t: Talk) -> None:
 
 @case("kubernetes", timeout=60.0, compared=False)
 async def a_page_may_have_any_size(t: Talk) -> None:
-    """A streamed page may end anywhere in a response, or just at its end."""
+    """A page has the right objects for any limit, whether it ends within a streamed response or at its
+    end.
+    """
     names = [f"{number:02}" for number in range(35)]
     await objects(t, *names)
     for limit in range(1, len(names) + 2):
@@ -146,12 +150,14 @@ async def a_page_may_have_any_size(t: Talk) -> None:
 
 
 async def watch_all(t: Talk, revision: int = 0, **fields: Any) -> Watcher:
-    """As the cache of an API server does, from the revision of its list on."""
+    """Watches all of the case's keys from `revision` on, with previous values, as an API server's cache
+    does.
+    """
     return await t.watch(t.prefix, t.after, start_revision=revision, prev_kv=True, **fields)
 
 
 def told(event: Any) -> tuple[str, bytes, bytes]:
-    """What happened, the key's last part, the value before."""
+    """Returns a watch event as ("put" or "delete", the last part of its key, the previous value)."""
     kind = "delete" if event.type == mvccpb.Event.DELETE else "put"
     return kind, event.kv.key.rpartition(b"/")[2], event.prev_kv.value
 
@@ -200,7 +206,9 @@ async def a_cancelled_watch_leaves_the_others_on_its_stream(t: Talk) -> None:
 
 @case("kubernetes", compared=False)
 async def a_watch_of_the_future_has_nothing_earlier(t: Talk) -> None:
-    """A client may bring any revision. A store may also end such a watch: then the client lists anew."""
+    """A watch from a future revision delivers no earlier event. A store may also cancel it, and the client
+    then lists again.
+    """
     start = await t.revision() + 3
     watcher = await watch_all(t, start)
     written = await objects(t, *"abcd")
@@ -213,8 +221,9 @@ async def a_watch_of_the_future_has_nothing_earlier(t: Talk) -> None:
 
 @case("kubernetes")
 async def progress_is_told_when_asked_for(t: Talk) -> None:
-    """By this an API server knows that its cache is as new as the store, and answers consistent reads from
-    it."""
+    """A watch reports its progress on request. An API server thereby knows that its cache is up to date, and
+    can serve consistent reads from it.
+    """
     watcher = await watch_all(t, await t.revision() + 1)
     (last,) = await objects(t, "a")
     answer = await watcher.progress()
@@ -224,8 +233,10 @@ async def progress_is_told_when_asked_for(t: Talk) -> None:
 
 @case("kubernetes", since="3.5.13", timeout=30.0, compared=False)
 async def progress_reaches_revisions_without_an_event(t: Talk) -> None:
-    """A consistent list waits until its cache has the revision of a get, which may be that of another
-    kind's write, or one that a failed write has used up."""
+    """A watch's progress reaches revisions at which it had no event. A consistent list waits until its cache
+    has the revision of a get, which may be that of another kind's write, or one that a failed write has used
+    up.
+    """
     (created,) = await objects(t, "pods/a")
     watcher = await t.watch("pods/", "pods0", start_revision=created, prev_kv=True, progress_notify=True)
     await watcher.event()
@@ -253,7 +264,9 @@ async def claim_compaction(t: Talk, version: int, value: bytes) -> Any:
 
 @case("kubernetes")
 async def one_api_server_at_a_time_compacts(t: Talk) -> None:
-    """They compare the version of one key; who raises it compacts, the others learn of it."""
+    """API servers compare the version of one key: the one that raises it compacts, and the others see the new
+    value.
+    """
     answer = await claim_compaction(t, -1, b"")  # a version that no key has: the present one is shown
     kvs = current(answer).kvs
     version = kvs[0].version if kvs else 0
@@ -264,7 +277,9 @@ async def one_api_server_at_a_time_compacts(t: Talk) -> None:
 
 @case("kubernetes", compared=False)
 async def the_compaction_key_is_read_and_watched(t: Talk) -> None:
-    """Since Kubernetes 1.34 an API server trims its cache by the revision that this key holds."""
+    """The key compact_rev_key can be read and watched. Since Kubernetes 1.34, an API server trims its cache
+    by the revision in that key.
+    """
     found = await t.get(COMPACT_KEY)
     watcher = await t.watch(COMPACT_KEY, start_revision=found.header.revision + 1)
     value = b"1"
@@ -277,7 +292,9 @@ async def the_compaction_key_is_read_and_watched(t: Talk) -> None:
 
 @case("kubernetes")
 async def a_list_from_before_a_compaction_is_refused(t: Talk) -> None:
-    """Then a client lists anew, so it must not be told anything else."""
+    """A list at a compacted revision fails with the compaction error and no other, so that the client lists
+    again.
+    """
     created = await objects(t, "pods/a", "pods/b", "pods/c")
     await compact(t, created[2])
     request = t.range("pods/", "pods0", revision=created[0])
@@ -318,7 +335,9 @@ async def events_go_with_their_lease(t: Talk) -> None:
 
 @case("kubernetes", group="alone", timeout=60.0, compared=False)
 async def events_go_with_their_lease_during_other_writes(t: Talk) -> None:
-    """A store must repeat an expiry that has collided with a write."""
+    """Keys expire with their lease during other writes: a store must retry an expiry that collided with
+    one.
+    """
 
     async def create_events(client: int) -> None:
         for number in range(5):
@@ -346,7 +365,9 @@ async def events_go_with_their_lease_after_a_restart(t: Talk) -> None:
 
 @case("kubernetes", compared=False)
 async def the_store_tells_its_version_and_size(t: Talk) -> None:
-    """An API server looks at the version to see what it may ask for, and exports the size."""
+    """Status has the store's version and size. An API server chooses features by the version, and exports the
+    size.
+    """
     await create(t, "a", b"1")
     status = await t.call(pb.StatusRequest())
     expect_that(
@@ -357,13 +378,15 @@ async def the_store_tells_its_version_and_size(t: Talk) -> None:
 
 @case("kubernetes", since="3.5.13", compared=False)
 async def the_version_allows_progress_requests(t: Talk) -> None:
-    """With any other version an API server serves no consistent list from its cache."""
+    """The store reports 3.4.31 or a later 3.4, or at least 3.5.13. With any other version, an API server
+    serves no consistent list from its cache.
+    """
     text = (await t.call(pb.StatusRequest())).version
     allowed = (3, 4, 31) <= semantic(text) < (3, 5) or semantic(text) >= (3, 5, 13)
     expect_that("version", allowed, "3.4.31 or a later 3.4, or at least 3.5.13", text)
 
 
 def semantic(version: str) -> tuple[int, ...]:
-    """Its three numbers; none if an API server cannot parse it."""
+    """Parses a version into (major, minor, patch). Returns () if an API server could not parse it."""
     found = SEMANTIC_VERSION.fullmatch(version.strip())
     return tuple(map(int, found.groups()[:3])) if found else ()

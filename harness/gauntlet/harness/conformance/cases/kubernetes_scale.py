@@ -1,4 +1,6 @@
-"""What an API server asks for in a real cluster, beyond the round limits that a store may have built in."""
+"""Conformance cases with the sizes of a real Kubernetes cluster, which exceed a store's likely built-in
+limits.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +21,7 @@ LONGEST_NAME, LONGEST_NAMESPACE = 253, 63
 
 @case("kubernetes", timeout=120.0, compared=False)
 async def long_lists_and_replays_are_whole(t: Talk) -> None:
-    """A list without a limit, and a watch that catches up, have more than a thousand objects."""
+    """A list without a limit, and a watch that catches up, are complete with more than a thousand objects."""
     start, names = await t.revision(), [f"{number:04}" for number in range(MANY)]
     for first in range(0, MANY, AT_ONCE):
         await asyncio.gather(*(create(t, name, b"1") for name in names[first : first + AT_ONCE]))
@@ -35,7 +37,9 @@ async def long_lists_and_replays_are_whole(t: Talk) -> None:
 
 @case("kubernetes", timeout=60.0, compared=False)
 async def a_list_may_exceed_four_megabytes(t: Talk) -> None:
-    """That is gRPC's default limit for a message, which an API server raises."""
+    """A list may exceed 4 MB, which is gRPC's default limit for a message. An API server raises that
+    limit.
+    """
     for name in "abcd":
         await create(t, name, bytes(LARGE))
     expect("sizes of the values", [len(kv.value) for kv in (await listed(t, t.all())).kvs], [LARGE] * 4)

@@ -1,4 +1,8 @@
-"""Every request of an API server, for every state of its object. The model says what each must return."""
+"""Conformance cases that send every request of a Kubernetes API server, for every state of its object.
+
+The responses are compared with those of the model of etcd. The docstring of each state's function is a
+fragment that `_enter` puts into the case's description.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,10 @@ EXPIRY_APART: Final = 1.0  # seconds between the ends of two keys with one deadl
 
 
 class Kind:
-    """A directory with the object between two neighbours. One of them has a name that begins with its."""
+    """A Kubernetes resource kind: a key prefix that holds the object under test between two neighbours.
+
+    One neighbour's name begins with the object's name.
+    """
 
     def __init__(self, store: Modelled, name: str) -> None:
         self.store, self.t = store, store.talk
@@ -27,7 +34,7 @@ class Kind:
 
     @property
     def revision(self) -> int:
-        """The object's, or 0."""
+        """The mod revision of the object under test, or 0 if it does not exist."""
         return self.store.revision_of(self.key)
 
     async def populate(self) -> None:
@@ -51,12 +58,17 @@ class Kind:
         await self._write(self.key, self.revision if revision is None else revision, put)
 
     async def delete(self, revision: int | None = None) -> None:
-        """An API server deletes only what it has read."""
+        """Deletes the object if its mod revision is `revision`, by default the current one.
+
+        Nothing is sent for a missing object, because an API server deletes only what it has read.
+        """
         if revision := self.revision if revision is None else revision:
             await self._write(self.key, revision, self.t.op_delete(self.key))
 
     async def read(self) -> None:
-        """Every get and list, now and at each revision that is left; and watches from those."""
+        """Checks every get and list at the current and each uncompacted past revision, and watches from the
+        latter.
+        """
         ask, range_of = self.store.ask, self.t.range
         for revision in (0, *(each for each in self.past if each >= self.store.compacted)):
             for key in (self.key, self.begin):
