@@ -342,7 +342,7 @@ class Results:
             rate = sample.cell.rate
             if sample.target == target and rate and sample.cell == replace(like, rate=rate):
                 kept_up = sample.figures.get("rate", 0) >= KEEPS_UP * rate * like.units
-                highest[sample.round] = max(highest.get(sample.round, 0.0), rate * kept_up)
+                highest[sample.round] = max(highest.get(sample.round, 0.0), rate if kept_up else 0.0)
         return median_low(highest.values() or [0.0])
 
     def of(self, cell: Cell, target: str) -> list[Sample]:
@@ -404,7 +404,7 @@ class Results:
             return None
         others = len(self.targets) - 1
         if name == self.speed_figure(cell):
-            error = error_rate(len(self.compared) * others, len(ratios) * early)
+            error = error_rate(len(self.compared) * others, len(ratios) if early else 0)
         else:
             error = cost_error_rate(self._cost_count * others)
         return paired(ratios, error, self._resolution(cell, target) if name == "rate" else 0.0)

@@ -89,7 +89,8 @@ def how_to_read(results: Results) -> list[str]:
     caveats.
     """
     first, rounds = for_people(results.targets[0]), results.about["rounds"]
-    further = ", and more while it was undecided" * any(sample.round > rounds for sample in results.samples)
+    has_extra_rounds = any(sample.round > rounds for sample in results.samples)
+    further = ", and more while it was undecided" if has_extra_rounds else ""
     start = "each load began on a new cluster" if "loads" in results.about else "the loads shared one store"
     said = [
         f"Every cell had {rounds} rounds{further}. In a round, {start}. Figures are medians; max and errors"
@@ -268,7 +269,7 @@ def _figures(results: Results, cell: Cell, target: str) -> dict[str, str]:
 def _bound(results: Results, cell: Cell, target: str) -> str:
     """Returns ", client-bound" if the load generator limited this target or the first one, else ""."""
     clients = (results.figure(cell, each, "busy") for each in (results.targets[0], target))
-    return ", client-bound" * any(each.middle > CLIENT_BOUND for each in clients if each)
+    return ", client-bound" if any(each.middle > CLIENT_BOUND for each in clients if each) else ""
 
 
 def as_markdown(results: Results) -> str:

@@ -70,7 +70,7 @@ def unknown_option(typed: str, command: str, options: Mapping[str, Collection[st
         "option",
         typed,
         own,
-        f"{command} --help{'-all' * ('--help-all' in own)}",
+        f"{command} --help-all" if "--help-all" in own else f"{command} --help",
         {typed: meant[0]} if meant else None,
     )
 

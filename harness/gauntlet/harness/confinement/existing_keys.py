@@ -54,7 +54,9 @@ async def look_at_prefix(session: Session, prefix: str, allowed: bool) -> str:
         raise TargetError(f"{harm}; choose another --prefix, or confirm this one with {ALLOW_USED_PREFIX}")
     if harm or not keys:
         return harm or hidden
-    count = f"{'at least ' * (len(keys) >= SAMPLE)}{counted(len(keys), 'key')}"
+    count = counted(len(keys), "key")
+    if len(keys) >= SAMPLE:
+        count = f"at least {count}"
     return (
         f"{chosen}/ holds {count} of other clients; whoever lists or watches it will see the run's keys too"
     )

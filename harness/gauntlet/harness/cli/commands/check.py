@@ -187,7 +187,7 @@ def _laid_out(words: _Words) -> list[str]:
     For a script the verdict is the first line. On a terminal it comes last, after its evidence.
     """
     (verdict, story, details), width = words, width_of(sys.stdout)
-    gap = [""] * bool(story)
+    gap = [""] if story else []
     lines = [*details, *story, *gap, verdict] if width else [verdict, *story, *gap, *details]
     return [folded(line, width, indent=" " * 6) for line in lines]
 

@@ -241,7 +241,8 @@ def run_one(
         print(f"{outcome.verdict.value.upper()}: {outcome}")
         return FOUND
     rows = [("simulated", f"{outcome.seconds:.3f} virtual seconds, hash {outcome.digest}")]
-    rows += [("replay", "matches the original")] * bool(original)
+    if original:
+        rows.append(("replay", "matches the original"))
     for seconds in dump_at:
         if not (dumps := sorted(directory.members.glob(goroutines_file("*", seconds)))):
             raise HarnessError(f"--dump-at {seconds:g}: no etcd was running then, or the run was over")

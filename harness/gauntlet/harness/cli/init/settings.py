@@ -52,12 +52,14 @@ def with_settings(config: Config, repository: Path, wanted: Mapping[str, Any]) -
     with suppress(OSError, ValueError, KeyError):
         old = path.read_bytes().decode() if path.exists() else ""
         end = "\r\n" if "\r\n" in old else "\n"
-        old += end * (bool(old) and not old.endswith("\n"))
+        if old and not old.endswith("\n"):
+            old += end
         new = "".join(line + end for line in lines)
         if header := _HEADER.search(old):
             text = old[: header.end()] + new + old[header.end() :]
         else:
-            text = f"{old}{end * bool(old)}[tool.{TABLE}]{end}{new}"
+            gap = end if old else ""
+            text = f"{old}{gap}[tool.{TABLE}]{end}{new}"
         if tomllib.loads(text.removeprefix("\ufeff"))["tool"][TABLE] == config.values | missing:
             return Edit(path, text, ", ".join(lines))
     raise HarnessError(f"cannot add to {path}; put this into its [tool.{TABLE}]: {', '.join(lines)}")

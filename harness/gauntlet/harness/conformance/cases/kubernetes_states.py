@@ -42,7 +42,7 @@ class Kind:
             await self.create(key=self.begin + name)
 
     async def _write(self, key: str, revision: int, operation: pb.RequestOp, shows: bool = True) -> None:
-        failure = [self.t.op_get(key)] * shows
+        failure = [self.t.op_get(key)] if shows else []
         request = pb.TxnRequest(
             compare=[unchanged(self.t, key, revision)], success=[operation], failure=failure
         )
@@ -137,7 +137,7 @@ async def moved_to_another_lease(kinds: list[Kind]) -> None:
     lasting = await store.grant(LONG_TTL)
     for number, kind in enumerate(kinds):
         await kind.create(lease=await store.grant(SHORT_TTL))
-        await kind.update(lease=lasting * (number % 2))
+        await kind.update(lease=lasting if number % 2 else 0)
     await kinds[0].create("expires", lease=await store.grant(SHORT_TTL))
     await store.until_expired("expires")
     await asyncio.sleep(EXPIRY_APART)
