@@ -1,16 +1,18 @@
-"""The clusters under which cases run: started when first needed, shared by cases with equal needs.
+"""Manages the clusters for conformance cases. Each starts on first use; cases with equal needs share it.
 
 Rules:
-1. A cluster of the group "auth" is clean before every case: no user, no role, authentication off; one of the
-   group "alone" has no alarm. When it cannot be made clean, it is thrown away.
-2. A cluster whose member died, or that does not answer a read after a case, is thrown away too, so one case
+
+1. A cluster of the group "auth" is clean before every case: no user, no role, authentication off. One of the
+   group "alone" has no alarm. A cluster that cannot be cleaned is discarded.
+2. A cluster whose member died, or that does not answer a read after a case, is discarded too, so one case
    cannot spoil the next.
-3. The leases of a case are revoked after it: one that expires later would change the revision under another.
+3. A case's leases are revoked after it, because a later expiry would change the revision during another case.
    Its keys are deleted, because two targets that are compared need not have run the same cases before.
-4. `endpoints:` targets are somebody's: only cases with plain needs run there, behind the guard unless the
-   cluster is disposable.
-5. A target that is no whole etcd (a `command:`, say) is not tidied up: every case has keys of its own.
-Conformance wants no network between: local processes get no links, and requests go past those of others.
+4. `endpoints:` targets are external clusters. Only cases with plain needs run there, and the guard filters
+   their requests unless the cluster is disposable.
+5. A target without all of etcd's API (a `command:`, say) is not cleaned up: every case has its own keys.
+
+Conformance tests use no network proxy: local processes get none, and requests bypass other targets' proxies.
 """
 
 from __future__ import annotations
@@ -60,7 +62,10 @@ NEEDS_REAL_TIME = "needs a target that is not simulated"
 
 
 class Arena:
-    """All clusters of one target specification. Use it as an async context manager, or call `close`."""
+    """Starts, shares and stops one target's clusters for conformance cases.
+
+    Use it as an async context manager, or call `close`.
+    """
 
     def __init__(
         self,
@@ -73,8 +78,11 @@ class Arena:
         serve_timeout: float = 0.0,
         coverage: Coverage | None = None,
     ) -> None:
-        """root: the run's prefix, where this target is compared with a confined one.
-        coverage: gets the statements that the members reach."""
+        """Prepares to run cases on the target `spec`, without starting a cluster yet.
+
+        `root` is the run's key prefix, given when this target is compared with one that is confined to a
+        prefix. `coverage` collects the statements that the members execute.
+        """
         self._coverage = coverage
         self._terms = terms = terms or Terms()
         if terms.mistake:
@@ -107,8 +115,11 @@ class Arena:
 
     @property
     def has_auth(self) -> bool:
-        """Whether an external cluster has authentication on. Only the examination may ask it, because
-        `AuthStatus` harms some releases."""
+        """Whether an external cluster has authentication on.
+
+        It is inferred from the login and the initial examination of the cluster. Nothing else may ask the
+        cluster, because `AuthStatus` harms some releases.
+        """
         comparisons = (examination_of(target).comparison for target in self._clusters.values())
         return self._token is not None or any(found and found.has_auth for found in comparisons)
 
@@ -120,7 +131,10 @@ class Arena:
         return harmed and f"asking can keep etcd {harmed} from starting again"
 
     async def place(self, needs: Needs) -> Place:
-        """A cluster as needed, started if need be. NotPossible; TargetError when it does not start."""
+        """Returns access to a cluster that satisfies `needs`, and starts the cluster if necessary.
+
+        Raises NotPossible if the target cannot satisfy them, and TargetError if the cluster does not start.
+        """
         if self._features.virtual_time:  # where a loop has only one cluster
             raise NotPossible(NEEDS_REAL_TIME)
         if not self.ours:
@@ -144,7 +158,10 @@ class Arena:
         return place(target.connect, self._token, whole=self.whole, restart=partial(_restart, target))
 
     async def _log_in(self, target: Target) -> None:
-        """Again and again, because tokens expire; but not for every case, which would keep a member busy."""
+        """Logs in as the target's user, if it has one, unless the current token is recent and still accepted.
+
+        Tokens expire, so the login is repeated. Logging in for every case would keep a member busy.
+        """
         now = asyncio.get_running_loop().time
         if not target.user:
             return
@@ -178,8 +195,10 @@ class Arena:
         return self._claim
 
     def crash(self, needs: Needs) -> str:
-        """How a member ended by itself since the cluster started, with the line of its log that says most; or
-        nothing."""
+        """Describes the crash of a member of the cluster for `needs`, with the most informative log line.
+
+        Returns an empty string if no member has exited by itself since the cluster started.
+        """
         target = self._clusters.get(needs)
         try:
             if target is not None:
@@ -189,7 +208,7 @@ class Arena:
         return ""
 
     async def has_pages(self) -> bool:
-        """Is HTTP/1.1 spoken where clients come? Under TLS, `https_obstacle` has more to say."""
+        """Returns whether the client port speaks HTTP/1.1. With TLS, see also `https_obstacle`."""
         if self._pages is None:
             target = next(iter(self._clusters.values()))
             member = next(iter(target.members.values()))
@@ -202,8 +221,10 @@ class Arena:
         return self._pages
 
     async def https_obstacle(self, case: Case, place: Place) -> str:
-        """Why a case cannot use HTTP at members with TLS; empty if it can. They are probed only once, so
-        that an endpoint that breaks later fails its cases."""
+        """Returns why a case cannot use HTTP on members with TLS, or an empty string if it can.
+
+        The members are probed only once, so that an endpoint that breaks later fails its cases.
+        """
         if not place.tls:
             return ""
         if self._https is None:
@@ -211,7 +232,9 @@ class Arena:
         return obstacle_among(self._https, case)
 
     async def has_v2(self, needs: Needs) -> bool:
-        """Does the cluster of these needs serve the v2 API? etcd has had no flag for it since 3.6."""
+        """Returns whether the cluster for `needs` serves the v2 API. etcd has had no flag for it since
+        3.6.
+        """
         assert self.version is not None
         spec = TargetSpec.parse(self.spec)
         if (spec.features.behind_proxy or spec.kind is not Kind.REFERENCE) and not (
@@ -226,8 +249,10 @@ class Arena:
             return await self.has_pages()  # if so, the case tells what is wrong
 
     async def after(self, needs: Needs, place: Place) -> str:
-        """Tidies up behind a case, by throwing the cluster away where that is needed. Gives the `crash` of a
-        member that did not survive the tidying."""
+        """Cleans up after a case, and discards the cluster if it cannot be reused.
+
+        Returns a description of the crash if a member died during the cleanup, and otherwise an empty string.
+        """
         if self._claim is not None:
             with contextlib.suppress(RpcError):  # `close` tries again
                 await self._claim.clear()
@@ -252,7 +277,7 @@ class Arena:
             shutil.rmtree(target.options.directory, ignore_errors=True)
 
     async def close(self) -> None:
-        """TargetError if keys or leases may be left in an external cluster."""
+        """Stops all clusters. Raises TargetError if keys or leases may be left in an external cluster."""
         claim, self._claim = self._claim, None
         held, self._claimed = self._claimed, None
         try:
@@ -328,7 +353,7 @@ async def _restart(target: Target) -> None:
 
 
 async def revoke_all(client: EtcdClient) -> None:
-    """No lease is left, and no key that had one."""
+    """Revokes all leases, which also deletes their keys."""
     for lease in (await client.leases()).leases:
         try:
             await client.lease_revoke(lease.ID)
@@ -338,7 +363,7 @@ async def revoke_all(client: EtcdClient) -> None:
 
 
 async def disarm_all(client: EtcdClient) -> None:
-    """No alarm is left; without the right to look, RpcError."""
+    """Disarms all alarms. Raises RpcError if the client is not permitted to list them."""
     answer: Any = await client.call("/etcdserverpb.Maintenance/Alarm", pb.AlarmRequest())
     for alarm in answer.alarms:
         request = pb.AlarmRequest(
@@ -348,7 +373,7 @@ async def disarm_all(client: EtcdClient) -> None:
 
 
 async def clean_auth(client: EtcdClient) -> None:
-    """Authentication off, no user, no role; RpcError when that cannot be had."""
+    """Turns authentication off and deletes all users and roles. Raises RpcError if that fails."""
     try:
         await client.call("/etcdserverpb.Auth/UserList", pb.AuthUserListRequest())
     except RpcError:

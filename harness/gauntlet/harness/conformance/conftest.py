@@ -1,6 +1,8 @@
-"""`pytest --pyargs gauntlet.harness.conformance`: one event loop and one set of clusters for all cases.
+"""Fixtures for `pytest --pyargs gauntlet.harness.conformance`. All cases share one event loop and one set of
+clusters.
 
-The target: --gauntlet-target, or the environment's GAUNTLET_TARGET, or the project's `store`, or the node.
+The target comes from --gauntlet-target, else GAUNTLET_TARGET in the environment, else the project's `store`
+setting. The default is Gauntlet's own node.
 """
 
 from __future__ import annotations
@@ -64,7 +66,10 @@ class Bench:
 
 
 class _Summary:
-    """A plugin, because pytest does not always load this file early enough for its hooks to count."""
+    """A pytest plugin that prints the section "gauntlet conformance" in the terminal summary.
+
+    Plain hooks would not do, because pytest does not always load this file early enough for them to count.
+    """
 
     def __init__(self, lines: list[str]) -> None:
         self._lines = lines

@@ -1,4 +1,4 @@
-"""How a case says what it expects. Each function raises Mismatch, which says both sides in words."""
+"""Assertions for conformance cases. Each raises Mismatch with the expected and the actual value."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _LONGEST = 600
 
 
 class Mismatch(Exception):
-    """The target did not answer as promised."""
+    """Raised when the target's response differs from what a conformance case expects."""
 
     def __init__(self, what: str, expected: str, got: str) -> None:
         super().__init__(f"{what}: expected {expected}, got {got}")
@@ -27,7 +27,7 @@ class NotPossible(Exception):
 
 
 def words(value: object) -> str:
-    """Any value for people, at most a few hundred characters long."""
+    """Formats any value for a message, truncated to a few hundred characters."""
     if isinstance(value, RpcError):
         text = f"the error {value.code.name} {value.message!r}"
     elif isinstance(value, Message):
@@ -39,32 +39,32 @@ def words(value: object) -> str:
 
 
 def expect(what: str, got: object, expected: object) -> None:
-    """Equal, or a mismatch."""
+    """Raises Mismatch unless `got` equals `expected`. `what` names the value in the message."""
     if got != expected:
         raise Mismatch(what, words(expected), words(got))
 
 
 def expect_that(what: str, holds: bool, expected: str, got: object) -> None:
-    """For what equality cannot say: `expected` is the condition in words."""
+    """Raises Mismatch unless `holds` is true. `expected` describes the condition for the message."""
     if not holds:
         raise Mismatch(what, expected, words(got))
 
 
 def expect_error(what: str, got: object, expected: RpcError) -> None:
-    """The same code and the same message."""
+    """Raises Mismatch unless `got` is an RpcError with the code and message of `expected`."""
     if not isinstance(got, RpcError) or got != expected:
         raise Mismatch(what, words(expected), words(got))
 
 
 def expect_unset(message: Message, *fields: str) -> None:
-    """Sub-messages that must be absent."""
+    """Raises Mismatch if any of the named sub-messages is set in `message`."""
     for field in fields:
         if message.HasField(field):
             raise Mismatch(field, "none", words(getattr(message, field)))
 
 
 def expect_keys(answer: Any, *keys: bytes) -> None:
-    """The keys of a range answer, in this order."""
+    """Raises Mismatch unless the range response has exactly these keys, in this order."""
     expect("keys in the response", [kv.key for kv in answer.kvs], list(keys))
 
 

@@ -1,7 +1,8 @@
-"""What cases need of an external cluster beyond their `Needs`, by patterns of their names.
+"""Extra requirements of conformance cases on an external cluster, listed by patterns of case names.
 
-The guard stops a case that is missing here, so the lists do not decide what is safe. They let a case be
-refused before its first request, and keep a healthy cluster from failing for its size, its users or its load.
+They go beyond a case's `Needs`. The lists do not decide what is safe: the guard (a request filter) stops a
+case that is missing here. They let a case be refused before its first request, and keep a healthy cluster
+from failing because of its size, its users or its load.
 """
 
 from __future__ import annotations
@@ -80,12 +81,12 @@ def needs_disposable(case: Case) -> bool:
 
 
 def needs_quiet(case: Case) -> bool:
-    """Does it count on no other write or compaction between two of its requests?"""
+    """Returns whether the case assumes that no other client writes or compacts between its requests."""
     return _among(case, _QUIET)
 
 
 async def obstacle(case: Case, client: EtcdClient, has_auth: bool) -> str:
-    """Why this cluster, or this user, cannot pass the case; empty if it may."""
+    """Returns why this cluster or this user cannot pass the case, or an empty string if it may pass."""
     if _among(case, _NO_AUTH) and has_auth:
         return "needs authentication off"
     try:
@@ -107,8 +108,11 @@ def obstacle_among(obstacles: Obstacles, case: Case) -> str:
 
 
 async def probe_https(place: Place, key: bytes) -> Obstacles:
-    """Finds the settings of a cluster with TLS that keep a healthy etcd from passing HTTP cases. The
-    requests only read, and pass the guard. key: one that the run may read."""
+    """Probes a TLS cluster for settings that keep a healthy etcd from passing HTTP cases.
+
+    Returns the reasons, by patterns of case names. The requests only read, so the guard (a request filter)
+    admits them. `key` must be one that the run may read.
+    """
     talk = Talk(place, key, 0, 0)
     try:
         version = await talk.http("GET", "/version", headers={"Origin": "http://example.org"})

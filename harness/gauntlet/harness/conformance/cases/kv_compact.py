@@ -1,4 +1,4 @@
-"""KV: compaction."""
+"""Conformance cases for the KV service's compaction."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from gauntlet.harness.conformance.expect import expect, expect_that, expect_valu
 
 
 async def history(t: Talk) -> list[int]:
-    """a is put three times and b once; the revisions."""
+    """Puts the key `a` three times and then `b` once. Returns the four revisions."""
     return [(await t.put(name, str(n))).header.revision for n, name in enumerate("aaab")]
 
 

@@ -1,4 +1,4 @@
-"""KV: put and delete."""
+"""Conformance cases for the KV service's put and delete."""
 
 from __future__ import annotations
 

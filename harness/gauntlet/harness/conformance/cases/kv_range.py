@@ -1,4 +1,4 @@
-"""KV: range, its order, limits and filters; RangeStream."""
+"""Conformance cases for the KV service's Range (order, limits and filters) and RangeStream."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ STREAM = "/etcdserverpb.KV/RangeStream"
 
 
 async def four(t: Talk) -> list[int]:
-    """d, b, a, c with values 1 to 4; b is then written twice more. The revisions of the six puts."""
+    """Puts the keys d, b, a and c with the values 1 to 4, then b twice more. Returns the six revisions."""
     revisions = []
     for name, value in (("d", "1"), ("b", "2"), ("a", "3"), ("c", "4"), ("b", "2"), ("b", "0")):
         revisions.append((await t.put(name, value)).header.revision)
@@ -301,7 +301,7 @@ async def range_fields_of_a_pair(t: Talk) -> None:
 
 
 async def streamed(t: Talk, request: pb.RangeRequest) -> pb.RangeResponse:
-    """The pieces of a RangeStream put together, as upstream tells clients to do."""
+    """Sends a RangeStream request and merges its responses into one, as etcd tells clients to do."""
     whole = pb.RangeResponse()
     channel = await t.open(STREAM, request)
     while (piece := await channel.receive_quietly()) is not None:
@@ -332,7 +332,7 @@ async def range_stream_of_nothing(t: Talk) -> None:
 
 @case("kv", since="3.7")
 async def range_stream_comes_in_pieces(t: Talk) -> None:
-    """Only the last piece carries the header and the count."""
+    """RangeStream sends several responses, and only the last carries the header and the count."""
     await t.txn(then=[t.op_put(f"{number:02}") for number in range(35)])
     channel = await t.open(STREAM, t.all())
     pieces = []

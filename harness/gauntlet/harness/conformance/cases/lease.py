@@ -1,4 +1,4 @@
-"""Leases: grant, attach, keep alive, time to live, revoke, expire."""
+"""Conformance cases for leases: grant, attach, keep alive, time to live, revoke and expiry."""
 
 from __future__ import annotations
 
@@ -59,7 +59,9 @@ async def a_longer_ttl_is_refused(t: Talk) -> None:
 
 @case("lease")
 async def a_tiny_ttl_is_raised_to_the_least(t: Talk) -> None:
-    """A lease must outlive an election: 1.5 election time-outs, in whole seconds; 2 s by default."""
+    """A tiny TTL is raised so that the lease outlives an election: to 1.5 election timeouts in whole seconds,
+    which is 2 s by default.
+    """
     for ttl in (1, 0, -1, -(2**63)):
         answer = await t.call(pb.LeaseGrantRequest(ID=t.new_lease(), TTL=ttl))
         expect("TTL", answer.TTL, 2)
@@ -277,7 +279,7 @@ async def an_expired_lease_takes_its_keys_along(t: Talk) -> None:
 
 @case("lease", timeout=20, compared=False)
 async def keep_alive_keeps_it_alive(t: Talk) -> None:
-    """Two equal leases; the one that is renewed outlives the other by about its TTL."""
+    """Of two leases with the same TTL, the one that is renewed outlives the other by about its TTL."""
     kept, dropped = await t.grant(4), await t.grant(4)
     await t.put("kept", lease=kept)
     watcher = await t.watch("dropped")

@@ -1,4 +1,4 @@
-"""Limits: sizes of requests and answers, numbers of things, odd values."""
+"""Conformance cases for limits: request and response sizes, large counts, and unusual values."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ async def a_range_of_all_keys_with_a_tiny_limit(t: Talk) -> None:
 
 @case("limits")
 async def a_call_past_its_deadline_ends(t: Talk) -> None:
-    """A lock that is taken waits until the client's time is over."""
+    """A compaction at a future revision, sent with a deadline, gets no error but "future revision"."""
     try:
         await t.call(pb.CompactionRequest(revision=2**62), timeout=5)
     except RpcError as error:

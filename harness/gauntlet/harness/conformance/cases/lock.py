@@ -1,4 +1,4 @@
-"""The lock service."""
+"""Conformance cases for the lock service."""
 
 from __future__ import annotations
 
@@ -18,12 +18,15 @@ def lock(t: Talk, lease: int, name: str = "l") -> v3lockpb.LockRequest:
 
 
 def key_of(t: Talk, lease: int, name: str = "l") -> bytes:
-    """What the service writes: the name, a slash, the lease in hexadecimal."""
+    """Returns the key that the lock service writes: the lock's name, a slash, and the lease ID in hex."""
     return t.k(name) + f"/{lease:x}".encode()
 
 
 def through(error: RpcError) -> RpcError:
-    """As the service passes it on: it is a client itself, and its client's errors have lost their code."""
+    """Returns `error` as the lock service passes it on: with the same message and the code UNKNOWN.
+
+    The service is itself an etcd client, and that client's errors have lost their gRPC code.
+    """
     return RpcError(Code.UNKNOWN, error.message)
 
 

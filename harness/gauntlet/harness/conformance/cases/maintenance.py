@@ -1,4 +1,4 @@
-"""Maintenance: status, hashes, alarms, defragmentation, snapshots, downgrade."""
+"""Conformance cases for maintenance: status, hashes, alarms, defragmentation, snapshots, downgrade."""
 
 from __future__ import annotations
 
@@ -114,7 +114,9 @@ async def hash_kv_before_the_compaction_is_refused(t: Talk) -> None:
 
 @case("maintenance", fresh=True)
 async def hash_kv_of_a_known_history(t: Talk) -> None:
-    """Three puts and a delete give this number on every etcd: CRC-32C over "key", then all pairs."""
+    """After three fixed puts and a delete, HashKV gives the same number on every etcd: the CRC-32C of "key"
+    followed by all key-value pairs.
+    """
     await t.put(b"a", "1")
     await t.put(b"b", "2")
     await t.delete(b"a")
@@ -322,10 +324,10 @@ QUOTA, VALUE = 4_000_000, 200_000  # bytes
 
 @case("maintenance", flags=(f"--quota-backend-bytes={QUOTA}",), fresh=True, timeout=40)
 async def a_full_store_refuses_puts_until_disarmed(t: Talk) -> None:
-    """Values are taken up to about the quota, then none until room is made and the alarm disarmed.
+    """Puts succeed up to about the quota, then fail until space is freed and the alarm is disarmed.
 
-    etcd learns its size when it commits, every 100 ms or when a hash is asked for, and not before. How many
-    values just fit depends on its pages, so they are put out of sight of a comparison.
+    etcd learns its size only when it commits, every 100 ms or on a hash request. How many values fit depends
+    on its pages, so those puts are left out of a comparison of targets.
     """
     taken = await fill(t)
     expect_in("values taken", taken, range(QUOTA // VALUE // 2, QUOTA // VALUE + 2))
@@ -345,7 +347,7 @@ async def a_full_store_refuses_puts_until_disarmed(t: Talk) -> None:
 
 
 async def fill(t: Talk) -> int:
-    """Puts values until one is refused, and says how many were not."""
+    """Puts values until the store refuses one for lack of space. Returns how many puts succeeded."""
     client = t.client()
     for number in range(4 * QUOTA // VALUE):
         try:

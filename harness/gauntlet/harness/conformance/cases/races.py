@@ -1,6 +1,7 @@
-"""When clients create the same thing at once, exactly one succeeds, and the store keeps what it sent.
+"""Conformance cases for races: of clients that create the same thing at once, exactly one succeeds.
 
-A faulty store can pass by chance. The word "concurrent" in a case's name keeps its entry in a profile valid.
+The store must keep what that client sent. A faulty store can pass by chance. The word "concurrent" in a
+case's name keeps its entry in a profile valid.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ async def _race(t: Talk, requests: Sequence[Message], refusal: RpcError | None =
 
 
 async def _race_of_puts(t: Talk, guard: pb.Compare, *failure: pb.RequestOp) -> Any:
-    """Lets all clients put the key that `guard` compares, and returns its pair afterwards."""
+    """Has all clients race to put the key that `guard` compares. Returns the winner's stored KeyValue."""
     puts = [t.op_put(guard.key, value) for value in VALUES]
     winner = await _race(t, [pb.TxnRequest(compare=[guard], success=[put], failure=failure) for put in puts])
     found = await t.get(guard.key)
@@ -60,7 +61,9 @@ async def _race_of_puts(t: Talk, guard: pb.Compare, *failure: pb.RequestOp) -> A
 
 @case("kubernetes", timeout=60.0, compared=False)
 async def one_of_concurrent_writes_of_an_object_succeeds(t: Talk) -> None:
-    """That holds for creating it, updating it, deleting it, and creating it again."""
+    """Exactly one of several concurrent creations, updates, deletions or re-creations of an object
+    succeeds.
+    """
     for number in range(ROUNDS):
         key = str(number // 2)
         created = await _race_of_puts(t, unchanged(t, key, 0))
@@ -128,7 +131,9 @@ async def one_of_concurrent_additions_of_a_user_or_role_succeeds(t: Talk) -> Non
 
 @case("cluster", fresh=True, timeout=60.0, compared=False)
 async def one_of_concurrent_additions_of_a_member_succeeds(t: Talk) -> None:
-    """The others may get no response, because Raft drops a change of members while one is pending."""
+    """Exactly one of several concurrent additions of a member succeeds. The others may get no response,
+    because Raft drops a membership change while another is pending.
+    """
     request = pb.MemberAddRequest(peerURLs=NOBODY, isLearner=True)
     calls = [asyncio.create_task(t.outcome(request)) for _ in range(CLIENTS)]
     try:
@@ -143,7 +148,10 @@ async def one_of_concurrent_additions_of_a_member_succeeds(t: Talk) -> None:
 
 
 async def _one_holder_at_a_time(t: Talk, acquire: Callable[[Talk, int], Message]) -> None:
-    """Lets all clients ask at once. Each checks that its key is the oldest, and then gives up its lease."""
+    """Has all clients request a lock or a leadership at once, and checks that they hold it in turn.
+
+    Each holder checks that its key is the oldest, and then revokes its lease.
+    """
 
     async def hold(lease: int) -> None:
         await t.call(acquire(t, lease))

@@ -1,4 +1,4 @@
-"""The generated sequences that are part of the suite. The run's seed draws them."""
+"""Registers the generated request sequences of the conformance suite. The run's seed determines them."""
 
 from __future__ import annotations
 

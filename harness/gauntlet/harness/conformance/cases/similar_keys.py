@@ -1,7 +1,7 @@
-"""Keys are bytes: those that a database's LIKE or collation takes for equal stay apart, and sort by byte.
+"""Conformance cases for keys that a database's LIKE or collation would treat as equal.
 
-Every case is entered once for each family of keys. Those of the area kubernetes use only an API server's
-requests.
+Such keys must stay distinct and sort by byte. Every case is registered once for each family of keys. The
+cases of the area `kubernetes` use only requests that an API server sends.
 """
 
 from __future__ import annotations
@@ -47,7 +47,10 @@ def for_each_family(area: str) -> Callable[[Body], None]:
 
 @for_each_family("kubernetes")
 async def objects_with(t: Talk, names: Names) -> None:
-    """Each name is missed before its creation and after its deletion, so once beside each of the others."""
+    """Checks that objects with similar names are created, updated and deleted independently.
+
+    Each name must be absent before its creation and after its deletion, so once while each other name exists.
+    """
     revisions = {}
     for name in names:
         expect_keys(await t.get(name))
@@ -83,7 +86,11 @@ async def lists_of(t: Talk, names: Names) -> None:
 
 @for_each_family("kubernetes")
 async def watches_of(t: Talk, names: Names) -> None:
-    """Past events come from a query and new ones from a filter, so each is followed by another round."""
+    """Checks that watches on similar keys and prefixes each get only their own events.
+
+    A store takes past events from a query and new ones from a filter, so another round of writes follows each
+    kind.
+    """
     ranges = {name: (name, "") for name in names} | {f"{name}/x": (f"{name}/", f"{name}0") for name in names}
     created = await objects(t, *ranges)
     watchers = [await t.watch(*each, start_revision=created[0], prev_kv=True) for each in ranges.values()]

@@ -1,6 +1,6 @@
-"""A client that stops reading a stream loses nothing of it, and holds up no writer.
+"""Conformance cases in which a client stops reading a stream. It must lose nothing and block no writer.
 
-Large values first fill the flow control windows, so that what follows has to wait inside the store.
+Large values first fill the flow control windows, so that later responses have to wait inside the store.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ async def _create_all(t: Talk, values: list[bytes]) -> list[int]:
 
 
 async def _read_watches_late(t: Talk, backlog: int) -> str:
-    """Checks that unread watches have every event up to their end. Returns how the store ended one, if so."""
+    """Writes `backlog` events while some watches go unread, then reads them and checks that none is skipped.
+
+    Returns a description of how the store ended a watch, or an empty string if it ended none.
+    """
     start = await t.revision() + 1
     watcher = await t.watch(t.prefix, t.after, via="/slow", start_revision=start, prev_kv=True)
     request = t.watching(t.prefix, t.after, start_revision=start, prev_kv=True)
@@ -63,7 +66,9 @@ async def _read_watches_late(t: Talk, backlog: int) -> str:
 
 @case("kubernetes", timeout=180.0, compared=False)
 async def a_slow_watcher_gets_every_event_or_is_cancelled(t: Talk) -> None:
-    """A store may end a watch that is far behind, because an API server then watches or lists anew."""
+    """A slow watcher gets every event unless the store ends its watch. That is allowed, because an API server
+    then watches or lists again.
+    """
     await _read_watches_late(t, LONG_BACKLOG)
 
 

@@ -1,4 +1,4 @@
-"""Transactions: comparisons, branches, nesting, what may not stand together."""
+"""Conformance cases for transactions: comparisons, branches, nesting and conflicting operations."""
 
 from __future__ import annotations
 
@@ -86,7 +86,10 @@ for _row in ROWS:
 
 
 def absent(title: str, holds: bool, **fields: Any) -> None:
-    """A comparison with a key that is not there: it has version, revisions and lease 0 and no value."""
+    """Registers a case that compares a missing key in a txn, and expects the result `holds`.
+
+    A missing key has no value, and its version, revisions and lease are 0.
+    """
 
     async def body(t: Talk) -> None:
         expect("succeeded", (await t.txn([pb.Compare(key=t.k("k"), **fields)])).succeeded, holds)
@@ -303,7 +306,9 @@ async def many_operations_up_to_the_limit(t: Talk) -> None:
 
 @case("txn", fresh=True)
 async def refuses_to_put_what_is_deleted_from_a_key_on(t: Talk) -> None:
-    """Upstream looks for overlaps with the interval from the key to the zero byte, which is empty."""
+    """A txn that deletes everything from a key on, and puts a key in that range, is refused. etcd looks for
+    overlaps with the interval from the key to the zero byte, which is empty.
+    """
     request = pb.TxnRequest(success=[t.op_delete(b"a", ALL), t.op_put(b"b", b"new")])
     await t.refused(request, errors.DUPLICATE_KEY)
 

@@ -1,4 +1,4 @@
-"""/v2/members, /v2/stats and /v2/auth."""
+"""Conformance cases for the v2 API's /v2/members, /v2/stats and /v2/auth."""
 
 from __future__ import annotations
 

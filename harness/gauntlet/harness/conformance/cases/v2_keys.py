@@ -1,4 +1,4 @@
-"""/v2/keys: files, directories, comparisons, TTLs and watches."""
+"""Conformance cases for the v2 API's /v2/keys: files, directories, comparisons, TTLs and watches."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Watch: creation, ids, cancelling."""
+"""Conformance cases for creating and cancelling watches, and for watch IDs."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ COMPACTED = "etcdserver: mvcc: required revision has been compacted"
 
 
 async def stream(t: Talk, via: str = "") -> Watcher:
-    """A watch stream with no watcher yet."""
+    """Opens a watch stream without creating a watch on it."""
     return Watcher(await t.open(WATCH, via=via))
 
 

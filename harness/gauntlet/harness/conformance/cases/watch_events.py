@@ -1,4 +1,4 @@
-"""Watch: events, previous pairs, filters."""
+"""Conformance cases for watch events, their `prev_kv`, and filters."""
 
 from __future__ import annotations
 

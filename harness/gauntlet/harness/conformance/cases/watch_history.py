@@ -1,4 +1,4 @@
-"""Watch: history and compaction, progress, large answers."""
+"""Conformance cases for watches: past revisions, compaction, progress and large responses."""
 
 from __future__ import annotations
 
@@ -150,7 +150,9 @@ async def progress_of_a_stream_without_watchers_is_not_refused(t: Talk) -> None:
 
 @case("watch")
 async def fragments_of_a_large_answer(t: Talk) -> None:
-    """When asked for, no answer is much larger than a request may be; all but the last say so."""
+    """With `fragment` set, a large watch response is split into parts not much larger than the request limit.
+    All but the last are marked as fragments.
+    """
     first = (await t.put("0", bytes(900_000))).header.revision
     for number in range(1, 5):
         await t.put(f"{number}", bytes(900_000))
@@ -202,7 +204,7 @@ async def progress_notify_tells_without_being_asked(t: Talk) -> None:
 
 @case("watch")
 async def a_client_that_cancels_is_not_answered(t: Talk) -> None:
-    """Closing a stream from outside leaves the member serving others."""
+    """A member keeps serving other requests after clients close their watch streams."""
     watchers = await asyncio.gather(*(t.watch("a") for _ in range(10)))
     for watcher in watchers:
         await watcher.close()
