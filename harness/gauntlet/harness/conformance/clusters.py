@@ -62,10 +62,7 @@ NEEDS_REAL_TIME = "needs a target that is not simulated"
 
 
 class Arena:
-    """Starts, shares and stops one target's clusters for conformance cases.
-
-    Use it as an async context manager, or call `close`.
-    """
+    """Starts, shares and stops one target's clusters for conformance cases. Call `close` when done."""
 
     def __init__(
         self,

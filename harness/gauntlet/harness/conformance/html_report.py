@@ -1,6 +1,7 @@
-"""The outcome of a run as one HTML page that refers to nothing outside itself but known bugs.
+"""Renders the outcome of a conformance run as one self-contained HTML page.
 
-What needs a look comes first; what passed is folded away by area.
+Its only external links are to known bugs. Cases that need attention come first, and passed cases are
+collapsed by area.
 """
 
 from __future__ import annotations
@@ -93,7 +94,7 @@ def _passed(outcome: Outcome) -> Iterable[str]:
 
 
 def _list(results: Iterable[Result], outcome: Outcome | None) -> Iterable[str]:
-    """With the outcome: full names and details."""
+    """Yields an HTML list of the results. If `outcome` is given, it shows full case names and details."""
     yield '<ul class="cases">'
     for result in results:
         case = result.case

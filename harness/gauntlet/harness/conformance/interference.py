@@ -1,4 +1,7 @@
-"""Whether other clients of an external cluster wrote or compacted during a case, told without their keys."""
+"""Detects whether other clients of an external cluster wrote or compacted during a conformance case.
+
+It does so without reading their keys.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ _LOOK_AGAIN: Final = 0.01
 
 
 async def compacted_since(client: EtcdClient, prefix: bytes, base: int) -> bool:
-    """Has the revision at which the case began been compacted?"""
+    """Returns whether `base`, the revision at which the case began, has been compacted."""
     try:
         await client.get(prefix, revision=base)
     except RpcError as error:
@@ -24,7 +27,10 @@ async def compacted_since(client: EtcdClient, prefix: bytes, base: int) -> bool:
 
 
 async def written_since(client: EtcdClient, prefix: bytes, base: int) -> bool:
-    """Has a revision after `base` changed no key below the prefix? False if the store does not tell."""
+    """Returns whether a revision after `base` changed no key under `prefix`, which suggests another writer.
+
+    Returns False if the store does not give the events needed to decide.
+    """
     create = pb.WatchCreateRequest(key=prefix, range_end=prefix_end(prefix), start_revision=base + 1)
     own: set[int] = set()
     try:
@@ -41,8 +47,10 @@ async def written_since(client: EtcdClient, prefix: bytes, base: int) -> bool:
 
 
 async def written_while_idle(client: EtcdClient, prefix: bytes, seconds: float) -> bool:
-    """Does the revision advance within so many seconds in which we write nothing? That tells other clients
-    from a store that skips revisions."""
+    """Returns whether the revision advances within `seconds` while this client writes nothing.
+
+    This distinguishes writes by other clients from a store that skips revisions.
+    """
     try:
         async with asyncio.timeout(seconds):
             first = (await client.get(prefix)).header.revision

@@ -1,4 +1,7 @@
-"""A case's keys as the model has them. Each response and event is compared with it, field by field."""
+"""Tracks a conformance case's keys in the etcd model, and compares each response and event with it.
+
+The comparison goes field by field.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,9 @@ _LOOK_AGAIN: Final = 0.05
 
 
 class _Keys:
-    """`model.state.Keys` of a store whose revisions may skip, as it writes other keys too."""
+    """An implementation of `model.state.Keys` that allows gaps in revisions, since the store also writes
+    other keys.
+    """
 
     first = 1
 
@@ -45,7 +50,10 @@ class _Keys:
 
 
 class Modelled:
-    """`revision`: of the case's last write. One watch follows all its keys."""
+    """Sends a conformance case's requests, and checks each response and event against the etcd model.
+
+    `revision` is that of the case's last write. One watch follows all of the case's keys.
+    """
 
     def __init__(self, talk: Talk) -> None:
         self.talk, self.revision, self.compacted = talk, talk.base, 0
@@ -62,7 +70,9 @@ class Modelled:
         return (kv and kv.mod_revision) or 0
 
     def _plain(self, message: Any) -> Any:
-        """As in a history, with keys that lack the case's prefix."""
+        """Converts a message to the plain data that a history holds, and strips the case's prefix from
+        keys.
+        """
         if isinstance(message, Message):
             message = plain(message)
         if isinstance(message, dict):
@@ -72,7 +82,7 @@ class Modelled:
         return message.removeprefix(self.talk.prefix.decode()) if isinstance(message, str) else message
 
     def _known(self, response: Any, with_leases: bool = True) -> Any:
-        """Without the fields that the store leaves open."""
+        """Returns the response without the fields that this store does not maintain (versions or leases)."""
         unknown = ["version"] * (Trait.NO_KEY_VERSIONS in self.talk.traits) + ["lease"] * (not with_leases)
         return without_fields(response, unknown)
 
@@ -101,7 +111,11 @@ class Modelled:
         return response
 
     async def grant(self, ttl: int) -> int:
-        """Only a confined run chooses the ID: an API server leaves it to the store."""
+        """Grants a lease and returns its ID.
+
+        The store chooses the ID, as it does for a Kubernetes API server, unless the run is confined to a key
+        prefix.
+        """
         if self.talk.place.guard is not None:
             return await self.talk.grant(ttl)
         return int((await self.talk.call(pb.LeaseGrantRequest(TTL=ttl))).ID)
@@ -124,7 +138,10 @@ class Modelled:
     # ---- watches ----
 
     async def watch(self) -> None:
-        """From the last write on, in place of the one before: one from a future revision gets no progress."""
+        """Starts a watch on all of the case's keys, which replaces the previous watch.
+
+        It starts at the last write, because a watch from a future revision gets no progress notifications.
+        """
         t, self._seen = self.talk, len(self._keys.log) - 1
         self._watcher = await t.watch(t.prefix, t.after, start_revision=self.revision, prev_kv=True)
 
@@ -134,7 +151,10 @@ class Modelled:
             self._seen += 1
 
     async def progress(self) -> None:
-        """A notification comes after all events up to its revision, and has that of the last write."""
+        """Requests a progress notification and checks it.
+
+        It must come after all events up to its revision, and that revision must be at least the last write's.
+        """
         revision = (await self._watcher.progress()).header.revision
         owed = [at for at, _ in self._keys.log[self._seen :] if at <= revision]
         if self._watcher.arrived < len(owed):
@@ -144,7 +164,7 @@ class Modelled:
         expect_that("revision of progress", revision >= self.revision, f"{self.revision} or later", revision)
 
     async def replays(self, key: str, end: str, revision: int) -> None:
-        """A watch from that revision has every change since, and no other."""
+        """Checks that a new watch on the range from `revision` gets every change since then, and no other."""
         t, span = self.talk, (key.encode(), end.encode())
         watcher = await t.watch(key, end, start_revision=revision, prev_kv=True)
         for at, change in self._keys.log:
@@ -187,7 +207,11 @@ def _words(revision: int, change: Change) -> str:
 
 
 async def _cancelled_once(watcher: Watcher, t: Talk) -> None:
-    """Responses come in order, so a second confirmation would come before that of another watch."""
+    """Cancels the watch, and checks that the store confirms it exactly once and sends no more events.
+
+    Responses come in order, so a second confirmation would arrive before the creation of another watch is
+    confirmed.
+    """
     await watcher.channel.send(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=watcher.id)))
     response = await watcher.answer()
     expect("canceled, and the watch ID", (response.canceled, response.watch_id), (True, watcher.id))

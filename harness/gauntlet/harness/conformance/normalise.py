@@ -1,6 +1,7 @@
-"""Answers as text in which everything that may differ between two honest clusters has a neutral name.
+"""Renders responses as text, with placeholders for all that may differ between two correct clusters.
 
 What is replaced, and by what:
+
 - revisions above the one at the start of the case: `base+n`; those at or below it: `base-n`; 0 stays 0
 - cluster and member ids of headers, raft terms and indexes, sizes, hashes, tokens, versions, bytes of
   snapshots: `*` (an absent value stays absent, so that a forgotten field is a difference)
@@ -46,7 +47,10 @@ _OLDEST = 10_000  # a revision further below the base than this was never a revi
 
 
 class Normaliser:
-    """Of one case on one target. Not shared: the names depend on what was seen before."""
+    """Renders responses as comparable text, with placeholders for revisions, IDs and addresses.
+
+    Each case and target needs its own instance, because the placeholders depend on earlier responses.
+    """
 
     def __init__(self, base: int, prefix: bytes = b"") -> None:
         self.base = base
@@ -58,14 +62,14 @@ class Normaliser:
         self.known_leases: set[int] = set()  # those the case granted, by its own id or the server's
 
     def lease_named(self, lease: int) -> None:
-        """The server chose this id."""
+        """Registers a lease ID that the server chose, so that it is rendered as `lease#N`."""
         if lease and lease not in self._leases:
             self._leases[lease] = f"lease#{len(self._leases) + 1}"
             self.shows_hashes = False  # the id is in what is hashed
         self.known_leases.add(lease)
 
     def outcome(self, value: object) -> str:
-        """An answer, an error, an HTTP answer, or None for the end of a stream."""
+        """Returns the normalised text of a response, an error, an HTTP response, or None (a stream's end)."""
         if isinstance(value, RpcError):
             return f"error {value.code.name}: {self._text(value.message)}"
         if isinstance(value, Message):

@@ -1,4 +1,4 @@
-"""The endless sequences of a seed, each as a case with a number, so that `--case` can repeat one alone."""
+"""Wraps a seed's endless series of generated sequences as numbered cases, so that `--case` can repeat one."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ _NAME: Final = re.compile(rf"(?:{SEQUENCES}\.)?({'|'.join(_SERIES)})_([1-9][0-9]
 
 
 def series(name: str, seed: int, abilities: Abilities) -> Iterator[Case]:
-    """Yields the cases of a series in order. Each has its sequence drawn already."""
+    """Yields the cases of a series of generated sequences in order, each with its steps already generated."""
     for number, script in enumerate(_SERIES[name](seed, abilities), start=1):
         yield replace(_case(name, number), draw=partial(_given, script))
 
 
 def named_in(names: Iterable[str]) -> list[Case]:
-    """Returns the cases of a series that are among these names, as `sequences.drawn_7` is."""
+    """Returns a case for each of `names` that denotes a numbered sequence, such as `sequences.drawn_7`."""
     matches = filter(None, map(_NAME.fullmatch, dict.fromkeys(names)))
     return [_case(match[1], int(match[2])) for match in matches]
 
@@ -43,7 +43,10 @@ def _case(name: str, number: int) -> Case:
 
 
 def _draw(name: str, number: int, seed: int, abilities: Abilities) -> Script:
-    """A sequence prefers what those before it have left out, so they have to be drawn too."""
+    """Generates sequence `number` of the series `name`.
+
+    All earlier sequences are generated too, because each favours what its predecessors have not covered.
+    """
     return next(islice(_SERIES[name](seed, abilities), number - 1, None))
 
 

@@ -1,4 +1,4 @@
-"""Drafts a store's profile from what it does."""
+"""Drafts a store's profile (how it differs from etcd) from its results in the conformance suite."""
 
 from __future__ import annotations
 
@@ -18,8 +18,11 @@ LONGEST_REASON = 200  # characters
 async def drafted(
     suite: Callable[..., Awaitable[Outcome]], cases: Sequence[Case], base: Profile
 ) -> tuple[Profile, Outcome]:
-    """With the outcome of the cases under it. Each case that fails is accepted, and what it said is the
-    reason. base: gives the API, and reasons that are written already."""
+    """Runs probes and `cases` on a store. Returns a draft profile, and the cases' outcome under it.
+
+    The profile accepts each failing case, with the failure message as the reason. `base` supplies the API and
+    any reasons that are already written.
+    """
     api = APIS[base.api]
     traits = [str(each) for each in Trait]
     found = (await suite(probes((*traits, *(() if api.workload else PROBED_CALLS))))).results

@@ -1,4 +1,4 @@
-"""The outcome of a run as text and JSON; html_report.py has the HTML."""
+"""Formats the outcome of a conformance run as text and as JSON. For HTML, see html_report.py."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _PARTICULAR = re.compile(r"\{.*\}|\(to .*|b'[^']*'|\S*conformance/\S*|-?\d+")
 
 
 def counts(outcome: Outcome) -> dict[str, dict[Status, int]]:
-    """Area to the number of its cases in each status; only areas that were run."""
+    """Returns the number of cases by area and status, for the areas that were run."""
     table: dict[str, dict[Status, int]] = {}
     for area in dict.fromkeys((*AREAS, *(result.case.area for result in outcome.results))):
         results = [result for result in outcome.results if result.case.area == area]
@@ -36,7 +36,9 @@ def head(outcome: Outcome) -> str:
 
 
 def as_text(outcome: Outcome, passed_over: Sequence[str] = ()) -> str:
-    """The table of areas, then every case that needs a look, once."""
+    """Returns the text report: a table of counts by area, then each case that needs attention, listed
+    once.
+    """
     shown = [status for status in _COLUMNS if outcome.count(status)]
     width = max(len(area) for area in (*AREAS, "total"))
     lines = [head(outcome), ""]
@@ -79,12 +81,12 @@ def extent(outcome: Outcome) -> str:
 
 
 def cause_of(detail: str) -> str:
-    """What a failed case said, without its keys and numbers."""
+    """Returns a failure message without its keys and numbers, so that similar failures can be grouped."""
     return _PARTICULAR.sub("", detail)
 
 
 def by_cause(results: Sequence[Result], in_full: bool) -> Iterator[str]:
-    """Cases with one cause stand below one example."""
+    """Yields report lines that group the results by cause: one example each, then the other cases' names."""
     alike: dict[str, list[Result]] = defaultdict(list)
     for result in results:
         alike[cause_of(result.detail) if in_full else result.detail].append(result)

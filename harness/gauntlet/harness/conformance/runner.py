@@ -1,4 +1,4 @@
-"""Runs cases on a target, or on two and compares their answers."""
+"""Runs conformance cases on one target, or on two targets whose responses it then compares."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ class Status(Enum):
 
     @property
     def ran(self) -> bool:
-        """Was the case judged?"""
+        """Whether a case with this status ran and was judged, as opposed to being skipped."""
         return self not in (Status.NOT_OFFERED, Status.NOT_POSSIBLE)
 
 
@@ -87,7 +87,7 @@ class Result:
 
 @dataclass(slots=True)
 class Outcome:
-    """One run of the suite."""
+    """The results of one run of the conformance suite."""
 
     target: str
     version: str
@@ -135,21 +135,27 @@ Tell = Callable[[Result], None]
 
 
 def _quiet(_result: Result) -> None:
-    """Where results go when nobody watches."""
+    """Ignores a result. This is the default callback."""
 
 
 def prefix_of(case: Case, nonce: str) -> bytes:
-    """Ends in a slash; the same for both targets of a comparison, another one in every run."""
+    """Returns the case's key prefix, which ends in a slash.
+
+    It is the same for both targets of a comparison, and different in every run.
+    """
     return f"conformance/{nonce}/{case.name}/".encode()
 
 
 def lease_base_of(case: Case, nonce: str) -> int:
-    """Room for a million ids that no other case uses, far below those that a server chooses."""
+    """Returns the first of a million lease IDs that only this case uses, far below those a server chooses."""
     return (zlib.crc32(f"{nonce}{case.name}".encode()) >> 1) * 1_000_000
 
 
 async def run_case(case: Case, arena: Arena, nonce: str, compared: bool = False) -> Result:
-    """One case on one target; never raises for what the target does. compared: its record will be."""
+    """Runs one case on one target and returns its result. The target's misbehaviour never raises.
+
+    `compared` says that the recorded requests and responses will be compared with another target's.
+    """
     if arena.confined and case.needs.plain and needs_disposable(case):
         return Result(case, Status.NOT_POSSIBLE, NEEDS_DISPOSABLE)
     for attempt in range(1, ATTEMPTS + 1):
@@ -249,7 +255,7 @@ async def _talk(case: Case, place: Place, nonce: str, root: str) -> Talk:
 
 
 async def _attempt(case: Case, talk: Talk) -> str:
-    """Why the case failed, or nothing."""
+    """Runs the case's body once. Returns why it failed, or an empty string if it passed."""
     assert case.body is not None
     try:
         async with asyncio.timeout(case.timeout):
@@ -284,7 +290,10 @@ async def run_sequence(
     profile: Profile,
     on_failure: Tell = _quiet,
 ) -> Result:
-    """A generated case, on clusters of its own. The arenas only tell what their targets are."""
+    """Runs a case that is a generated sequence, on clusters of its own, and returns its result.
+
+    The arenas are only used to learn about their targets, such as their versions.
+    """
     assert case.draw is not None
     started = time.monotonic()
     if why := search.obstacle():
@@ -328,7 +337,11 @@ async def run_sequence(
 
 
 def as_profiled(result: Result, profile: Profile) -> Result:
-    """An entry of the profile accepts a failure, and is one itself if the case passes."""
+    """Returns the result adjusted for the store's profile (its declared differences from etcd).
+
+    A failure that the profile lists becomes ACCEPTED. A listed case that passes becomes FAIL, because its
+    entry is stale.
+    """
     case = result.case
     if result.status is Status.NOT_OFFERED and case.area == profile.api and result.record:
         call = result.record[-1].path.rpartition(".")[2]
@@ -347,7 +360,7 @@ def as_profiled(result: Result, profile: Profile) -> Result:
 
 
 def compare(case: Case, one: Result, other: Result, names: Sequence[str]) -> Result:
-    """The result of a comparison: the exchanges of both must read the same."""
+    """Combines a case's results on two targets. Their recorded requests and responses must be equal."""
     seconds = one.seconds + other.seconds
     for result in (one, other):
         if not result.status.ran:
@@ -381,7 +394,7 @@ def compare(case: Case, one: Result, other: Result, names: Sequence[str]) -> Res
 
 
 def difference(left: Exchange | None, right: Exchange | None, names: Sequence[str]) -> str:
-    """In what two exchanges differ, in words; empty when they do not."""
+    """Describes how two recorded request/response pairs differ. Returns an empty string if they are equal."""
     if left is None or right is None:
         there = left or right
         assert there is not None
@@ -396,7 +409,7 @@ def difference(left: Exchange | None, right: Exchange | None, names: Sequence[st
 
 
 def shares(cases: Sequence[Case]) -> list[list[Case]]:
-    """The work in pieces: cases of a piece need the same members. The longest come first."""
+    """Splits the cases into batches whose cases need the same kind of cluster, with the longest first."""
     by_needs: dict[Needs, list[Case]] = {}
     for case in cases:
         by_needs.setdefault(case.needs, []).append(case)
@@ -424,13 +437,15 @@ async def run_suite(
     coverage: Coverage | None = None,
     repeated_with: Sequence[str] = (),
 ) -> Outcome:
-    """All the cases; `tell` is called after each. The results come in the order of the cases.
+    """Runs the cases and returns their results in the order of `cases`. `tell` is called after each case.
 
-    `jobs` cases run at once, each on clusters of its own: no two are ever on the same member. Somebody's
-    cluster is there only once, so there it is one case after the other; and so it is in simulated time.
-    Generated sequences come first, and by themselves: their checks would keep other cases waiting.
-    `on_failure` is called as soon as a sequence fails, before it is shrunk. `coverage` gets the statements
-    that etcd reaches. `repeated_with` are further words for the command that repeats a sequence.
+    `jobs` cases run at once, each on clusters of its own: no two are ever on the same member. On an external
+    cluster, and in simulated time, the cases run one after the other. Generated sequences run first, and by
+    themselves, because their checks would keep other cases waiting.
+
+    `on_failure` is called as soon as a sequence fails, before it is shrunk. `coverage` collects the
+    statements that etcd executes. `repeated_with` holds extra arguments for the command that repeats a
+    sequence.
     """
     started = time.monotonic()
     seed = secrets.randbelow(2**31) if seed is None else seed

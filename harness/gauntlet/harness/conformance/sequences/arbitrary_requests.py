@@ -1,4 +1,4 @@
-"""Any request at all, with odd values too: those that the workload `api` draws, and some over HTTP."""
+"""Generates arbitrary requests, with odd values too: those of the workload `api`, and some over HTTP."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from gauntlet.workloads.api import RPCS
 from gauntlet.workloads.client import PATHS
 
 _LEFT_TO_OTHERS: Final = ("Lock/", "Election/", "Auth/AuthEnable", "Auth/AuthDisable", "Maintenance/Alarm")
-"""These wait, or change what later requests may do. `changes` sends them with what has to follow."""
+"""Prefixes of the RPCs that are not sent at random, because they block or change what later requests may do.
+
+`state_changes` sends them, together with the steps that have to follow.
+"""
 _WEIGHTS: Final = {
     rpc: weight**0.5
     for rpc, weight in {**RPCS, "Watch/Watch": 4.0}.items()
@@ -35,7 +38,10 @@ _HEALTH_SERVICES: Final = ("", "etcdserverpb.KV", "etcdserverpb.Health", "nonsen
 
 
 class Arbitrary:
-    """If the responses of two targets are compared, there are also requests that the model does not know."""
+    """A generator of random requests, as steps of a sequence.
+
+    If two targets' responses are compared, it also generates requests that the model does not know.
+    """
 
     def __init__(self, names: Names) -> None:
         self._names, self._random, self._requests = names, names.random, names.requests
@@ -52,7 +58,9 @@ class Arbitrary:
         return Call(rpc, request, user=user, by_gateway=method.unary and random.random() < 0.2)
 
     def _tame(self, request: Any) -> None:
-        """Leaves out what would happen at a moment of the member's choosing."""
+        """Edits the request in place so that it has no effect with unpredictable timing, such as a lease's
+        expiry.
+        """
         if isinstance(request, pb.LeaseGrantRequest):
             request.ID = request.ID or self._random.choice(self._requests.world.leases)
             if request.TTL < LONG_TTL:

@@ -37,14 +37,17 @@ from gauntlet.harness.conformance.sequences.target_abilities import Abilities
 
 _ARBITRARY_STEPS: Final = 40  # before each round that has any
 LAX: Final = ("--strict-reconfig-check=false",)
-"""etcd's default refuses to add a member while one of three is away, and for 5 s after it is back."""
+"""The flag that turns off etcd's strict reconfiguration check.
+
+By default, etcd refuses to add a member while one of three is down, and for 5 s after it is back.
+"""
 _FLAGS: Final = ("--bcrypt-cost=4",)
 _AT_A_MEMBER: Final = Call | Fill | Follow | Renew | Observe | Contend | AwaitExpiry | CheckHealth
 _QUICK_ELECTIONS: Final = ("--heartbeat-interval=20", "--election-timeout=200")  # one voter has no rivals
 
 
 class Builder:
-    """Collects the entries of a sequence for a cluster of so many members."""
+    """Collects the steps of a generated sequence for a cluster of `nodes` members."""
 
     def __init__(self, seed: int, name: str, abilities: Abilities, nodes: int = 1) -> None:
         self.random = Random(f"{seed}:{name}")
@@ -62,7 +65,10 @@ class Builder:
         return next(self._parts)
 
     def add(self, steps: Iterable[Step], part: int | None = None, member: str = "") -> None:
-        """`part`: a new one by default. `member` gets the requests, if one is given."""
+        """Appends steps to the current round as the group numbered `part`, by default a new group.
+
+        If `member` is given, the requests are sent to that member.
+        """
         part = self.new_part() if part is None else part
         for step in steps:
             if member and isinstance(step, _AT_A_MEMBER):
@@ -77,14 +83,19 @@ class Builder:
             self.add(steps)
 
     def changes(self, chosen: Sequence[Changes]) -> list[tuple[int, Change]]:
-        """Draws these changes for the current round. Returns each with its part."""
+        """Generates the chosen state changes for the current round. Returns each with a new part (group)
+        number.
+        """
         self.names.shuffle()
         self._changes[self.round] = [change.__name__ for change in chosen]
         return [(self.new_part(), change(self.names)) for change in chosen]
 
     def cut_power(self, members: Sequence[str], under_load: bool) -> list[Step]:
-        """A real process can lose only the writes during the fault, and tracing those takes seconds.
-        So unless it is a single member under load, it is only killed."""
+        """Returns the steps that crash `members` by a power cut or, where that is impractical, by a kill.
+
+        A real process can lose only the writes during the fault, and tracing those takes seconds. So it is
+        only killed, unless it is a single member under load.
+        """
         is_worth_tracing = self.abilities.virtual_time or (under_load and self.nodes == 1)
         if why := self.abilities.excluded.get("power"):
             self._omissions[f"members were only killed, because {why}"] = None
@@ -109,7 +120,9 @@ class Builder:
 
 
 def deal_changes(random: Random) -> list[list[Changes]]:
-    """Returns the changes of each round. Together they are all, and every kind is spread evenly."""
+    """Distributes all state changes over the rounds, with each kind spread evenly. Returns a list per
+    round.
+    """
     rounds: list[list[Changes]] = [[] for _ in range(ROUNDS)]
     for changes in CHANGES.values():
         for place, change in enumerate(random.sample(changes, len(changes)), random.randrange(ROUNDS)):
@@ -118,7 +131,9 @@ def deal_changes(random: Random) -> list[list[Changes]]:
 
 
 def begin_rounds(builder: Builder, with_arbitrary: bool) -> Iterator[tuple[bool, bool]]:
-    """Begins each round. Yields whether authentication is on before its changes, and after them."""
+    """Starts each round of `builder`, and yields whether authentication is on before and after its
+    changes.
+    """
     arbitrary = Arbitrary(builder.names)
     switches = builder.random.sample([(True, True), (True, True), (False, True), (True, False)], ROUNDS)
     for builder.round, auth in enumerate(switches):

@@ -24,7 +24,11 @@ _SCAN_SECONDS: Final = 60.0  # for a response that comes in pieces
 
 
 class Callers:
-    """A user keeps a token until a member refuses it, so a request also tries what should have ended it."""
+    """The clients that send a sequence's requests, one for each member and user.
+
+    A user keeps a token until a member refuses it, so a request also tests tokens that should have been
+    invalidated.
+    """
 
     def __init__(self, live: LiveRun, transport: Transport | None) -> None:
         self._live, self._transport = live, transport
@@ -34,8 +38,11 @@ class Callers:
         self._auth_is_on = False
 
     def _is_json(self, rpc: str, member: str) -> bool:
-        """A stream in both directions goes over a WebSocket. One with a single request stays with gRPC: the
-        gateway may wait for the end of the request's body, which a WebSocket cannot signal."""
+        """Returns whether this RPC is sent to `member` through the JSON gateway instead of gRPC.
+
+        A bidirectional stream goes over a WebSocket. A stream with a single request stays with gRPC: the
+        gateway may wait for the end of the request's body, which a WebSocket cannot signal.
+        """
         if self._transport is not Transport.JSON:
             return False
         if rpc in _DUPLEX:
@@ -43,7 +50,9 @@ class Callers:
         return services[PATHS[rpc]].unary
 
     async def connect(self, member: str, rpc: str) -> Client:
-        """Returns a new client for calls like this one. It is root while authentication is on."""
+        """Returns a new client of `member` whose transport suits `rpc`. It is root while authentication is
+        on.
+        """
         return await self._connect(member, self._is_json(rpc, member))
 
     async def _connect(self, member: str, by_gateway: bool) -> Client:
@@ -71,7 +80,9 @@ class Callers:
     async def call(
         self, rpc: str, request: Any, member: str, user: str = ROOT, by_gateway: bool = False
     ) -> Any:
-        """Returns the response, all pieces of one that is streamed, or None for a request on a watch."""
+        """Sends a request as `user`. Returns the response, a list if it is streamed, or None for a watch
+        request.
+        """
         client = await self._client(member, user, by_gateway or self._is_json(rpc, member))
         await self._log_in(client, user)
         try:
@@ -89,7 +100,7 @@ class Callers:
         return response
 
     async def call_apart(self, rpc: str, request: Any, member: str) -> None:
-        """Calls as root through a client of its own, so that other calls can go on meanwhile."""
+        """Sends a request as root through a temporary client, so that other calls can go on meanwhile."""
         client = await self.connect(member, rpc)
         try:
             await self._send(client, rpc, request)
@@ -97,7 +108,10 @@ class Callers:
             await self._live.clients.release([client])
 
     async def _log_in(self, client: Client, user: str) -> None:
-        """Root's clients do that by themselves. A user who cannot log in goes on without a token."""
+        """Logs `client` in as `user` if authentication is on and it needs a token.
+
+        Root's clients log in by themselves. A user who cannot log in goes on without a token.
+        """
         if user != ROOT and self._auth_is_on and (client.needs_token or client.user != user):
             await self._close_stream(client)  # which keeps the token that it was opened with
             with suppress(RpcError):
@@ -144,7 +158,10 @@ class Callers:
                 client.logout()
 
     async def _make_root(self, member: str) -> None:
-        """It may exist from an earlier round, unless the fault `switch-auth` has deleted it since."""
+        """Creates the user root with the role root, unless they exist.
+
+        They may remain from an earlier round, unless the fault `switch-auth` has deleted them since.
+        """
         for rpc, request in (
             ("Auth/UserAdd", pb.AuthUserAddRequest(name=ROOT, password=ROOT)),
             ("Auth/RoleAdd", pb.AuthRoleAddRequest(name=ROOT)),

@@ -1,4 +1,4 @@
-"""Whether a cluster has taken up the release that its members run.
+"""Checks that a cluster's storage version follows the release that its members run.
 
 etcd's cluster version is that of its oldest member, and each member stores its data in that version's form.
 """
@@ -18,8 +18,11 @@ _LOOK_AGAIN: Final = 0.5  # seconds
 
 
 async def wrong_storage_version(target: Target, ask: Callable[[str, str], Awaitable[Any]]) -> str:
-    """Waits until each member stores its data for the oldest member's release. Returns a sentence if one
-    never does, and otherwise nothing. `ask` makes a call by its name at a member."""
+    """Waits until each member's storage version equals the oldest release that any member runs.
+
+    Returns an error message on a timeout, and otherwise an empty string. `ask(rpc, member)` calls the named
+    RPC on a member.
+    """
     releases = {name: release(member.version) for name, member in target.members.items()}
     oldest = min(filter(None, releases.values()), default=None)
     listed = (await ask("Cluster/MemberList", next(iter(releases)))).members

@@ -20,18 +20,27 @@ from gauntlet.harness.known_bugs.table import KNOWN_BUGS
 from google.protobuf.message import Message
 
 _REFUSALS: Final = (errors.USER_EMPTY, errors.INVALID_AUTH_TOKEN, errors.PERMISSION_DENIED)
-"""Which of them a deleted user gets depends on the tokens that a member has kept across a snapshot."""
+"""The errors that a deleted user may get, which a comparison treats as equal.
+
+Which one the user gets depends on the tokens that a member has kept across a snapshot.
+"""
 
 
 class Difference(NamedTuple):
-    """`taken`: the number of steps up to the one that shows it."""
+    """The first two responses in which two targets differ.
+
+    `taken` is the number of steps up to and including the one that got them.
+    """
 
     taken: int
     responses: tuple[str, str]
 
 
 def for_any_release(script: Script) -> Script:
-    """Returns it without the requests that a run leaves out on some release, so both targets get the same."""
+    """Returns the script without the requests that are avoided on any release because of a known bug.
+
+    Both targets of a comparison then get the same requests.
+    """
     is_avoided = meets(KNOWN_BUGS)
     entries = [
         entry
@@ -42,7 +51,10 @@ def for_any_release(script: Script) -> Script:
 
 
 def first_difference(script: Script, one: Trial, other: Trial) -> Difference | None:
-    """Looks no further than the first step whose effect is uncertain on either target."""
+    """Returns the first step to which the two runs of `script` got different responses, or None.
+
+    The search stops at the first step whose effect is uncertain on either target.
+    """
     steps = script.steps[: min(one.player.exact, other.player.exact)]
     hashable = min(one.player.hashable, other.player.hashable)
     texts = (_texts(steps, trial.player.outcomes, script.nodes, hashable) for trial in (one, other))
@@ -73,8 +85,11 @@ def _texts(steps: Sequence[Step], outcomes: Sequence[object], nodes: int, hashab
 
 
 def _is_left_open(step: Call, nodes: int) -> bool:
-    """A follower's own state may be behind. Keys that sort as equal come in any order, and etcd has a known
-    bug with `keys_only`. The model judges all of these."""
+    """Returns whether two correct targets may respond differently to this call, so that it is not compared.
+
+    A follower's own state may be behind. Keys that sort as equal come in any order, and etcd has a known bug
+    with `keys_only`. The model still judges all of these.
+    """
     request: Any = step.request
     if isinstance(request, pb.HashKVRequest) and request.revision:  # a compaction may be under way
         return True
@@ -110,7 +125,10 @@ def _without_timing(response: Any, nodes: int) -> Message:
 
 
 def _text_of_pieces(pieces: Sequence[Any], names: Normaliser) -> str:
-    """How a response is cut into pieces is the member's choice. Of a backup, only the shape can agree."""
+    """Returns comparable text for a streamed response, regardless of how the member split it into messages.
+
+    For a snapshot, only the shape is described, because the contents cannot agree.
+    """
     if not pieces:
         return "nothing"
     if isinstance(pieces[0], pb.SnapshotResponse):
