@@ -1,7 +1,7 @@
-"""Draws whole sequences from a seed.
+"""Generates whole sequences of requests and recoveries from a seed.
 
-The rounds of a sequence of states together make every change that there is, so each change meets the
-sequence's recovery.
+The rounds of a sequence from `states` together make every known state change, so each change is tested
+against the sequence's recovery.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ _WRITE: Final = call("KV/Put", key=b"last")
 
 @dataclass(frozen=True, slots=True)
 class NamedRecovery:
-    """A way to recover that has a case of its own, in which it meets every change."""
+    """A kind of recovery, such as installing a snapshot, with its own case that tests every state change."""
 
     about: str
     draw: Callable[[Builder], Recovery]
@@ -77,7 +77,10 @@ def _loss_of_power(builder: Builder) -> Recovery:
 
 
 def _maintenance(builder: Builder) -> Recovery:
-    """Each comes while the last write is not committed to the database."""
+    """Returns a recovery that takes a snapshot, defragments, and then restarts or kills the member.
+
+    The snapshot and the defragmentation each come while the last write is not yet committed to the database.
+    """
     maintenance = [_WRITE, call("Maintenance/Snapshot"), _WRITE, call("Maintenance/Defragment")]
     return Recovery([maintenance, crash("kill" if builder.round else "restart", [FIRST], builder.random)])
 
@@ -127,7 +130,7 @@ NAMED: Final = {
 
 
 def states(name: str, seed: int, abilities: Abilities) -> Script:
-    """Every change, crossed with the recovery of this name."""
+    """Returns a sequence that tests every state change against the recovery called `name`."""
     named = NAMED[name]
     builder = Builder(seed, name, abilities, named.nodes)
     for dealt, auth in zip(
@@ -138,7 +141,7 @@ def states(name: str, seed: int, abilities: Abilities) -> Script:
 
 
 def any_recoveries(seed: int, abilities: Abilities, pairs: Pairs, preferred: Sequence[str] = ()) -> Script:
-    """Rounds whose faults and changes have met least so far, on a cluster that is drawn too.
+    """Returns a sequence on a random cluster that favours the least tested pairs of fault and state change.
 
     If there are `preferred` faults, each round has one of them.
     """
@@ -160,7 +163,7 @@ def any_recoveries(seed: int, abilities: Abilities, pairs: Pairs, preferred: Seq
 
 
 def on_any_cluster(script: Script, abilities: Abilities) -> Script:
-    """Draws the transport and the members' settings."""
+    """Returns the script with a random client transport and, where possible, random member settings."""
     random = Random(f"{script.seed}:settings")
     script = replace(script, transport=random.choice(abilities.transports))
     if abilities.is_compared:  # many settings make a member act at moments of its own choosing
@@ -189,7 +192,9 @@ def large_store(seed: int, abilities: Abilities) -> Script:
 
 
 def without_a_quorum(seed: int, abilities: Abilities) -> Script:
-    """A follower, and then the leader, is asked about changes from which it is cut off."""
+    """Returns a sequence that isolates a follower, then the leader, and queries each about changes it
+    misses.
+    """
     builder = Builder(seed, "quorum", abilities, len(MEMBERS))
     random, names = builder.random, builder.names
     kinds = ("keys", "leases", "leases", "members", "users")
@@ -218,8 +223,11 @@ def _sent_to(member: str, steps: Iterable[Step]) -> Iterator[Send]:
 
 
 def changes_of_members(seed: int, abilities: Abilities) -> Script:
-    """Under etcd's default check, each member that is left is asked for changes: while one member is down,
-    and then while a second is silent too. The cluster is as large as it can be, to keep its quorum."""
+    """Returns a sequence that requests membership changes under etcd's default strict reconfiguration check.
+
+    Each remaining member gets such requests while one member is down, and then while a second is unresponsive
+    too. The cluster is as large as possible, to keep its quorum.
+    """
     nodes = max(size for size, faults in abilities.faults.items() if faults)
     builder = Builder(seed, "members", abilities, nodes)
     random, present = builder.random, [f"m{number + 1}" for number in range(nodes)]
@@ -236,8 +244,11 @@ def changes_of_members(seed: int, abilities: Abilities) -> Script:
 
 
 def crashes_during_writes(seed: int, abilities: Abilities) -> Script:
-    """A follower, the leader and all members lose their power in turn, while a client writes. Before that,
-    the member may have rewritten its database. A comparison gets the same writes."""
+    """Returns a sequence that cuts the power of a follower, the leader and all members in turn, under writes.
+
+    Before a crash, the member may have rewritten its database. The writes are also made when two targets are
+    compared.
+    """
     builder = Builder(seed, "crashes", replace(abilities, is_compared=False), len(MEMBERS))
     rewrites: Sequence[list[Step]] = (
         [],
@@ -257,7 +268,7 @@ def crashes_during_writes(seed: int, abilities: Abilities) -> Script:
 
 
 def requests_alone(seed: int, abilities: Abilities) -> Script:
-    """Every change among arbitrary requests, for a member that gets neither flags nor faults."""
+    """Returns a sequence that makes every state change among arbitrary requests, with no flags or faults."""
     builder = Builder(seed, "requests", abilities)
     for dealt, auth in zip(
         deal_changes(builder.random), begin_rounds(builder, with_arbitrary=True), strict=True
@@ -275,7 +286,7 @@ def without_recoveries(seed: int, abilities: Abilities) -> Iterator[Script]:
 
 
 def endless(seed: int, abilities: Abilities) -> Iterator[Script]:
-    """Yields sequences of every sort, each from a seed of its own. Most have drawn recoveries."""
+    """Yields sequences of every sort without end, each from its own seed. Most have random recoveries."""
     random = Random(seed)
     pairs = Pairs(random)
     for other in cycle(
@@ -287,8 +298,10 @@ def endless(seed: int, abilities: Abilities) -> Iterator[Script]:
 
 
 def beyond_the_simulator(seed: int, abilities: Abilities) -> Iterator[Script]:
-    """Yields sequences for real processes. They take turns with the transports that the simulator lacks,
-    and each of their rounds has such a fault."""
+    """Yields sequences that use what only real processes support.
+
+    They cycle through the transports that the simulator lacks, and each round has a fault that it lacks.
+    """
     random, simulated = Random(seed), Abilities.of([_SIMULATED_ETCD])
     pairs = Pairs(random)
     only_real = [name for name in abilities.all_faults if name not in simulated.all_faults]

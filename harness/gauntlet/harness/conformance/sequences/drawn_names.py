@@ -1,4 +1,7 @@
-"""The keys, IDs, names and sizes of one sequence. The seed draws them, with the request generator's edges."""
+"""Generates the keys, IDs, names and sizes of one sequence from its seed.
+
+They include the edge values of the request generator.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +25,11 @@ _LONGEST_ENDING: Final = 300  # bytes; every audit reads every name
 
 
 class Names:
-    """Deals names from small pools. Each comes again only after all others of its pool.
+    """Hands out random keys, lease IDs, users and roles for one sequence, from small pools.
 
-    `requests` draws any request about some of the keys and leases.
-    `is_compared`: two targets get the sequence, so nothing may happen at a moment of a member's choosing.
+    A name repeats only after all others of its pool. `requests` generates arbitrary requests about some of
+    the keys and leases. `is_compared` says that two targets get the sequence, so nothing may depend on a
+    member's own timing.
     """
 
     def __init__(self, random: Random, is_compared: bool = False) -> None:
@@ -50,12 +54,14 @@ class Names:
         self.role = self._dealer(self.roles)
 
     def value(self) -> bytes:
-        """Returns one that no other request writes."""
+        """Returns a unique value for a put, which no other request writes."""
         length = self.requests.length() if self.random.random() < _LONG_VALUES else 0
         return (b"%d" % next(self._values)).ljust(length, b".")
 
     def unused_lease(self) -> int:
-        """Returns an ID that no other lease has had. The check `lock` knows a contender by it."""
+        """Returns an ID that no other lease has had. The check `lock` identifies a contender by its lease
+        ID.
+        """
         return self.random.randint(-LARGEST, LARGEST)
 
     def long_ttl(self) -> int:

@@ -1,7 +1,7 @@
-"""Draws what a member goes through in one round of a sequence: one or two faults of the registry.
+"""Generates the recovery of one round of a sequence: one or two registered faults that hit a member.
 
 Rules:
-1. The round's changes are made before the first fault, or while it is in force.
+1. The round's state changes are made before the first fault, or while it is in force.
 2. The second fault follows the first or overlaps it. No request or audit comes between them.
 3. What is drawn for a fault depends on what its class declares, and never on its name.
 """
@@ -31,10 +31,10 @@ _IDLE_SECONDS_ALONE: Final = (*_IDLE_SECONDS, 330.0)  # etcd's slowest timers ru
 
 @dataclass(frozen=True, slots=True)
 class Recovery:
-    """What `member` goes through in one round.
+    """The faults and other steps that `member` undergoes in one round of a sequence.
 
-    `first` comes before the changes are prepared, and `before` just before they are made. The `stages` follow
-    them, and the member's state is probed after each.
+    The steps of `first` come before the round's state changes are prepared, and those of `before` just before
+    they are made. The `stages` follow the changes, and the member's state is probed after each.
     """
 
     stages: Sequence[Sequence[Step]]
@@ -49,7 +49,9 @@ def takes_away(kind: type[Fault]) -> bool:
 
 
 def rebuilds_state(kind: type[Fault]) -> bool:
-    """Returns whether some member has to get its state from its disk or from another member."""
+    """Returns whether this kind of fault makes a member recover its state from disk or from another
+    member.
+    """
     return (kind.takes_down and not kind.only_holds) or bool(kind.spares)
 
 
@@ -74,7 +76,7 @@ def _begin(kind: type[Fault], params: dict[str, Any], under_load: bool) -> Begin
 
 
 class Recoveries:
-    """Draws those of one sequence, in their order."""
+    """Generates the recoveries of one sequence (the faults of each round), in the order in which they run."""
 
     def __init__(self, random: Random, nodes: int, abilities: Abilities) -> None:
         self._random, self._abilities = random, abilities
@@ -83,7 +85,7 @@ class Recoveries:
         self._senders: set[str] = set()  # of snapshots, since they were last restarted here
 
     def draw(self, faults: Sequence[str]) -> Recovery:
-        """Returns a recovery with these faults. The seed decides all else about it."""
+        """Returns a recovery with these faults. Its member, timing and other details are random."""
         random = self._random
         member = random.choice(self._members)
         kinds = [known_faults()[name] for name in faults]
@@ -117,7 +119,11 @@ class Recoveries:
         return Recovery(stages, member, first, before)
 
     def by_snapshot(self, fault: str, then: str = "") -> Recovery:
-        """A member misses the changes by this fault, and installs a snapshot. `then` crashes it."""
+        """Returns a recovery in which a member misses the round's changes due to `fault`, then installs a
+        snapshot.
+
+        If `then` names a fault, that fault crashes the member afterwards.
+        """
         member = self._random.choice(self._members)
         first = self._make_sender(member)
         begin = Begin(fault, {"members": [member]})
@@ -129,7 +135,7 @@ class Recoveries:
         return Recovery([steps], member, first, [begin])
 
     def _end_and_go_on(self, kinds: Sequence[type[Fault]], member: str, end: End) -> list[Step]:
-        """Returns the end of the first fault, and all of the second if there is one."""
+        """Returns the steps that end the first fault, and begin and end the second if there is one."""
         random = self._random
         if len(kinds) == 1:
             return [end]
@@ -147,7 +153,9 @@ class Recoveries:
         return [begin, end, *_wait(seconds), End(begin.fault)]
 
     def _aim(self, kind: type[Fault], member: str) -> tuple[Begin, float]:
-        """Returns the fault at this member, and perhaps at others too, with the seconds that it lasts."""
+        """Returns the step that begins the fault at `member`, and perhaps others, and its duration in
+        seconds.
+        """
         random = self._random
         others = [name for name in self._members if name != member]
         planned = aimed(kind, "", [member, *random.sample(others, len(others))], random, self._election)
@@ -156,7 +164,7 @@ class Recoveries:
         return _begin(kind, dict(planned.params), under_load and not self._abilities.is_compared), planned.end
 
     def _allows_changes(self, kind: type[Fault], begin: Begin) -> bool:
-        """Returns whether the changes can be made while the fault is in force."""
+        """Returns whether the round's state changes can be made while the fault is in force."""
         if kind.alone or kind.changes == USERS:  # the round switches authentication itself
             return False
         if takes_away(kind):
@@ -164,7 +172,10 @@ class Recoveries:
         return not self._abilities.is_compared
 
     def _may_overlap(self, earlier: type[Fault], later: type[Fault]) -> bool:
-        """A fault that makes calls of its own needs the quorum, so the other must not endanger that."""
+        """Returns whether the two faults may be in force at the same time.
+
+        A fault that sends requests of its own needs a quorum, so the other must not endanger the quorum.
+        """
         if earlier.alone or later.alone or earlier.kind in later.heals_after or earlier is later:
             return False
         if earlier.changes and earlier.changes == later.changes:
@@ -193,11 +204,17 @@ class Recoveries:
         return [Lead(member)] if len(self._members) > 1 else []
 
     def _pause(self) -> list[Step]:
-        """Decides whether the database has the changes when the fault comes, or only the log."""
+        """Returns a random wait, possibly none, between the round's changes and its fault.
+
+        The wait decides whether the changes have reached the database when the fault comes, or only the log.
+        """
         return self._idle() or _wait(self._random.choice((0.0, COMMIT_SECONDS)))
 
     def _idle(self) -> list[Step]:
-        """Idle time costs CPU for every member, so only a single one gets minutes of it."""
+        """Occasionally returns a long idle wait in simulated time, and otherwise no steps.
+
+        Idle time costs CPU for every member, so only a cluster of one member waits for minutes.
+        """
         if not self._abilities.virtual_time or self._random.random() >= _IDLE_SHARE:
             return []
         return [Wait(self._random.choice(_IDLE_SECONDS_ALONE if len(self._members) == 1 else _IDLE_SECONDS))]

@@ -23,13 +23,14 @@ _PAGES: Final = {
     "/health?exclude=NOSPACE": "NOSPACE",
     "/health?exclude=CORRUPT": "CORRUPT",
 }
-"""Each with the kind of alarm that it excludes."""
+"""Maps each health URL to check to the kind of alarm that its query excludes, if any."""
 
 
 async def wrong_health_page(member: Member, list_alarms: Callable[[], Awaitable[pb.AlarmResponse]]) -> str:
-    """Returns what is wrong with a page, or nothing. Raises RpcError or OSError.
+    """Describes a /health response of the member that contradicts the alarms. Returns "" if none does.
 
-    `list_alarms` asks this member. The request goes through the log, so the member is up to date after it.
+    `list_alarms` asks this member. That request goes through the Raft log, so the member is up to date after
+    it. Raises RpcError or OSError if a request fails.
     """
     if not is_since(member.version, _SINCE):
         return ""
@@ -47,7 +48,10 @@ async def wrong_health_page(member: Member, list_alarms: Callable[[], Awaitable[
 
 
 def contradicts(body: bytes, raised: Sequence[str], excluded: str) -> bool:
-    """Returns whether a page disagrees with the kinds of the alarms. One that is not etcd's never does."""
+    """Returns whether a /health body contradicts the kinds of alarms in `raised`, apart from `excluded`.
+
+    Returns False for a body that is not in etcd's format.
+    """
     try:
         page = json.loads(body)
         health, reason = page["health"], str(page["reason"])
@@ -58,6 +62,9 @@ def contradicts(body: bytes, raised: Sequence[str], excluded: str) -> bool:
 
 
 def _alarms_in(response: pb.AlarmResponse) -> list[tuple[str, int]]:
-    """Returns the kind and the member ID of each. The page has one word for all other kinds."""
+    """Returns each alarm's kind and member ID, sorted.
+
+    As on the page /health, every kind but NOSPACE and CORRUPT is called UNKNOWN.
+    """
     kinds = {pb.NOSPACE: "NOSPACE", pb.CORRUPT: "CORRUPT"}
     return sorted((kinds.get(alarm.alarm, "UNKNOWN"), alarm.memberID) for alarm in response.alarms)

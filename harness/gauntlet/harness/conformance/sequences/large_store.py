@@ -1,4 +1,4 @@
-"""A store above the sizes at which etcd works in batches. The numbers are those of etcd 3.7."""
+"""Steps that build and test a store larger than etcd's internal batch sizes, as of etcd 3.7."""
 
 from __future__ import annotations
 
@@ -11,20 +11,27 @@ from gauntlet.harness.conformance.sequences.steps import COMPACTED, NOW, Step, W
 from gauntlet.workloads.client import compare, put
 
 RECORDS: Final = 10_000
-"""At a time: what a defragmentation copies, a start reads into the index, and the backend leaves uncommitted.
-A compaction removes 1,000, and RangeStream begins with 10."""
+"""etcd's batch size in records for defragmenting, for loading the index at a start, and for backend commits.
+
+A compaction removes 1,000 at a time, and RangeStream begins with 10.
+"""
 REVISIONS: Final = 1000  # that a watcher which is behind gets at a time
 WATCHERS: Final = 512  # that catch up at a time
 NEEDS_DEFAULTS: Final = ("quota-backend-bytes", "compaction-batch-limit")
-"""With a low quota the store cannot be filled, and in small batches its compaction takes minutes."""
+"""The etcd flags that must keep their defaults for the sequence with a large store.
+
+With a low quota the store cannot be filled, and in small batches its compaction takes minutes.
+"""
 _PUTS_IN_A_TXN: Final = 125
 _BEGIN, _END, _BUSY = b"z/", b"z0", b"z-busy"
 _CATCH_UP_SECONDS: Final = 0.4
 
 
 def fill(random: Random, lease: int) -> Iterator[list[Step]]:
-    """Yields the writes in parts. The keys come in no order, and every tenth has a lease.
-    The others alone are more than a batch."""
+    """Yields groups of writes that fill the store with keys in random order. Every tenth key has a lease.
+
+    The keys without a lease alone exceed one of etcd's batches.
+    """
     yield [call("Lease/LeaseGrant", ID=lease, TTL=LONG_TTL), call("KV/Put", key=_BUSY)]
     yield [call("KV/Compact", revision=NOW)]
     numbers = list(range(RECORDS * 10 // 9 + random.randrange(10, 300)))
@@ -40,7 +47,10 @@ def fill(random: Random, lease: int) -> Iterator[list[Step]]:
 
 
 def read(lease: int) -> list[Step]:
-    """Every live record, and every revision of the busy key. A later write proves an event lost."""
+    """Returns steps that read every live record, and watch every revision of the frequently written key.
+
+    They end with a write, whose event would prove that a missing earlier event was lost.
+    """
     everything = {"key": _BEGIN, "range_end": _END}
     return [
         call("KV/Range", **everything),
@@ -59,7 +69,7 @@ def stream() -> list[Step]:
 
 
 def crowd() -> list[Step]:
-    """More watchers are behind than catch up at once."""
+    """Returns steps that create more unsynced watchers than etcd catches up in one batch."""
     key = _BUSY + b"/crowd"
     watchers = [watch(key=key, start_revision=NOW)] * (WATCHERS + 8)
     return [call("KV/Put", key=key), *watchers, Wait(_CATCH_UP_SECONDS), call("KV/Put", key=key)]

@@ -37,7 +37,7 @@ _FOR_GOOD: Final = (
 
 
 def with_settings(script: Script, abilities: Abilities, random: Random) -> Script:
-    """Returns the sequence with drawn flags and variables. It has its transport already."""
+    """Returns the script with random member flags and environment variables. Its transport must be set."""
     offered = [ways for ways in abilities.settings() if not _names_any(ways, script.needs_defaults)]
     settings = [ways for ways in offered if ways[0] not in SETUPS]
     of_workloads = {flag for kind in BUILT_IN if not kind.stress for flag in kind.flags(Swarm(script.seed))}
@@ -66,7 +66,10 @@ def _limits(random: Random) -> list[str]:
 
 
 def _with_later_flags(script: Script, flags: tuple[str, ...], random: Random) -> Script:
-    """Rule 3."""
+    """Returns the script with steps that give one or all members `flags` from a random round on.
+
+    One of those members is restarted gracefully before that round's audit.
+    """
     entries = list(script.entries)
     audits = [place for place, entry in enumerate(entries) if isinstance(entry.step, Audit)]
     if not (audits and flags):

@@ -1,7 +1,7 @@
-"""Every pair of a request's options, in every place where the request can stand.
+"""Generates requests with every pair of options, both alone and at each position in a transaction.
 
-The options are the fields in the API's descriptors, so those of a new version are covered as they come. Each
-request sets one or two of them, and at times a third: more would leave nothing of the response.
+The options are the fields in the API's descriptors, so those of a new version are covered automatically. Each
+request sets one or two of them, and sometimes a third: more would leave the response empty.
 """
 
 from __future__ import annotations
@@ -36,11 +36,17 @@ _PLACES: Final[Sequence[Callable[[pb.RequestOp], Call]]] = (
     lambda operation: call("KV/Txn", success=[txn([_FALSE], [get(_FIRST)], [operation])]),
     lambda operation: call("KV/Txn", success=[put(BEGIN + b"cc", b"early"), operation]),
 )
-"""Alone in a txn, in the other branch, in one that is not taken, in an inner txn, and after a write."""
+"""Functions that wrap an operation in a txn, each at a different position.
+
+The positions are: alone, in the failure branch, in a branch that is not taken, in a nested txn, and after a
+write.
+"""
 
 
 def store(names: Names) -> Part:
-    """Returns writes in a drawn order, so names, values, versions and revisions all sort differently."""
+    """Returns writes that fill the store in random order, so keys, values, versions and revisions sort
+    differently.
+    """
     random = names.random
     steps: Part = [call("Lease/LeaseGrant", ID=lease, TTL=LONG_TTL) for lease in names.leases[:2]]
     steps.append(call("KV/DeleteRange", key=BEGIN, range_end=END))
@@ -58,7 +64,9 @@ def _revision_of_a_write(names: Names) -> int:
 
 
 def values_of(field: FieldDescriptor, names: Names) -> Sequence[Any]:
-    """Draws a value of each class that is tried, beside the default. The first is the most ordinary."""
+    """Returns one non-default value for the request field from each class of values, the most ordinary
+    first.
+    """
     random = names.random
     if field.enum_type is not None:
         numbers = [value.number for value in field.enum_type.values]
@@ -85,7 +93,10 @@ def values_of(field: FieldDescriptor, names: Names) -> Sequence[Any]:
 
 
 def pairs(request: Any, names: Names, fixed: Sequence[str] = ("key",)) -> Iterator[Fields]:
-    """Yields no option, each one, and each two, with every combination of their classes of values."""
+    """Yields the request's optional fields to set: none, each alone, each pair, and some random triples.
+
+    Singles and pairs come with every combination of their classes of values.
+    """
     fields = [field for field in request.DESCRIPTOR.fields if field.name not in fixed]
     for size in range(3):
         for chosen in combinations(fields, size):
@@ -97,13 +108,19 @@ def pairs(request: Any, names: Names, fixed: Sequence[str] = ("key",)) -> Iterat
 
 
 def _any_value_of(field: FieldDescriptor, names: Names) -> Any:
-    """Draws a value. A revision is one that the store has, or the other options would not be looked at."""
+    """Returns a random value for the field.
+
+    A revision is always one that the store has, or the store would not look at the other options.
+    """
     values = values_of(field, names)
     return values[0] if "revision" in field.name else names.random.choice(values)
 
 
 def reads(names: Names) -> Iterator[Part]:
-    """Each way to send a read gets a store and values of its own: most bugs of a pair show only for some."""
+    """Yields groups of steps that read with every pair of options, as Range, as RangeStream and in txns.
+
+    Each way of sending gets its own data and option values, because most bugs of a pair show only for some.
+    """
     ways: list[Callable[[pb.RequestOp], Call]] = [
         lambda operation: Call("KV/Range", operation.request_range),
         lambda operation: Call("KV/RangeStream", operation.request_range),
@@ -134,7 +151,10 @@ def ways_to_read(key: bytes, names: Names) -> Iterator[Call]:
 
 
 def comparisons(names: Names) -> Iterator[Part]:
-    """Each target and result, over a key, a missing one and ranges, with operands on both sides."""
+    """Yields txns that use each compare target and operator on an existing key, a missing key and ranges.
+
+    The operands lie both below and above the stored values.
+    """
     random = names.random
     operands: Mapping[str, Sequence[Any]] = {
         "version": (0, 1, random.randint(2, 3)),
@@ -159,7 +179,9 @@ def comparisons(names: Names) -> Iterator[Part]:
 
 
 def writes(names: Names) -> Iterator[Part]:
-    """Each meets a key that is missing, one with a lease, and one without."""
+    """Yields puts and deletes with every pair of options, on a missing key and on keys with and without a
+    lease.
+    """
     below = _SCRATCH + b"/1"
     states = [
         [delete(_SCRATCH)],
@@ -177,7 +199,10 @@ def writes(names: Names) -> Iterator[Part]:
 
 
 def watches(names: Names) -> Iterator[Part]:
-    """The watchers get the history, and then puts and deletes as they happen."""
+    """Yields steps that create a watch for every pair of options, followed by writes.
+
+    The watches thus get both past events and live puts and deletes.
+    """
     for number, fields in enumerate(pairs(pb.WatchCreateRequest, names), start=1000):
         if "watch_id" in fields:
             fields["watch_id"] = number

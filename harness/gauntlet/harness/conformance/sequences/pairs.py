@@ -1,4 +1,4 @@
-"""Counts which changes have met which faults, and chooses those that have met least."""
+"""Counts how often each state change was combined with each fault, and chooses the rarest pairs next."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from gauntlet.harness.conformance.sequences.state_changes import CHANGES, Change
 from gauntlet.harness.faults.registry import known_faults
 
 Pair = tuple[str, str]
-"""The name of a change, and that of a fault which came during it or after it."""
+"""The name of a state change, and the name of a fault that was injected during or after it."""
 
 ROUNDS: Final = 4  # in which every change can be made once
 _REBUILDING: Final = 6.0  # how much more often such a fault comes than one that only hinders
@@ -20,18 +20,23 @@ _ALL_CHANGES: Final = [change.__name__ for changes in CHANGES.values() for chang
 
 
 class Pairs:
-    """The pairs that were drawn so far. What a target did with them is left out, so a seed repeats."""
+    """Chooses faults and state changes for sequences, favouring the pairs that were chosen least so far.
+
+    It ignores what happened on the target, so that a seed always gives the same choices.
+    """
 
     def __init__(self, random: Random) -> None:
         self._random = random
         self._drawn: Counter[Pair] = Counter()
 
     def fault(self, among: Sequence[str]) -> str:
-        """Chooses one. A fault is likelier the less often it has met the changes."""
+        """Returns a random fault from `among`, favouring those least often paired with the state changes."""
         return self._random.choices(among, [self._weight(name) for name in among])[0]
 
     def changes(self, faults: Sequence[str]) -> list[Changes]:
-        """Chooses the changes of one round with these faults, from every kind, and counts the pairs."""
+        """Returns state changes of every kind for one round with these faults, and counts the resulting
+        pairs.
+        """
         chosen: list[Changes] = []
         adds_learners = any(known_faults()[fault].spares for fault in faults)
         for kind, changes in CHANGES.items():
@@ -49,7 +54,10 @@ class Pairs:
 
 
 class Share(NamedTuple):
-    """How many pairs were played, and which faults were not. `reasons` says why some could not be."""
+    """The coverage of (state change, fault) pairs: how many were run, and which faults never were.
+
+    `reasons` says why some faults could not be run.
+    """
 
     played: int
     possible: int
@@ -76,8 +84,11 @@ def share_played(
     excluded: Mapping[str, str] | None = None,
     in_runs: Collection[str] = (),
 ) -> Share:
-    """`faults`: those that could be drawn. `excluded`: further ones to count, each with the reason why it
-    could not. `in_runs`: those that took effect outside of sequences, and so are in no pair."""
+    """Returns how many of the possible (state change, fault) pairs were played, and which faults were not.
+
+    `faults` are those that could be chosen. `excluded` maps further faults to count to the reason why they
+    could not. `in_runs` are those that took effect outside of sequences, and so are in no pair.
+    """
     met = {(change, fault) for change, fault in played if fault in faults}
     counted = {*faults, *(excluded or ())}
     unplayed = sorted(counted - {fault for _, fault in met} - {*in_runs})
@@ -86,5 +97,5 @@ def share_played(
 
 
 def _in_short(fault: str, reason: str) -> str:
-    """Leaves out the fault's name and any advice, so that several faults share a reason."""
+    """Returns `reason` without the fault's name and any advice, so that several faults share one reason."""
     return reason.removeprefix(f"{fault} ").partition(": ")[0]

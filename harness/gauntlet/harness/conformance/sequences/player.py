@@ -1,4 +1,4 @@
-"""Takes the steps of a sequence in a scripted run, whose history the usual checks judge afterwards."""
+"""Executes the steps of a sequence in a scripted run, whose history the usual checks judge afterwards."""
 
 from __future__ import annotations
 
@@ -62,7 +62,11 @@ _INDEFINITE: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED)
 
 @dataclass(slots=True)
 class _InForce:
-    """A fault that has begun. `position`: that of its step. `snapshots`: those that its member had before."""
+    """A fault that has begun and not yet ended.
+
+    `position` is the index of the step that began it. `snapshots` is how many snapshots its member had
+    received before.
+    """
 
     name: str
     fault: Fault
@@ -72,13 +76,15 @@ class _InForce:
 
 
 class Player:
-    """Use once. After `play`:
+    """Executes the steps of one sequence against a cluster. Use an instance only once.
 
-    `outcomes` has an item for each step that was taken: its response, its error, or None if it has neither.
-    `began_ns` has when each began, by the history's clock.
+    After `play`:
+
+    `outcomes` has an item for each executed step: its response, its error, or None if it has neither.
+    `began_ns` has the time at which each step began, by the history's clock.
     `exact` is the number of steps before the first whose effect is uncertain.
     `hashable` is the number of steps before an audit put IDs of the store's choice into the history of keys.
-    `complaint` says what a step has found that no check of a history can.
+    `complaint` describes a violation that a step found and that no check of a history could find.
     `omissions` says in words what the target did not allow, or what did not happen as planned.
     `effective` has the positions of the steps whose fault took effect.
     """
@@ -109,7 +115,9 @@ class Player:
         return {contender.name for contender in self._contenders.values() if contender.token}
 
     async def play(self, live: LiveRun, blocks: Blocks) -> None:
-        """Ends early if the cluster is found damaged, which the checks then report."""
+        """Executes the sequence's steps in order. Stops early on damage to the cluster, which the checks
+        report.
+        """
         self._live, self._blocks, self._target = live, blocks, live.run.target
         self._callers = Callers(live, self._script.transport)
         self._pids = self._current_pids()
@@ -137,8 +145,11 @@ class Player:
             await self._callers.close()
 
     async def _begin_round(self, number: int) -> None:
-        """Ends the observers of the last round. While one stays, etcd uses its token for all waiters at that
-        member (etcd#17502), so later rounds could test no lock there."""
+        """Starts round `number`, and closes the last round's election observers.
+
+        While an observer stays, etcd uses its token for all waiters at that member (etcd#17502), so later
+        rounds could test no lock there.
+        """
         await ended(*self._observers)
         self._round, self._observers = number, {}
 
@@ -230,7 +241,7 @@ class Player:
         return None
 
     def _reachable(self, member: str) -> str:
-        """Returns this member, or another if it is away."""
+        """Returns `member`, or another member if a fault currently keeps `member` from serving."""
         faults = [held.fault for held in self._in_force if takes_away(type(held.fault))]
         present = [
             name for name in self._target.members if not any(name in fault.members for fault in faults)
@@ -238,7 +249,7 @@ class Player:
         return member if member in present or not present else present[0]
 
     def _start(self, work: Coroutine[Any, Any, object]) -> asyncio.Task[None]:
-        """Runs the calls beside the steps. The history has their errors."""
+        """Runs `work` as a background task. Its RPC errors are ignored, because the history records them."""
 
         async def run() -> None:
             with suppress(RpcError, Avoided):
@@ -299,7 +310,11 @@ class Player:
             self.complaint = await wrong_health_page(self._target.members[member], list_alarms)
 
     async def _wait_for_a_new_id(self, urls: Sequence[str]) -> None:
-        """A member's ID is made of its URLs and the second, and one that was removed is refused for good."""
+        """Waits until adding a member with these peer URLs would give it an ID that has not been used.
+
+        etcd derives the ID from the URLs and the current second, and permanently refuses a removed member's
+        ID.
+        """
         now = asyncio.get_running_loop().time
         for url in urls:
             if url in self._added_at:
@@ -307,7 +322,10 @@ class Player:
         self._added_at |= dict.fromkeys(urls, now())
 
     async def _contend(self, step: steps.Contend) -> None:
-        """Each call has a client of its own, because an earlier one may still wait."""
+        """Executes a lock or election step: lock, campaign, proclaim, unlock or resign.
+
+        Each call has a client of its own, because an earlier call may still be blocked.
+        """
         identity = step.name, step.lease
         client = await self._callers.connect(self._reachable(step.member), "Lock/Lock")
         if step.action in ("lock", "campaign"):
@@ -328,7 +346,9 @@ class Player:
                 await (holder.unlock() if step.action == "unlock" else holder.resign())
 
     async def _await_expiry(self, step: steps.AwaitExpiry) -> None:
-        """A lease that outlasts this wait is overdue for the check `lease`."""
+        """Waits a limited time for the step's lease to expire. The check `lease` treats a later expiry as
+        overdue.
+        """
         now = asyncio.get_running_loop().time
         deadline = now() + SHORT_TTL + EXPIRY_SECONDS
         while now() < deadline:
@@ -339,8 +359,11 @@ class Player:
             await asyncio.sleep(4 * _LOOK_AGAIN)
 
     async def _await_space(self) -> None:
-        """Unlike the last trial of a run, it compacts nothing itself: that would finish what a member has
-        dropped at a crash."""
+        """Waits for an emptied and compacted store to free its space, and sets `complaint` if it does not.
+
+        Unlike the final liveness test of a run, it sends no compaction itself: that would finish work that a
+        member has dropped in a crash.
+        """
         left = await self._ask("KV/Range", key=ALL, range_end=ALL, limit=1)
         # A compaction keeps the deletions of its own revision, so that one has to be a put.
         is_empty = left.count == 1 and left.kvs[0].mod_revision == left.header.revision == self._compacted
@@ -432,14 +455,18 @@ class Player:
             await self._end(held)
 
     async def _end_what_hinders(self, seconds: float) -> None:
-        """Ends the faults in force once they have kept requests waiting for long. `seconds`: of the last."""
+        """Ends the active faults once they have delayed requests too long. `seconds` is the last request's
+        duration.
+        """
         self._hindered += max(0.0, seconds - 2 * _LOOK_AGAIN)
         if self._in_force and self._hindered > _HINDERED_SECONDS:
             self._omit(f"{self._in_force[0].name} was ended early, because it kept requests waiting")
             await self._end_all()
 
     async def _reconnect(self) -> set[str]:
-        """Replaces the connections that have broken; other streams stay open. Returns who was restarted."""
+        """Replaces broken connections and leaves other streams open. Returns the names of restarted
+        members.
+        """
         before, self._pids = self._pids, self._current_pids()
         restarted = {name for name, pid in self._pids.items() if pid != before[name]}
         broken, self._broken = self._broken, set()
@@ -450,7 +477,7 @@ class Player:
         return {name: member.pid for name, member in self._target.members.items()}
 
     async def _fill_the_log(self, entries: int) -> None:
-        """With entries that take no revision, and that no alarm refuses."""
+        """Appends `entries` Raft log entries that create no revision and that no alarm refuses."""
         client = await self._callers.connect(self._reachable(steps.FIRST), "KV/DeleteRange")
         for _ in range(entries):
             with suppress(RpcError):
@@ -458,7 +485,7 @@ class Player:
 
 
 async def _keep_writing(client: Client) -> None:
-    """Each txn changes two keys, so one that is applied in part or twice shows."""
+    """Sends txns in an endless loop. Each changes two keys, so one that is applied in part or twice shows."""
     for number in count():
         value = (b"%d" % number).ljust(_LOAD_BYTES, b".")
         try:
@@ -471,7 +498,7 @@ async def _keep_writing(client: Client) -> None:
 
 
 async def _keep_renewing(client: Client, lease: int) -> None:
-    """Until the lease is gone."""
+    """Renews the lease every second until it is gone."""
     while True:
         with suppress(RpcError, TimeoutError):
             if await client.renew(lease) <= 0:

@@ -33,7 +33,11 @@ _NEEDS_OUR_TARGET: Final = "sequences change everything and crash members; give 
 
 @dataclass(frozen=True, slots=True)
 class Judgement:
-    """`failure` is empty if there is none. `taken`: the number of steps up to the one that showed it."""
+    """The result of running one sequence on one or two targets.
+
+    `failure` describes the failure, and is empty if there is none. `taken` is the number of steps up to the
+    one that showed it.
+    """
 
     trials: Sequence[Trial]
     failure: str = ""
@@ -43,7 +47,7 @@ class Judgement:
 
     @property
     def undecided(self) -> str:
-        """Why the checks came to no verdict, or nothing."""
+        """Why the checks reached no verdict, or an empty string if they reached one."""
         return next((trial.why for trial in self.trials if trial.verdict is Verdict.UNKNOWN), "")
 
     @property
@@ -60,7 +64,7 @@ class Judgement:
 
     @property
     def pairs(self) -> frozenset[Pair]:
-        """The changes that met a fault which took effect."""
+        """The (state change, fault) pairs that the sequence tested, counting only faults that took effect."""
         return frozenset(self.trials[0].pairs)
 
     @property
@@ -71,29 +75,35 @@ class Judgement:
 
 @dataclass(slots=True)
 class Search:
-    """`targets`: one, or two whose responses are compared as well. `across_releases`: also if they are of
-    different minor releases. All failures share the `shrink_seconds`."""
+    """Runs generated sequences on targets, judges them, and shrinks and reports their failures.
+
+    `targets` has one target, or two whose responses are compared as well. With `across_releases`, they are
+    compared even if their minor releases differ. `shrink_seconds` is one time budget for shrinking all
+    failures.
+    """
 
     targets: Sequence[str]
     toxiproxy: str = "auto"
     across_releases: bool = False
     shrink_seconds: float = SHRINK_SECONDS
     versions: dict[str, str] = field(default_factory=dict)
-    """By target, once it has run."""
+    """The version of each target that has run a sequence."""
     serve_timeout: float = 0.0
     coverage: Coverage | None = None
-    """Gets the statements that the members reach, if that is measured."""
+    """Collects the statements that the members execute. None if coverage is not measured."""
     options: Sequence[str] = ()
-    """The further words of the command that repeats a failure."""
+    """Extra arguments for the command line that repeats a failure."""
     symptom: Symptom | None = None
-    """What a shrunk sequence must still show. By default, any failure will do."""
+    """The kind of violation that a shrunk sequence must still show. By default, any failure will do."""
 
     @property
     def is_comparison(self) -> bool:
         return len(self.targets) > 1
 
     def obstacle(self) -> str:
-        """Returns why a target cannot take sequences, as far as its name tells; or nothing."""
+        """Returns why a target cannot run sequences, judging by its specification alone, or an empty
+        string.
+        """
         for target in self.targets:
             features = TargetSpec.parse(target).features
             if not features.managed:
@@ -105,7 +115,7 @@ class Search:
         return ""
 
     def abilities(self) -> Abilities:
-        """Returns what sequences may draw on these targets."""
+        """Returns the faults, transports and settings that sequences may use on these targets."""
         settings = partial(settable, self.targets[0], say, coverage=self.coverage is not None)
         return replace(Abilities.of(self.targets), settings=cache(settings))
 
@@ -113,7 +123,11 @@ class Search:
         return for_any_release(script) if self.is_comparison else script
 
     async def judge(self, script: Script) -> Judgement:
-        """A difference counts only if a second try shows it too: timing may have been the reason."""
+        """Runs the sequence on each target and returns the result.
+
+        A difference between two targets counts only if a second try shows it too, since timing may have
+        caused it.
+        """
         judgement = await self._judge_once(script)
         return await self._judge_once(script) if judgement.is_difference else judgement
 
@@ -193,8 +207,11 @@ def say(line: str) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """The end of `--random`. `same`: nothing failed or differed. `proves_little`: the checks came to no
-    verdict on most sequences, or a member did not serve again after one."""
+    """The result of `gauntlet conformance --random`, with its report in `text`.
+
+    `same` means that nothing failed or differed. `proves_little` means that the checks reached no verdict on
+    most sequences, or that a member did not serve again after one.
+    """
 
     same: bool
     text: str
@@ -202,7 +219,10 @@ class Found:
 
 
 async def run_random(search: Search, steps: int, seed: int) -> Found:
-    """Takes so many steps, or fewer if one fails. TargetSpecError if a target cannot take any."""
+    """Runs random sequences for a total of `steps` steps, or until one fails.
+
+    Raises TargetSpecError if a target cannot run sequences at all.
+    """
     for target in search.targets:
         if not TargetSpec.parse(target).features.managed:
             raise TargetSpecError(f"{target}: {_NEEDS_OUR_TARGET}")

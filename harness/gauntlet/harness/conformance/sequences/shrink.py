@@ -1,4 +1,4 @@
-"""Makes a failing sequence short, by leaving out whatever it fails without."""
+"""Shrinks a failing sequence by removing the steps that it does not need in order to fail."""
 
 from __future__ import annotations
 
@@ -8,15 +8,18 @@ from contextlib import suppress
 from gauntlet.harness.conformance.sequences.steps import Entry
 
 Fails = Callable[[Sequence[Entry]], Awaitable[int | None]]
-"""Tries a sequence. Returns the number of steps up to its failure, or None if it has none."""
+"""A callback that runs a sequence. It returns the number of steps up to the failure, or None on a pass."""
 
 
 class OutOfTime(Exception):
-    """Raised by a `Fails` to end the shrinking with what it has reached."""
+    """Raised by a `Fails` callback to stop the shrinking and keep the shortest sequence found so far."""
 
 
 async def shrink(entries: Sequence[Entry], taken: int, fails: Fails) -> list[Entry]:
-    """Returns the shortest failing sequence that was found. `taken`: as `fails` gave it for `entries`."""
+    """Returns the shortest sequence found, by removing steps from `entries`, that still fails.
+
+    `taken` is the number of steps up to the failure in `entries`.
+    """
     shrinker = _Shrinker(entries, taken, fails)
     with suppress(OutOfTime):
         await shrinker.run()
@@ -28,7 +31,10 @@ class _Shrinker:
         self.best, self._taken, self._fails = list(entries), taken, fails
 
     async def run(self) -> None:
-        """Each try starts a cluster, so the likeliest guesses come first, and single steps last."""
+        """Shrinks `best` by removing whole rounds, then groups of steps, then single steps.
+
+        Each try starts a cluster, so the likeliest guesses come first.
+        """
         culprit = self.best[max(0, self._taken - 1)]
         if not await self._try([entry for entry in self.best if entry.round == culprit.round]):
             await self._leave_out(lambda entry: entry.round)
@@ -45,7 +51,9 @@ class _Shrinker:
         return taken is not None
 
     async def _leave_out(self, group_of: Callable[[Entry], int]) -> None:
-        """Tries to do without half of the groups, then without each quarter, and so on."""
+        """Tries to remove each half of the groups of steps, then each quarter, and so on, while the sequence
+        fails.
+        """
         size = len(set(map(group_of, self.best)))
         while size > 1:
             size = (size + 1) // 2
