@@ -1,4 +1,4 @@
-"""One sequence on a new cluster of one target, as a scripted run: recorded, and then judged."""
+"""Runs one sequence on a new cluster of one target as a scripted run, records it, and judges it."""
 
 from __future__ import annotations
 
@@ -47,10 +47,13 @@ _CALL_SECONDS: Final = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """`why`: what the checks have found, unless the verdict is valid. `taken`: the number of steps up to the
-    one during which that showed. `player` has the responses. `is_unrecovered`: a member did not serve again
-    in time, and no known bug explains that. `pairs`: the changes that met a fault which took effect.
-    `symptoms`: what is wrong, without the known bugs."""
+    """The result of running one sequence on one target.
+
+    `why` says what the checks found, unless the verdict is valid. `taken` is the number of steps up to the
+    one during which that showed. `player` has the responses. `is_unrecovered` means that a member did not
+    serve again in time, and no known bug explains that. `pairs` has the tested (state change, fault) pairs
+    whose fault took effect. `symptoms` has the kinds of violations, without known bugs.
+    """
 
     target: str
     version: str
@@ -76,10 +79,11 @@ async def try_script(
     serve_timeout: float = 0.0,
     coverage: Coverage | None = None,
 ) -> Trial:
-    """NotPossible if the target cannot be made to take the steps; TargetError if it does not start.
+    """Runs the script on a new cluster of `target`, checks the history, and returns the result.
 
-    `as_etcd`: the store may have the known bugs of the version that it reports, whatever program it is.
-    `coverage`, if given, gets the statements that the members reach.
+    With `as_etcd`, the store may have the known bugs of the etcd version that it reports, whatever program it
+    is. `coverage`, if given, collects the statements that the members execute. Raises NotPossible if the
+    target cannot run the steps, and TargetError if it does not start.
     """
     target_at_first = TargetSpec.parse(target).upgraded_from(script.begins_on, script.nodes)
     has_failpoints = arms_failpoints(script) and draws_failpoints(target_at_first)
@@ -145,7 +149,9 @@ async def try_script(
 
 
 def symptoms_of(result: RunResult) -> tuple[Symptom, ...]:
-    """Returns what a run shows apart from known bugs, as a hunt would, but without the kinds of requests."""
+    """Returns a run's kinds of violations apart from known bugs, grouped as in a hunt but not by request
+    type.
+    """
     diagnosis = result.diagnosis if result.verdict is Verdict.INVALID else None
     found = findings_by_symptom(result.record.checks, {}, {}, diagnosis, members_of(result.directory))
     return tuple(symptom for symptom in found if not symptom.known)
@@ -157,8 +163,12 @@ def arms_failpoints(script: Script) -> bool:
 
 @cache
 def why_no_failpoints(target: str, coverage: bool) -> str:
-    """Builds a checkout with its failpoints. If that fails, it says so and returns why; sequences then leave
-    out the steps that need them. ToolError if the checkout does not build at all."""
+    """Builds an etcd checkout with failpoints. Returns "" on success, and otherwise prints and returns why
+    not.
+
+    Sequences then leave out the steps that need failpoints. Raises ToolError if the checkout does not build
+    at all.
+    """
     say = partial(print, file=sys.stderr, flush=True)
     [program] = found_programs(target, say, coverage=coverage)
     try:
@@ -170,7 +180,11 @@ def why_no_failpoints(target: str, coverage: bool) -> str:
 
 
 def _checks_for(script: Script, acquired: Collection[str] | None = None) -> tuple[str, ...]:
-    """`acquired` leaves out the locks and elections that nobody got, because a fault refused the requests."""
+    """Returns the names of the extra checks that the script's locks, elections and faults need.
+
+    If `acquired` is given, only the locks and elections in it count, because a fault may have kept every
+    contender from acquiring the others.
+    """
     contended = [step for step in script.steps if isinstance(step, Contend)]
     actions = {step.action for step in contended if acquired is None or step.name in acquired}
     checks = [check for check, action in (("lock", "lock"), ("election", "campaign")) if action in actions]
@@ -183,7 +197,10 @@ def _faults_of(script: Script) -> list[type[Fault]]:
 
 
 def _pairs_played(script: Script, player: Player) -> set[Pair]:
-    """A fault that only prepares a round, before any of its changes, has met none of them."""
+    """Returns the (state change, fault) pairs that the sequence tested with a fault that took effect.
+
+    A fault that only prepares a round, before any of its changes, is in no pair.
+    """
     pairs: set[Pair] = set()
     for position in player.effective:
         entry = script.entries[position]
@@ -194,7 +211,7 @@ def _pairs_played(script: Script, player: Player) -> set[Pair]:
 
 
 def _why(result: RunResult) -> str:
-    """Returns what is wrong, without the paths of a run that is not kept."""
+    """Explains a verdict that is not valid, without paths into the run's directory, which is not kept."""
     if result.verdict is Verdict.VALID:
         return ""
     if result.verdict is Verdict.UNKNOWN:

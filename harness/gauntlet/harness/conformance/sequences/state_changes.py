@@ -1,11 +1,11 @@
-"""Every way in which a client can change a cluster's replicated state, each with the requests that show it.
+"""Every way in which a client can change a cluster's replicated state, with requests that reveal the change.
 
 Rules:
-1. A change brings about the state that it starts from, so it takes effect after any other. Where that state
-   exists already, its preparation is refused, which is a response like any other.
+1. A change sets up the state that it starts from, so it takes effect after any other. Where that state exists
+   already, its preparation is refused, which is a response like any other.
 2. Names come from small pools. So one change deletes what another uses, and creates what another deleted.
-3. What a member keeps in memory is asked for too: the keys of a lease, the permissions of a user, the alarm
-   that refuses a write.
+3. The requests also cover what a member keeps in memory: the keys of a lease, the permissions of a user, the
+   alarm that refuses a write.
 """
 
 from __future__ import annotations
@@ -46,19 +46,22 @@ _RENEWED_TTL: Final = 4  # seconds
 
 class Turn(IntEnum):
     FIRST = 0
-    """The others would be refused before it."""
+    """The change is made first in its round, because until then the other changes would be refused."""
     EARLY = 1
-    """It would discard the history that the others make."""
+    """The change is made early in its round, because later it would discard the other changes' history."""
     USUAL = 2
     LAST = 3
-    """Any later write would hide what it leaves."""
+    """The change is made last in its round, because any later write would hide the state that it leaves."""
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """`prepare` comes first, and then `make`, which a member may miss. `probe` shows the state, and leaves it
-    as it is: it is sent before the change, after it, and after the recovery. `use` comes last.
-    `turn`: when it is made, among the changes of its round."""
+    """The steps that make one change to a cluster's state, and that test whether a member has it.
+
+    `prepare` comes first, and then `make`, which a member may miss. `probe` reads the state without changing
+    it, and is sent before the change, after it, and after the recovery. `use` comes last. `turn` orders the
+    change among the others of its round.
+    """
 
     prepare: Sequence[Step] = ()
     make: Sequence[Step] = ()
@@ -70,7 +73,10 @@ class Change:
 Changes = Callable[[Names], Change]
 
 CHANGES: Final[dict[str, list[Changes]]] = {}
-"""By the kind of state. A round makes them in this order: an alarm would refuse the others."""
+"""The generators of all state changes, by kind of state.
+
+A round makes its changes in this order, because an alarm would refuse the others.
+"""
 
 
 def _changes(kind: str) -> Callable[[Changes], Changes]:
@@ -89,7 +95,7 @@ def _put(names: Names, key: bytes, **fields: Any) -> Call:
 
 
 def _span(key: bytes) -> dict[str, bytes]:
-    """Returns the fields for a key and those below it."""
+    """Returns the request fields `key` and `range_end` that cover a key and the keys below it."""
     return {"key": key, "range_end": key + b"0"}
 
 
@@ -100,7 +106,10 @@ def _read_with_options(names: Names, key: bytes) -> Any:
 
 
 def _of_key(names: Names, key: bytes, prepare: Sequence[Step], make: Sequence[Step]) -> Change:
-    """The write at the end shows the version and the create revision that the member continues from."""
+    """Returns a Change with these steps, plus reads of the key and a final put.
+
+    That put shows the version and the create revision that the member continues from.
+    """
     past = call("KV/Range", **_span(key), revision=NOW - names.random.randrange(1, 12))
     probe = [call("KV/Range", **_span(key)), call("KV/Range", **_span(key), count_only=True), past]
     probe.append(Call("KV/Range", _read_with_options(names, key)))
@@ -153,7 +162,10 @@ def _revoke(lease: int) -> Call:
 
 
 def _of_leases(leases: Sequence[int], key: bytes, prepare: Sequence[Step], make: Sequence[Step]) -> Change:
-    """Only a revocation shows which keys a follower has attached to a lease."""
+    """Returns a Change with these steps, plus requests that query, renew, use and finally revoke the leases.
+
+    Only a revocation shows which keys a follower has attached to a lease.
+    """
     read = call("KV/Range", **_span(key))
     probe = [*(call("Lease/LeaseTimeToLive", ID=lease, keys=True) for lease in leases), read]
     use: list[Step] = []
@@ -200,7 +212,7 @@ def write_key_and_keep_its_lease(names: Names) -> Change:
 
 @_changes("leases")
 def delete_attached_keys(names: Names) -> Change:
-    """One of them is created again, without the lease."""
+    """Returns a change that deletes two keys of a lease, and creates one again without the lease."""
     lease, key = names.lease(), names.key()
     prepare = [_grant(lease), _put(names, key, lease=lease), _put(names, key + b"/1", lease=lease)]
     return _of_leases([lease], key, prepare, [call("KV/DeleteRange", **_span(key)), _put(names, key)])
@@ -221,7 +233,9 @@ def revoke_lease_without_keys(names: Names) -> Change:
 
 @_changes("leases")
 def grant_lease_again(names: Names) -> Change:
-    """The new lease has the ID of the old one, and neither its keys nor its TTL."""
+    """Returns a change that revokes a lease and grants its ID again, without its keys and with another
+    TTL.
+    """
     lease, key = names.lease(), names.key()
     prepare = [_grant(lease), _put(names, key, lease=lease)]
     return _of_leases([lease], key, prepare, [_revoke(lease), _put(names, key), _grant(lease, 2 * LONG_TTL)])
@@ -245,7 +259,9 @@ def keep_short_lease_alive(names: Names) -> Change:
 
 
 def _of_contenders(names: Names, name: str, take: Any, give_up: Callable[[int], Step]) -> Change:
-    """The first of two contenders gives up, and the second has its turn."""
+    """Returns a Change in which two clients contend for a lock or an election, and the first yields to the
+    second.
+    """
     first, second = names.unused_lease(), names.unused_lease()
     prepare: list[Step] = [_grant(first), _grant(second)]
     make: list[Step] = [Contend(take, name, first), Contend(take, name, second), give_up(first)]
@@ -308,8 +324,11 @@ def watch_and_resume(names: Names) -> Change:
 
 @_changes("watches")
 def watch_the_largest_writes(names: Names) -> Change:
-    """Each is just within a limit, or just beyond it. So the responses exceed a request's size.
-    The large value does not stay, because every audit would read it."""
+    """Returns a change that watches writes just within or just beyond the limits on a request's size.
+
+    The watch responses thus exceed a request's size. The large value is deleted again, because every audit
+    would read it.
+    """
     key, random = names.key(), names.random
     watcher = watch(**_span(key), prev_kv=random.random() < 0.5, fragment=random.random() < 0.5)
     writes: list[Step] = [
@@ -346,7 +365,7 @@ def compact_at_a_put(names: Names) -> Change:
 
 @_changes("compactions")
 def compact_at_a_delete(names: Names) -> Change:
-    """Then no key has the store's revision."""
+    """Returns a change that compacts at a delete's revision, so that no key has the store's revision."""
     key = names.key()
     change = _of_compaction(names, [_put(names, key), call("KV/DeleteRange", key=key)], NOW)
     return replace(change, prepare=[_put(names, key)], turn=Turn.LAST)
@@ -404,7 +423,10 @@ def replace_learner(names: Names) -> Change:
 
 
 class _Rights:
-    """A new user with a new role, which permits one key, the keys below it too, or all from it on."""
+    """Builds the steps for a new user with a new role that has one random permission.
+
+    The permission covers one key, that key and the keys below it, or all keys from that key on.
+    """
 
     def __init__(self, names: Names) -> None:
         self._names = names
@@ -427,7 +449,10 @@ class _Rights:
         return Change([self.delete_user, self.delete_role, *prepare], make, self._probe(), list(self._use()))
 
     def _probe(self) -> list[Step]:
-        """A txn needs the permissions of the branch that it does not take, too."""
+        """Returns requests that show the user's permissions without changing anything.
+
+        A put is tested in a txn's untaken branch, which needs permissions too.
+        """
         user, key = self.user, self.key
         return [
             call("KV/Range", user, **self.keys),
@@ -437,7 +462,9 @@ class _Rights:
         ]
 
     def _use(self) -> Iterator[Step]:
-        """Some of the ways to touch a key, at it and just beyond what is permitted."""
+        """Yields a random selection of the user's requests, both on the permitted keys and just beyond
+        them.
+        """
         user, random = self.user, self._names.random
         wider = {"key": self.key, "range_end": random.choice((self.key + b"1", ALL))}
         for keys in (self.keys, random.choice((wider, {"key": self.key + b"0"}))):
@@ -464,7 +491,9 @@ def add_user(names: Names) -> Change:
 
 @_changes("users")
 def add_user_without_password(names: Names) -> Change:
-    """Nobody can log in as it, also after it was given a password."""
+    """Returns a change that adds a `no_password` user, who must not be able to log in even after getting
+    one.
+    """
     rights = _Rights(names)
     add = call("Auth/UserAdd", name=rights.user, options={"no_password": True})
     password = call("Auth/UserChangePassword", name=rights.user, password=PASSWORDS[1])
@@ -489,7 +518,7 @@ def delete_user(names: Names) -> Change:
 
 @_changes("users")
 def add_user_again(names: Names) -> Change:
-    """The new user has neither the roles nor the tokens of the old one."""
+    """Returns a change that deletes a user and adds it again. The old roles and tokens must be gone."""
     rights = _Rights(names)
     return rights.change(rights.all, [rights.delete_user, rights.add_user])
 
@@ -522,7 +551,9 @@ def delete_role(names: Names) -> Change:
 
 @_changes("users")
 def add_role_again(names: Names) -> Change:
-    """The new role has none of the old one's holders."""
+    """Returns a change that deletes a role and adds it again. The old role's users must not have the new
+    one.
+    """
     rights = _Rights(names)
     return rights.change(rights.all, [rights.delete_role, rights.add_role, rights.permit])
 
@@ -548,7 +579,7 @@ def revoke_permission(names: Names) -> Change:
 
 @_changes("users")
 def revoke_one_of_two_roles(names: Names) -> Change:
-    """What both roles permit stays permitted."""
+    """Returns a change that revokes one of a user's two roles. What both roles permit must stay permitted."""
     rights, other = _Rights(names), names.role()
     second = [
         call("Auth/RoleAdd", name=other),
@@ -569,8 +600,12 @@ def _alarm(action: str, member: int) -> Call:
 
 
 def _of_alarms(names: Names, prepare: Sequence[Step], make: Sequence[Step]) -> Change:
-    """NOSPACE refuses what needs space, and nothing else. The list comes last: it goes through the log, and
-    can make a member look at its alarms again."""
+    """Returns a Change with these steps, plus probes that NOSPACE refuses exactly the requests that need
+    space.
+
+    The alarms are listed last, because that request goes through the log, and can make a member reload its
+    alarms.
+    """
     key, lease = b"under-alarm", names.unused_lease()
     probe: list[Step] = [
         _put(names, key),

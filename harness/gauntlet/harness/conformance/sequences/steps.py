@@ -21,14 +21,14 @@ from google.protobuf import text_format
 from google.protobuf.message import Message
 
 NOW: Final = 1 << 40
-"""`NOW - 3` is three revisions before the store's newest."""
+"""A placeholder for the store's newest revision in a request. `NOW - 3` is three revisions earlier."""
 COMPACTED: Final = 1 << 41
-"""`COMPACTED + 1` is the revision after the last compaction."""
+"""A placeholder for the last compaction's revision in a request. `COMPACTED + 1` is the next revision."""
 _REACH: Final = 1 << 20  # the largest distance from either of them
 LEARNER: Final = 1 << 44
-"""The ID of the learner that was added last."""
+"""A placeholder in a request for the ID of the learner that was added last."""
 VACANT: Final = tuple(f"vacant-{number}:1" for number in range(8))
-"""Addresses at which no member is ever started."""
+"""Placeholders for peer addresses at which no member is ever started."""
 
 FIRST: Final = "m1"
 _MEMBER_FIELDS: Final = frozenset(("ID", "memberID", "targetID"))
@@ -46,9 +46,9 @@ class Transport(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One request. Those of `Watch/Watch` go to a stream that stays open.
+    """A step that sends one request. Requests of `Watch/Watch` go to a stream that stays open.
 
-    `user` is root by default, who logs in only while authentication is on. An empty one never logs in.
+    `user` is root by default, who logs in only while authentication is on. An empty `user` never logs in.
     """
 
     rpc: str
@@ -68,7 +68,7 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """Sends a request to its member even if that is away, and goes on without waiting for the response."""
+    """A step that sends a request without waiting for the response, even if its member is down or cut off."""
 
     call: Call
 
@@ -78,10 +78,11 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class Fill:
-    """A write whose size follows a limit that its member has at that moment.
+    """A step that sends a write whose size is relative to one of its member's current limits.
 
-    `bytes`: a put of the key, whose value is longer than the limit of a request by `excess`.
-    `operations`: a txn that puts keys below this one, and has `excess` more than the limit of a txn.
+    With the limit `bytes`, it is a put of `key` whose value exceeds the request size limit by `excess`. With
+    `operations`, it is a txn that puts keys below `key`, and has `excess` more operations than a txn may
+    have.
     """
 
     limit: Literal["bytes", "operations"]
@@ -163,7 +164,7 @@ class AwaitExpiry:
 
 @dataclass(frozen=True, slots=True)
 class AwaitSpace:
-    """If the store is compacted to a single key, waits until it uses little space."""
+    """A step that waits until the database uses little space, if the store is compacted to a single key."""
 
     def __str__(self) -> str:
         return "wait until the compaction has freed the space of the deleted keys"
@@ -171,7 +172,9 @@ class AwaitSpace:
 
 @dataclass(frozen=True, slots=True)
 class AwaitVersion:
-    """Waits until the members store their data for the release of the oldest one."""
+    """A step that waits until each member's storage version equals the oldest release that any member
+    runs.
+    """
 
     def __str__(self) -> str:
         return "wait until the cluster has the version of its oldest member"
@@ -179,7 +182,10 @@ class AwaitVersion:
 
 @dataclass(frozen=True, slots=True)
 class Http:
-    """A request that changes nothing. The model does not know it, so only a comparison judges it."""
+    """A step that sends an HTTP request which changes nothing.
+
+    The model does not know such requests, so only a comparison of two targets judges the response.
+    """
 
     method: str
     path: str
@@ -202,7 +208,7 @@ class CheckHealth:
 
 @dataclass(frozen=True, slots=True)
 class ChangeFlags:
-    """From its next start on, the member has these flags after those of the cluster."""
+    """A step that gives a member extra flags, after the cluster's own, from its next start on."""
 
     member: str
     flags: tuple[str, ...]
@@ -241,11 +247,12 @@ class Lead:
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """Starts a fault of the registry, with all its parameters. It lasts until its `End`, or an `Audit`.
+    """A step that starts a registered fault with the given parameters. It lasts until its `End` or an
+    `Audit`.
 
-    Requests for a member that it takes down or cuts off go to another member meanwhile.
-    `under_load`: a client writes from just before the fault until it ends.
-    `prepares`: it comes before the changes of its round, and so meets none of them.
+    Requests for a member that it takes down or cuts off go to another member meanwhile. With `under_load`, a
+    client writes from just before the fault until it ends. `prepares` marks a fault that comes before its
+    round's state changes, and so tests none of them.
     """
 
     fault: str
@@ -266,9 +273,10 @@ class Begin:
 
 @dataclass(frozen=True, slots=True)
 class End:
-    """Heals a fault, which restarts the members that it has taken down.
+    """A step that heals a fault, which restarts the members that the fault has taken down.
 
-    `by_snapshot`: only after the others have dropped the entries that its member lacks.
+    With `by_snapshot`, it first makes the other members drop the log entries that the fault's member lacks,
+    so that this member needs a snapshot.
     """
 
     fault: str
@@ -325,7 +333,9 @@ def watch(user: str = ROOT, /, **fields: Any) -> Call:
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A step in its sequence. The steps of one `part` belong together, as do the parts of one `round`."""
+    """A step with its place in a sequence: the numbers of its `round`, and of its `part` (a group of related
+    steps).
+    """
 
     step: Step
     round: int
@@ -334,13 +344,14 @@ class Entry:
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """A sequence, and the cluster that it is for.
+    """A sequence of steps, and the configuration of the cluster that it runs on.
 
     `aims_crashes`: a simulated member crashes at a sync or a send, and not at once.
-    `transport`: None is the target's usual one. `changes`: the names of those that each round makes.
-    `omissions`: what the target was spared, in words.
+    `transport`: None is the target's usual one.
+    `changes`: the names of the state changes that each round makes.
+    `omissions`: descriptions of what was left out for this target.
     `faults_are_drawn`: the sequence does not rely on any one fault, so one without effect is only noted.
-    `needs_defaults`: the settings of the members that must not be drawn for it.
+    `needs_defaults`: the settings of the members that must not be randomized.
     `begins_on`: the release of etcd that the members run until a fault upgrades them to the target.
     """
 
@@ -364,7 +375,9 @@ class Script:
 
 @dataclass(frozen=True, slots=True)
 class Values:
-    """What the stand-ins mean at one moment. `addresses`: by those of `VACANT`."""
+    """The current real values of the placeholders in requests. `addresses` is keyed by the entries of
+    `VACANT`.
+    """
 
     revision: int
     compacted: int
@@ -373,7 +386,7 @@ class Values:
 
 
 def resolve(request: Message, values: Values) -> Any:
-    """Returns a copy of the request without stand-ins."""
+    """Returns a copy of the request with placeholders, such as `NOW`, replaced by the real `values`."""
     copy = type(request)()
     copy.CopyFrom(request)
     _resolve(copy, values)
@@ -399,7 +412,7 @@ def _resolve(message: Message, values: Values) -> None:
 
 
 def _name_of(number: int) -> str:
-    """Returns a number as text, or the name of the stand-in that it is."""
+    """Returns a number as text, or its name if it is a placeholder, as in `NOW-3`."""
     for stand_in, name in ((NOW, "NOW"), (COMPACTED, "COMPACTED")):
         if abs(number - stand_in) < _REACH:
             return name if number == stand_in else f"{name}{number - stand_in:+}"

@@ -1,6 +1,6 @@
-"""What a sequence may draw for its targets: the faults of the registry, the transports and the settings.
+"""Determines which faults, transports and settings a generated sequence may use on its targets.
 
-Whatever is not drawn has a reason here.
+It also gives the reason for each exclusion.
 """
 
 from __future__ import annotations
@@ -26,11 +26,12 @@ SIZES: Final = (1, 3, 5)
 
 @dataclass(frozen=True, slots=True)
 class Abilities:
-    """`faults`: the names of those that can be drawn, by the size of the cluster.
+    """The faults, transports and settings that generated sequences may use on one or two targets.
 
-    `excluded` says why a fault or a transport is drawn at no size.
-    `settings` returns the ways to change each setting, as for a hunt. It may have to build the program.
-    `is_compared`: two targets get the sequence, so nothing may happen at a moment of a member's choosing.
+    `faults` has the names of the usable faults, by cluster size. `excluded` says why a fault or a transport
+    is usable at no size. `settings` returns the ways to change each setting, as for a hunt, and may have to
+    build the program. `is_compared` says that two targets get the sequence, so nothing may depend on a
+    member's own timing.
     """
 
     faults: Mapping[int, Sequence[str]]
@@ -75,12 +76,15 @@ class Abilities:
 
     @property
     def all_faults(self) -> list[str]:
-        """The faults that can be drawn at some size."""
+        """The names of the faults that can be used at some cluster size."""
         return list(dict.fromkeys(name for names in self.faults.values() for name in names))
 
 
 def draws_failpoints(target: str) -> bool:
-    """Returns whether the members are processes of one checkout, which Gauntlet has to build anyway."""
+    """Returns whether sequences may use failpoints on the target.
+
+    They may if its members are local processes of one source checkout, which Gauntlet has to build anyway.
+    """
     spec = TargetSpec.parse(target)
     return spec.features.local_processes and len(spec.programs) == 1 and is_checkout(spec.programs[0])
 

@@ -44,7 +44,9 @@ _SETTLED_SHARE: Final = 0.7  # of the last moves: the fault after them waits for
 
 
 class _Rollout:
-    """Draws the recoveries of one sequence, and keeps track of the members that run the newer release."""
+    """Generates the upgrades, downgrades and faults of each round, and tracks which members run the newer
+    release.
+    """
 
     def __init__(self, builder: Builder, pairs: Pairs, has_long_log: bool) -> None:
         self._has_long_log = has_long_log
@@ -64,7 +66,9 @@ class _Rollout:
         return self._moves(Downgrade, random.sample(self._upgraded, len(self._upgraded)))
 
     def _moves(self, kind: type[Upgrade | Downgrade], moving: Sequence[str]) -> Recovery:
-        """Returns a round in which these members move in turn, with faults between them."""
+        """Returns a round that upgrades or downgrades the members in `moving` in turn, with faults in
+        between.
+        """
         random = self._random
         early = random.randrange(len(moving)) if random.random() < 0.5 else 0  # members before the changes
         first = self._perhaps_a_fault()
@@ -101,7 +105,11 @@ class _Rollout:
             self._upgraded.append(member)
 
     def _clear_the_way(self, kind: type[Upgrade | Downgrade]) -> list[Step]:
-        """A cluster changes its version only if every member tells its own, which no vacant learner does."""
+        """Returns the step that removes the learner before a downgrade, and no steps before an upgrade.
+
+        A cluster changes its version only if every member reports its own, which a learner that was never
+        started does not.
+        """
         return [REMOVE_LEARNER] if kind is Downgrade else []
 
     def _fault(self) -> Recovery:
@@ -120,9 +128,10 @@ class _Rollout:
 
 
 def upgrade(seed: int, abilities: Abilities, pairs: Pairs, release: str) -> Script:
-    """Every change, on a cluster that moves between this release and the target.
+    """Returns a sequence that makes every state change while the cluster moves between `release` and the
+    target.
 
-    `abilities.settings` must offer only flags that both know.
+    `abilities.settings` must offer only flags that both releases know.
     """
     nodes = Random(f"{seed}:cluster").choice(_SIZES)
     builder = Builder(seed, "upgrade", abilities, nodes)
@@ -142,9 +151,10 @@ def _without_a_snapshot(entry: Entry) -> Entry:
 
 
 def endless(seed: int, abilities: Abilities) -> Iterator[Script]:
-    """Yields sequences of upgrades, each from a seed of its own.
+    """Yields sequences of upgrades without end, each from its own seed.
 
-    TargetSpecError if the target is no single etcd, and ToolError if its previous release cannot be had.
+    Raises TargetSpecError if the target is not a single etcd, and ToolError if its previous release is
+    unavailable.
     """
     spec = TargetSpec.parse(abilities.targets[0])
     if abilities.is_compared or not is_upgradable(spec):

@@ -1,1 +1,3 @@
-"""`conformance --for`: every kind of test on one store within a time, in stages."""
+"""Implements `conformance --for`, which runs every kind of test on one store, in stages, within a time
+budget.
+"""

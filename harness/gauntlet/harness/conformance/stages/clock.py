@@ -1,4 +1,6 @@
-"""The time of `conformance --for`, which stands still during builds and for replays on the base."""
+"""The clock for the time budget of `conformance --for`. It pauses for builds and replays on the base
+commit.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +11,7 @@ from contextlib import asynccontextmanager, contextmanager
 
 
 class Clock:
-    """It starts when it is made."""
+    """A stopwatch that can be paused. It starts when it is created."""
 
     def __init__(self) -> None:
         self._began = time.monotonic()
@@ -23,17 +25,17 @@ class Clock:
 
     @property
     def seconds(self) -> float:
-        """For which it has run."""
+        """The elapsed time in seconds, without pauses."""
         return (time.monotonic() if self.is_running else self._stopped_at) - self._began - self._stood
 
     @property
     def stopped_seconds(self) -> float:
-        """For which it has stood still, up to its last start."""
+        """The total length in seconds of the pauses that have ended."""
         return self._stood
 
     @contextmanager
     def stopped(self) -> Iterator[None]:
-        """Such blocks may overlap."""
+        """Pauses the clock for the duration of the `with` block. Such blocks may overlap."""
         if self.is_running:
             self._stopped_at = time.monotonic()
         self._stops += 1
@@ -48,7 +50,9 @@ class Clock:
 
     @asynccontextmanager
     async def until(self, seconds: float) -> AsyncIterator[None]:
-        """Ends the block with TimeoutError when the clock says so. One such block at a time."""
+        """Ends the `with` block with TimeoutError when this clock reaches `seconds`. Allows one block at a
+        time.
+        """
         async with asyncio.timeout(seconds - self.seconds) as timeout:
             self._deadline = timeout, seconds
             try:

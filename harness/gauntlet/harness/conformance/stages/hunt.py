@@ -1,7 +1,7 @@
-"""The last stage of `conformance --for`: a hunt that ends at the first finding which is not the base's.
+"""The last stage of `conformance --for`: a hunt that ends at the first finding that the base commit lacks.
 
-A hunt that fails fast would stop again and again for a finding of the base. So after the first of those it
-goes on in short sittings, and the runs of each are judged before the next.
+A hunt that fails fast would stop again and again for a bug that the patch's base commit has too. So after the
+first such finding, it continues in short periods, and the runs of each are judged before the next begins.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ _SITTING: Final = 60.0  # seconds
 
 
 class Hunt:
-    """Use once. After `run`, `findings` has all runs, and `faults` those that took effect in any."""
+    """The stage of `conformance --for` that hunts for failures with many seeds. Use an instance only once.
+
+    After `run`, `findings` covers all runs, and `faults` has the faults that took effect in any of them.
+    """
 
     def __init__(
         self,
@@ -46,8 +49,12 @@ class Hunt:
         self._stage, self._given, self._patch, self._base, self._say = stage, given, patch, base, say
 
     def run(self, left: Callable[[], float]) -> HuntDirectory:
-        """Fills in the stage. `left` returns the seconds that remain. The directory stays with any finding,
-        also one of the base. HarnessError if a run has raised an exception, and nothing has failed."""
+        """Hunts until a failure or the end of the time, records the result in the stage, and returns the
+        directory.
+
+        `left` returns the seconds that remain. The directory is kept if there is any finding, even one that
+        the base commit has too. Raises HarnessError if a run raised an exception and nothing failed.
+        """
         stage = self._stage
         directory = self._sit(left() - _LAST_RUNS, None, fail_fast=True, shrink=self._base is None)
         if self._base is None:
@@ -93,7 +100,11 @@ class Hunt:
         return directory
 
     def _blame(self, base: Base, outcomes: Sequence[Outcome]) -> Blame | None:
-        """Judges each run by itself, because a hunt files several symptoms under one finding."""
+        """Replays the failed runs on the base commit. Returns the first symptom not attributed to the base,
+        or None.
+
+        Each run is judged by itself, because a hunt files several symptoms under one finding.
+        """
         stage, runs = self._stage, [done for done in map(_as_done, outcomes) if done.symptoms]
 
         def progress() -> None:
@@ -123,8 +134,12 @@ class Hunt:
         return None
 
     def _report(self, base: Base, blame: Blame, directory: HuntDirectory) -> HuntDirectory:
-        """Shrinks the hunt's finding, and describes it in place of the run. There is none if the hunt has
-        filed the symptom under a finding of the base."""
+        """Shrinks the hunt's finding for the blamed symptom, and reports it as the stage's failure instead of
+        the run.
+
+        There is no such finding if the hunt filed the symptom under one that the base commit has too. Returns
+        the hunt's directory.
+        """
 
         def own() -> list[Finding]:
             return [finding for finding in self.findings.new() if blame.symptom.is_in([finding.sign])]
@@ -136,7 +151,7 @@ class Hunt:
 
 
 def _as_done(outcome: Outcome) -> Done:
-    """Returns a run of a hunt as a piece of work. It has no symptoms unless it would fail a hunt alone."""
+    """Converts a hunt's run to a job result, which has symptoms only if this run alone would fail a hunt."""
     (alone := Findings()).add(outcome)
     if not alone.new():
         return Done()

@@ -1,4 +1,4 @@
-"""The pieces of work of `conformance --for`. Each is done in a process of its own."""
+"""The jobs of `conformance --for`: cases, sequences and runs. Each job runs in a process of its own."""
 
 from __future__ import annotations
 
@@ -32,13 +32,16 @@ from porcupine.search import Verdict
 _NICENESS: Final = 5  # of simulated work, so that members in real time get the CPU when they need it
 
 Job = tuple[Any, ...]
-"""A function of this module, and its arguments after the setup. The first of those is the target."""
+"""A job as a tuple: a function of this module, then its arguments after `setup`, starting with the target."""
 
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """What all work of one command shares. `since`: the git ref, if coverage is measured.
-    `repetition`: each number gives a sequence another order of events."""
+    """The settings that all jobs of one `conformance --for` command share.
+
+    `since` is the git ref, if coverage is measured. Each value of `repetition` gives a sequence a different
+    order of events.
+    """
 
     seed: int
     since: str = ""
@@ -57,14 +60,15 @@ class Setup:
 
 @dataclass(slots=True)
 class Done:
-    """What came of one piece of work.
+    """The result of one job of `conformance --for`.
 
     `judged` counts the cases, sequences or runs that got a verdict, and `undecided` says why others got none.
-    `failure` is the report of what has failed. `error` says why the harness could not do the work.
-    `faults` took effect in a run.
+    `failure` is the report of what has failed. `error` says why the harness could not do the job. `faults`
+    are those that took effect in a run.
 
-    `symptoms` has what has failed, or did not serve again, each with the command that repeats it. `again`
-    does only the work that showed them, and `rest` the work that they may have kept from being judged.
+    `symptoms` maps each failure, or member that did not serve again, to the command that repeats it. `again`
+    is a job with only the work that showed them, and `rest` one with the work that they may have kept from
+    being judged.
     """
 
     judged: int = 0
@@ -84,7 +88,7 @@ class Done:
 
 
 async def call(workers: Workers, setup: Setup, job: Job) -> Done:
-    """Does the job in a worker. HarnessError if the harness cannot."""
+    """Runs the job in a worker process and returns its result. Raises HarnessError if the harness fails."""
     function, *arguments = job
     done = await workers.call(3 * LONGEST, attempt, function, setup, *arguments)
     if done.error:
@@ -93,7 +97,9 @@ async def call(workers: Workers, setup: Setup, job: Job) -> Done:
 
 
 def attempt(job: Callable[..., Done], *arguments: object) -> Done:
-    """Does a job in a worker, which can hand back a result but no exception."""
+    """Calls `job`, and returns any HarnessError in `Done.error`, because a worker cannot pass on
+    exceptions.
+    """
     try:
         return job(*arguments)
     except HarnessError as error:
@@ -125,7 +131,10 @@ def run_cases(setup: Setup, target: str, names: Sequence[str]) -> Done:
 def play_sequence(
     setup: Setup, target: str, case: Case, symptom: Symptom | None = None, shrink_seconds: float = 0.0
 ) -> Done:
-    """`symptom`: what a failure must still show when it is shrunk."""
+    """Runs the case's generated sequence on `target`, and shrinks a failure for up to `shrink_seconds`.
+
+    `symptom` is the kind of violation that the shrunk sequence must still show.
+    """
     assert case.draw is not None
     if TargetSpec.parse(target).features.virtual_time:
         os.nice(_NICENESS)
@@ -147,8 +156,10 @@ def play_sequence(
 
 
 def rest_of(script: Script, taken: int) -> Script:
-    """Returns what is left to judge after a failure at the last of so many steps: the later rounds, or of a
-    sequence with one round, all but that step's part."""
+    """Returns the part of the script that remains to be tested after a failure at step number `taken`.
+
+    That is the later rounds or, if there is only one round, all steps outside the failed step's group.
+    """
     failed = script.entries[taken - 1]
     if any(entry.round != failed.round for entry in script.entries):
         return replace(script, entries=[entry for entry in script.entries if entry.round > failed.round])
@@ -164,13 +175,16 @@ def _given(script: Script, _seed: int, _abilities: Abilities) -> Script:
 
 
 def _symptom_in(check: str, result: Result) -> Symptom:
-    """Returns the first line of a failure that no check of a history has found. Its numbers may differ."""
+    """Returns a symptom made from the first line of a failure that no history check found.
+
+    Symptoms that differ only in the numbers of that line count as the same.
+    """
     line = result.detail.partition("\n")[0]
     return Symptom(check, line, code=alike(line))
 
 
 def make_run(setup: Setup, target: str) -> Done:
-    """Makes the default run. Its directory stays unless it is valid."""
+    """Makes a default Gauntlet run on `target`. Its directory is kept unless the verdict is valid."""
     plan = Plan(
         target,
         seed=setup.seed,

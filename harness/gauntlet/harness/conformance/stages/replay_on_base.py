@@ -1,13 +1,14 @@
-"""Replays what `conformance --for --since` has found on the base of the patch, and says whose it is.
+"""Replays failures of `conformance --for --since` on the patch's base commit, to see if the patch caused
+them.
 
 Rules:
-1. Each symptom of a piece of work is judged by itself. It is set aside if the base shows the same symptom in
-   the same work. The first that is not set aside fails the command.
-2. The base lacks a symptom after so many misses as hunt/try_other_etcd.py asks for. If the patch hardly
-   repeats it, the base does not build, or the replays take too long, nobody can tell.
-3. A symptom that the base has shown in other work is probably the base's again. So is what follows its crash
-   or its damage. Such a symptom gets one replay on the base. If that misses and the patch repeats it twice,
-   it may be a second bug, and rules 1 and 2 apply. Otherwise it is set aside.
+1. Each symptom of a job is judged by itself. It is set aside if the base shows the same symptom in the same
+   job. The first that is not set aside fails the command.
+2. The base lacks a symptom after as many misses as hunt/try_other_etcd.py requires. If the patch rarely
+   repeats it, the base does not build, or the replays take too long, the answer is unknown.
+3. A symptom that the base has shown in another job is probably the base's again. So is a symptom that follows
+   the base's crash or damage. Such a symptom gets one replay on the base. If that misses and the patch
+   repeats it twice, it may be a second bug, and rules 1 and 2 apply. Otherwise it is set aside.
 4. The clock stops for the build and for rules 1 and 2. While rule 3 has had more than its share of the time,
    its symptoms are set aside without a replay, and counted.
 """
@@ -49,13 +50,15 @@ _RECHECK_SHARE: Final = 0.5  # of the command's time so far, summed over all wor
 _SHOWS_TOO: Final = "the base shows it too"
 
 _Shown = tuple[Symptom, ...] | None
-"""The symptoms of one replay. None: it does not count as a miss, because it got no verdict."""
+"""The symptoms of one replay, or None if the replay got no verdict and so does not count as a miss."""
 _TargetFor = Callable[[str, bool], Awaitable[str]]
 
 
 @dataclass(frozen=True, slots=True)
 class Blame:
-    """A symptom, and whether the base `has` it."""
+    """The decision on whether a symptom comes from the patch. `has` says whether the base commit shows it
+    too.
+    """
 
     symptom: Symptom
     has: Has
@@ -71,8 +74,11 @@ class Blame:
 
 @dataclass(slots=True)
 class SetAside:
-    """A symptom that is not from the patch. `stage` and `repeat` are of its first time. The base has
-    shown it too in `confirmed` of its `times`; the others rest on rule 3."""
+    """A symptom that is attributed to the base commit and not to the patch.
+
+    `stage` and the command `repeat` belong to its first occurrence. A replay on the base showed it too in
+    `confirmed` of its `times` occurrences; the others are presumed to be the base's.
+    """
 
     symptom: str
     stage: str
@@ -82,13 +88,18 @@ class SetAside:
 
 
 class Base:
-    """The commit from which a checkout has branched off. It is built when a replay first needs it."""
+    """The commit from which the patched checkout branched off, on which failures are replayed.
+
+    It is built when a replay first needs it.
+    """
 
     def __init__(self, patch: Patch, setup: Setup, clock: Clock, say: Callable[[str], None]) -> None:
         self.commit = patch.base
         self.set_aside: dict[Symptom, SetAside] = {}
         self.unsettled: list[tuple[Done, Symptom]] = []
-        """What is under rules 1 and 2. It stays here after an interrupt."""
+        """The symptoms whose full comparison with the base commit is pending. They stay here after an
+        interrupt.
+        """
         self._setup, self._clock, self._say = setup, clock, say
         self._built: dict[tuple[str, bool], str] = {}
         self._turns: defaultdict[Workers, asyncio.Lock] = defaultdict(asyncio.Lock)  # each has its own loop
@@ -99,7 +110,11 @@ class Base:
         return symptom.is_in(shown for shown, entry in self.set_aside.items() if entry.confirmed)
 
     async def blame(self, done: Done, stage: str, workers: Workers) -> Blame | None:
-        """Returns the first symptom of the work that is not the base's, and sets aside those that are."""
+        """Replays a failed job on the base commit, and sets aside the symptoms that are attributed to the
+        base.
+
+        Returns the decision on the first other symptom, or None if there is none.
+        """
         replays = _Replays(done, self._setup, workers, self._target_for)
         follows_harm = False
         for place, symptom in enumerate(done.symptoms):
@@ -119,7 +134,12 @@ class Base:
         return None
 
     async def _recheck(self, symptom: Symptom, replays: _Replays) -> Blame:
-        """Applies rules 3 and 4."""
+        """Decides on a symptom that is presumed to be the base commit's, with as few replays as possible.
+
+        It gets one replay on the base, or none if such replays have used up their share of the time. Only if
+        that misses and the patch repeats the symptom does a full comparison follow (the module's rules 3 and
+        4).
+        """
         presumed = Blame(symptom, Has.SHOWS, "by rule 3")
         if self._recheck_seconds > _RECHECK_SHARE * (time.monotonic() - self._began):
             return presumed
@@ -138,7 +158,7 @@ class Base:
 
     @asynccontextmanager
     async def _turn(self, symptom: Symptom, replays: _Replays) -> AsyncIterator[None]:
-        """Stops the clock, and lets one symptom at a time have the workers."""
+        """Pauses the time budget's clock, and gives one symptom at a time exclusive use of the workers."""
         self.unsettled.append((replays.done, symptom))
         with self._clock.stopped():
             async with self._turns[replays.workers]:
@@ -146,7 +166,11 @@ class Base:
         self.unsettled.remove((replays.done, symptom))
 
     async def _settle(self, symptom: Symptom, replays: _Replays) -> Blame:
-        """Applies rules 1 and 2."""
+        """Replays a symptom on the patch and on the base commit, and returns whether the base has it too.
+
+        The answer is unknown if the build fails or the replays cannot decide in time (the module's rules 1
+        and 2).
+        """
         if not self._has_a_failure:  # otherwise this is about to be cancelled
             self._say(f"replaying on the base {self.commit[:12]}: {symptom}")
         try:
@@ -168,14 +192,20 @@ class Base:
         entry.confirmed += symptom.is_in(replays.seen_on_base)
 
     async def _target_for(self, target: str, failpoints: bool) -> str:
-        """Returns the target with the base in place of the checkout. HarnessError if that does not build."""
+        """Returns the target with the base commit in place of the checkout. Raises HarnessError if the build
+        fails.
+        """
         if (target, failpoints) not in self._built:
             with self._clock.stopped():
                 self._built[target, failpoints] = await in_thread(partial(self._build, target, failpoints))
         return self._built[target, failpoints]
 
     def _build(self, target: str, failpoints: bool) -> str:
-        """It counts coverage as the patch does, so it has the same pace, and Go has most of it compiled."""
+        """Builds the base commit, and returns `target` with that build in place of the checkout.
+
+        It is built with coverage, like the patch, so that it runs at the same speed and Go can reuse most of
+        what it has compiled.
+        """
         spec = TargetSpec.parse(target)
         [checkout] = filter(None, (Build(word).checkout for word in spec.etcds if is_checkout(word)))
         try:
@@ -189,7 +219,9 @@ class Base:
 
 
 class _Replays:
-    """Does a piece of work again, on the patch and on the base. All its symptoms share the replays."""
+    """Repeats one failed job on the patch and on its base commit. All of the job's symptoms share the
+    replays.
+    """
 
     def __init__(self, done: Done, setup: Setup, workers: Workers, target_for: _TargetFor) -> None:
         assert done.again is not None
@@ -201,33 +233,39 @@ class _Replays:
         self._results: defaultdict[str, list[_Shown]] = defaultdict(list)
 
     async def build(self) -> None:
-        """Call it before any replay. HarnessError."""
+        """Builds the base commit, and must be called before any replay. Raises HarnessError if the build
+        fails.
+        """
         self._base = await self._target_for(self._patch, self.done.needs_failpoints)
 
     async def shows_on_base(self, symptom: Symptom, tries: int) -> bool:
-        """Returns whether the base shows it, after so many replays at most."""
+        """Returns whether the base commit shows the symptom within at most `tries` replays."""
         results = self._results[self._base]
         while not symptom.is_in(self.seen_on_base) and len(results) < tries:
             await self._play(self._base, min(self.workers.size, tries - len(results)) if results else 1)
         return symptom.is_in(self.seen_on_base)
 
     async def repeats_on_patch(self, symptom: Symptom) -> bool:
-        """Returns whether the first replays all show it."""
+        """Returns whether each of the first `repeat.LEAST` replays on the patch shows the symptom."""
         results = self._results[self._patch]
         while _count(symptom, results) == len(results) < repeat.LEAST:
             await self._play(self._patch, 1)
         return _count(symptom, results[: repeat.LEAST]) == repeat.LEAST
 
     def tally(self, symptom: Symptom) -> str:
-        """Says what the replays have shown so far, apart from those that hunt/try_other_etcd.py has made of a
-        run.
+        """Describes how often the replays so far showed the symptom on the base commit and on the patch.
+
+        The replays of a run that hunt/try_other_etcd.py has made are not counted.
         """
         ours, theirs = self._results[self._patch], self._results[self._base]
         text = f"the base showed it in none of {counted(len(theirs), 'replay')}"
         return f"{text}, and the patch in {_count(symptom, ours)} of {len(ours)}" if ours else text
 
     async def compare(self, symptom: Symptom) -> tuple[Has, str]:
-        """Returns whether the base has it, and why. HarnessError if the patch hardly repeats it."""
+        """Returns whether the base commit has the symptom, and a reason.
+
+        Raises HarnessError if the patch repeats it too rarely to decide.
+        """
         if await self.shows_on_base(symptom, _FIRST_TRIES):
             return Has.SHOWS, _SHOWS_TOO
         if isinstance(self._again, Plan):
@@ -249,7 +287,11 @@ class _Replays:
         return Has.SHOWS, _SHOWS_TOO
 
     async def _compare_runs(self, plan: Plan, symptom: Symptom) -> tuple[Has, str]:
-        """A run may need a trap, and the patch may have moved its site."""
+        """Returns whether the base commit shows the symptom of the run `plan`, and a reason.
+
+        It uses the hunt's own replays, because a run may need a trap (a breakpoint in simulated etcd) whose
+        code location the patch has moved.
+        """
         end = time.monotonic() + SHRINK_SECONDS
         finding = await repeat.measured(
             Outcome(plan), symptom, self.workers, more=lambda: time.monotonic() < end
@@ -265,7 +307,11 @@ class _Replays:
         return Has.UNKNOWN, f"on the base {tried.why}"
 
     async def _play(self, target: str, times: int) -> None:
-        """The base begins with the seed that failed. On the patch, a simulator would only repeat itself."""
+        """Replays the job `times` times on `target`, and stores the symptoms of each replay.
+
+        Replays on the base commit begin with the seed that failed. Those on the patch skip it, because a
+        simulator would only repeat itself.
+        """
         first = len(self._results[target]) + (target == self._patch)
         results = await asyncio.gather(*(self._once(target, first + number) for number in range(times)))
         self._results[target] += results
