@@ -1,4 +1,7 @@
-"""Every case as a test; what the target's version does not offer is skipped, with the version it needs."""
+"""Runs every conformance case as a pytest test. A case that the target's version lacks is skipped.
+
+The reason for the skip names the version that the case needs.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""Finds out which traits a store has, and which calls it lacks: to draft a profile, and to keep one true."""
+"""Probes a store for traits (named differences from etcd) and missing RPCs, to draft or verify its
+profile.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +25,14 @@ from gauntlet.workloads.workload import together
 AREA: Final = "profile"
 RACES: Final = 60  # writes of each client
 BY_CHANCE: Final = (Trait.INEXACT_CONFLICTS, Trait.SKIPPED_REVISIONS, Trait.BARE_KEY_LISTS)
-"""A probe that passes does not rule these out."""
+"""The traits (differences from etcd) that a store may have even though their probe passes."""
 AUTH_STATUS: Final = "Auth/AuthStatus"  # etcd has it since 3.5, and most of 3.4 panics at it
 PROBED_CALLS: Final = (
     *("KV/Put", "KV/DeleteRange", "KV/RangeStream", "Lease/LeaseGrant", "Lease/LeaseRevoke"),
     *("Lease/LeaseKeepAlive", "Lease/LeaseTimeToLive", "Lease/LeaseLeases", "Lock/Lock", "Election/Campaign"),
     *("Cluster/MemberList", "Maintenance/Status", "Maintenance/HashKV", AUTH_STATUS),
 )
-"""Those that a draft asks about. An empty request of each changes nothing that matters."""
+"""The RPCs whose support is probed when a profile is drafted. An empty request to each is harmless."""
 
 
 async def _versions(t: Talk) -> None:
@@ -58,7 +60,9 @@ async def _compaction(t: Talk) -> None:
 
 
 async def _conflicts(t: Talk) -> None:
-    """Writers of one key, until one is shown a pair that the key did not have at its header's revision."""
+    """Races writers on one key, and checks that each failed txn returns the key as of its header's
+    revision.
+    """
 
     async def write(via: str) -> None:
         revision = 0
@@ -74,7 +78,9 @@ async def _conflicts(t: Talk) -> None:
 
 
 async def _revisions(t: Talk) -> None:
-    """Lets writes fail, alone and in races. Those that succeed must have consecutive revisions."""
+    """Makes writes fail, alone and in races, and checks that the successful ones have consecutive
+    revisions.
+    """
     taken = await objects(t, "a", "b")
     await update(t, "a", b"stale", taken[1])
     await remove(t, "a", taken[1])
@@ -91,7 +97,10 @@ async def _revisions(t: Talk) -> None:
 
 
 async def _key_lists(t: Talk) -> None:
-    """Leaves out the lease, which etcd 3.7 omits there too."""
+    """Checks that a `keys_only` range returns a key's metadata and omits only its value.
+
+    The key has no lease, because etcd 3.7 omits the lease there too.
+    """
     await objects(t, "a")
     (pair,) = (await t.call(t.all())).kvs
     pair.ClearField("value")
@@ -122,7 +131,9 @@ _AS_IN_ETCD: Final[dict[str, Callable[[Talk], Awaitable[None]]]] = {
 
 
 def probes(entries: Iterable[str]) -> list[Case]:
-    """For each trait or call, a case that passes if the store is like etcd in that."""
+    """Returns a case for each trait or RPC in `entries`, which passes if the store is like etcd in that
+    respect.
+    """
     return [
         Case(
             AREA,

@@ -1,8 +1,8 @@
-"""What a case of the area v2 holds in its hands.
+"""The HTTP client with which conformance cases test etcd's v2 API.
 
-A key without a leading slash lies in the case's own directory. In answers that directory reads `~`, indexes
-count from the start of the case, and times are left out. So a case can name a whole answer, and two targets
-can be compared.
+A key without a leading slash lies in the case's own directory. In responses that directory reads `~`, indexes
+count from the start of the case, and times are left out. So a case can spell out a whole response, and two
+targets can be compared.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ class V2Talk:
         self.directory = "/" + talk.prefix.decode().replace("/", "-")
         self.base = 0
         self.user = ""
-        """NAME:PASSWORD for all requests from now on."""
+        """The credentials, as NAME:PASSWORD, that are sent with every request. Empty for none."""
         self.last = HttpAnswer(0, {})
-        """The latest answer as it came."""
+        """The latest HTTP response, before any normalisation."""
         self._streams = streams
 
     async def begin(self) -> None:
@@ -44,7 +44,9 @@ class V2Talk:
         self.base = int((await self._request("GET", "/v2/keys/?quorum=true")).headers["x-etcd-index"])
 
     async def keys(self, method: str, key: str, via: str = "", **fields: object) -> Any:
-        """The body of the answer, which may be an error."""
+        """Sends a request to /v2/keys, and returns the normalised JSON body of the response, which may be an
+        error.
+        """
         path, form = self._path(key), self._form(fields)
         if method in ("PUT", "POST"):
             await self._request(method, path, form.encode(), "application/x-www-form-urlencoded", via)
@@ -59,13 +61,17 @@ class V2Talk:
         return await self.keys("GET", key, sorted=True, **fields)
 
     async def refused(self, status: int, code: int, method: str, key: str, **fields: Any) -> str:
-        """The request must fail so. Returns the cause."""
+        """Sends a request that must fail with this HTTP status and v2 error code. Returns the error's
+        `cause`.
+        """
         body = await self.keys(method, key, **fields)
         expect(f"{method} {key} {fields}", (self.last.status, body.get("errorCode")), (status, code))
         return str(body.get("cause", ""))
 
     async def watch(self, key: str, via: str = "", **fields: object) -> Callable[[], Awaitable[Any]]:
-        """Returns once the watch is made. Each call of the result gives the next event, None at the end."""
+        """Starts a watch on the key. Returns an async function that gives the next event, or None at the
+        end.
+        """
         target = f"{self._path(key)}?wait=true&{self._form(fields)}"
         address, tls = self.talk.page_address(via), self.talk.page_tls(via)
         call = await HttpCall.send(address, "GET", target, tls=tls, verify=True)
@@ -79,7 +85,9 @@ class V2Talk:
         return event
 
     async def page(self, status: int, method: str, path: str, body: object = None, via: str = "") -> Any:
-        """Anything else below /v2/, with JSON both ways. It must have this status."""
+        """Sends a JSON request to a path below /v2/, checks the HTTP status, and returns the normalised
+        body.
+        """
         data = None if body is None else json.dumps(body).encode()
         if method != "GET" and path.startswith("members"):
             await self.talk.before_a_change_of_members(via)
@@ -125,7 +133,7 @@ class V2Talk:
 
 
 def v2_case(**needs: Any) -> Callable[[Callable[[V2Talk], Awaitable[None]]], Body]:
-    """`case` for the area v2."""
+    """Returns a decorator that registers a conformance case of the v2 API. `needs` are as for `case`."""
 
     def enter(body: Callable[[V2Talk], Awaitable[None]]) -> Body:
         @wraps(body)

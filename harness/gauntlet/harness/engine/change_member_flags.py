@@ -1,4 +1,4 @@
-"""Gives a member other flags during a run, and tells the checks."""
+"""Changes a member's flags during a run, and records the change for the checks."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ def takes_other_flags(target: Target, member: Member) -> bool:
 
 
 def give_flags(target: Target, member: Member, flags: Sequence[str]) -> None:
-    """Whatever starts or describes a member shares this table of the options."""
+    """Sets the member's own flags, which take effect at its next start.
+
+    They are stored in `target.options.member_flags`, which all code that starts or describes a member shares.
+    """
     assert isinstance(member.process, ConfigurableProcess)
     assert isinstance(target.options.member_flags, dict)
     target.options.member_flags[member.name] = tuple(flags)
@@ -25,7 +28,10 @@ def give_flags(target: Target, member: Member, flags: Sequence[str]) -> None:
 
 
 def note_change(live: LiveRun, member: Member) -> None:
-    """Tells the checks. They allow for all settings that a member has had in the run."""
+    """Records the member's current settings and version for the checks.
+
+    The checks allow for all settings that a member has had during the run.
+    """
     target = live.run.target
     settings = facts_of_member(target, member.name)
     add_later_settings(live.facts, member.name, settings)

@@ -1,7 +1,7 @@
-"""A run from its first epoch to its last. Each is checked while the next one runs, so memory stays level.
+"""Drives a run through its epochs. Each is checked while the next one runs, so memory use stays constant.
 
-The cluster stands throughout. It is replaced only where the checks of a workload need a new one, or a known
-bug has spoiled it. The first violation ends the run, unless it serves an application.
+The same cluster serves all epochs. It is replaced only if a workload's checks need a new one, or if a known
+bug has corrupted it. The first violation ends the run, unless the cluster serves a user's application.
 """
 
 from __future__ import annotations
@@ -36,8 +36,11 @@ CHECKED_EARLY = 10.0  # seconds of load, from which on a second check is worth i
 
 
 class Soak:
-    """`target` is the cluster that stands now. logs: of one that stands for more than this run. new_target:
-    makes another, where that is allowed. script: directs a scripted run."""
+    """Drives a run through all its epochs, checks each, and replaces the cluster when necessary.
+
+    `target` is the current cluster. `logs` is given for a cluster that is used by more than this run.
+    `new_target` creates another cluster, where that is allowed. `script` directs a scripted run.
+    """
 
     def __init__(
         self,
@@ -91,7 +94,7 @@ class Soak:
             )
 
     async def _play(self, checking: asyncio.Task[None]) -> bool:
-        """On one cluster. Does the run go on with another?"""
+        """Runs epochs on the current cluster. Returns whether the run should continue on a new cluster."""
         epochs, view = self._epochs, self.view
         prepared = self._prepared.on_cluster(self.target, self._first, view.earlier)
         journal = Journal(prepared, epochs, view, self._observer)
@@ -181,7 +184,10 @@ class Soak:
             self._enough.set()
 
     async def _judge(self, directory: RunDirectory, number: int) -> None:
-        """What another process fails at is repeated in this one, which then raises the error."""
+        """Checks an epoch, in a subprocess if possible.
+
+        If the subprocess fails, the check is repeated in this process, which then raises the error.
+        """
         if not names_a_class(directory):
             if not (code := await judge_apart(directory)):
                 return

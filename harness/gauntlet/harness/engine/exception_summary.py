@@ -1,4 +1,6 @@
-"""An exception as one line that says whose it is: the input's, a member's, an extension's or Gauntlet's."""
+"""Summarizes an exception in one line that names its source: the input, a member, an extension or
+Gauntlet.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +23,11 @@ _NO_TEMPORARY_FOLDER = "No usable temporary directory"  # the words of `tempfile
 
 
 def in_a_line(error: BaseException, directory: Path | None = None) -> str:
-    """What an error says, with the telling line of the log that belongs to it. An error that nobody expected
-    is a defect, ours or in the user's workload or fault: its traceback is kept in the run's directory, or
-    else in a file of its own, or else printed."""
+    """Returns an error's message as one line, with the most informative line of the related log, if any.
+
+    An unexpected error is a bug in Gauntlet or in the user's workload or fault. Its traceback is saved in the
+    run's directory, or else in a file of its own, or else printed.
+    """
     if not _expected(error):
         if isinstance(error, FileNotFoundError) and _NO_TEMPORARY_FOLDER in str(error):
             return "no temporary folder can be written: mount one at /tmp, or name one in TMPDIR"
@@ -60,7 +64,7 @@ def _expected(error: BaseException) -> bool:
 
 
 def in_an_extension(error: BaseException) -> str | None:
-    """FILE:LINE of the innermost method of a user's workload or fault that the error passed through."""
+    """Returns FILE:LINE of the innermost method of a user's workload or fault in the traceback, or None."""
     from gauntlet.harness.faults import Fault
     from gauntlet.workloads.workload import Workload
 
@@ -72,7 +76,9 @@ def in_an_extension(error: BaseException) -> str | None:
 
 
 def _keep(error: BaseException, directory: Path | None) -> str:
-    """Writes the traceback to the first place that takes it, and returns that place."""
+    """Saves the traceback in the run's directory, a temporary file or stderr, whichever works first. Returns
+    where.
+    """
     text = redact("".join(traceback.format_exception(error)))
     with suppress(OSError):
         if directory is not None and directory.is_dir():

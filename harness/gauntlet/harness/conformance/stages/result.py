@@ -1,4 +1,4 @@
-"""What one stage of `conformance --for` has judged, and its verdict."""
+"""The result of one stage of `conformance --for`: how much it judged, and its verdict."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ from porcupine.search import Verdict
 
 @dataclass(slots=True)
 class Stage:
-    """`unit` is what `judged` counts. `is_cut_short`: the time ended work that a pass needs.
+    """The result of one stage of `conformance --for`, such as the cases or the hunt.
 
-    `set_aside` counts the units that had only findings of the base. `base` is whether that has the
-    failure too, if it was asked, and `blame` says so with the evidence.
+    `unit` names what `judged` counts. `is_cut_short` means that the time ran out during work that a pass
+    needs. `set_aside` counts the units whose only findings are in the patch's base commit too. `base` says
+    whether the base commit has the failure too, if that was tested, and `blame` states this with the
+    evidence.
     """
 
     name: str
@@ -32,7 +34,7 @@ class Stage:
     blame: str = ""
 
     def fail(self, failure: str, blame: Blame | None) -> None:
-        """The first failure stays."""
+        """Records a failure and whether it comes from the patch, unless the stage already has a failure."""
         if not self.failure:
             self.failure = failure
             if blame:

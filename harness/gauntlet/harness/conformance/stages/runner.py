@@ -1,14 +1,15 @@
-"""`conformance --for`: every kind of test on one store, the cheapest first, within a time.
+"""Runs `conformance --for`: every kind of test on one store within a time budget, the cheapest first.
 
 Rules:
-1. The stages run in turn, and the first failure ends them. Shrinking it may take a minute beyond the time.
-2. The cases, the named sequences and a run take what they need. Drawn sequences and a hunt share the rest.
+1. The stages run in turn, and the first failure ends them. Shrinking it may take a minute beyond the budget.
+2. The cases, the named sequences and a run take the time that they need. Random sequences and a hunt share
+   the rest.
 3. Where the store can be simulated, real processes get only what the simulator cannot do.
 4. A pass needs a verdict on most of every stage, and all work of the first three done.
 5. An interrupt ends the stages and keeps what they have found. It is never a pass.
-6. With a patch, what fails is replayed on its base (replay_on_base.py). A finding of the base is no failure:
-   its work counts as judged, and the stage goes on. The clock stops for all that it costs the first three
-   stages, so that it cannot keep them from their end.
+6. With a patch, what fails is replayed on its base commit (replay_on_base.py). A finding that the base has
+   too is no failure: its job counts as judged, and the stage goes on. In the first three stages the clock
+   stops for all the time that such a finding costs, so that it cannot keep them from finishing.
 """
 
 from __future__ import annotations
@@ -65,7 +66,7 @@ _SIMULATED: Final = "simulated"
 
 
 def real_and_simulated(target: str) -> tuple[str, str]:
-    """Returns the target for real processes, and the same store in the simulator if it can be there."""
+    """Returns two targets for the store: one of real processes, and a simulated one ("" if there is none)."""
     spec = TargetSpec.parse(target)
     if spec.features.virtual_time:
         return target.removeprefix(_SIMULATED).removeprefix(":") or Kind.REFERENCE.value, target
@@ -77,7 +78,10 @@ def real_and_simulated(target: str) -> tuple[str, str]:
 
 
 class Stages:
-    """Use once. After `run`, `done` has the stages that began, and the other attributes what they tested."""
+    """Runs the stages of `conformance --for` on one store within a time budget. Use an instance only once.
+
+    After `run`, `done` has the stages that began, and the other attributes say what they tested.
+    """
 
     def __init__(
         self, target: str, setup: Setup, seconds: float, patch: Patch | None, say: Callable[[str], None]
@@ -104,17 +108,19 @@ class Stages:
 
     @property
     def seconds(self) -> float:
-        """The time spent on testing, without that for which the clock has stopped."""
+        """The seconds spent on testing, without the pauses for builds and replays."""
         return self._clock.seconds
 
     @property
     def further_seconds(self) -> float:
-        """The time spent on builds, and on the replays for which the clock has stopped."""
+        """The seconds spent on builds and replays that do not count against the time budget."""
         return self._clock.stopped_seconds
 
     @property
     def pairs_played(self) -> Share:
-        """It counts every fault there is."""
+        """The coverage of (state change, fault) pairs so far. It accounts for every known fault, even
+        unusable ones.
+        """
         abilities = [
             self.setup.search(target).abilities() for target in (self.simulated, self.real) if target
         ]
@@ -131,7 +137,11 @@ class Stages:
         return share_played(self._pairs, faults, excluded, self._in_runs)
 
     def run(self) -> None:
-        """Raises HarnessError if a program does not build or start, and KeyboardInterrupt during a build."""
+        """Builds the programs, then runs the stages until one fails, is interrupted or runs out of time.
+
+        Raises HarnessError if a program does not build or start, and KeyboardInterrupt on an interrupt during
+        a build.
+        """
         with self._clock.stopped():
             for target in filter(None, (self.real, self.simulated)):
                 found_programs(target, self._say, coverage=bool(self.setup.since))
@@ -164,7 +174,9 @@ class Stages:
                 return
 
     def _fail_if_unsettled(self, stage: Stage) -> None:
-        """An interrupt has ended the replays, so what they were about stays a failure."""
+        """Fails the stage if an interrupt ended a failure's replays on the base commit before they were
+        conclusive.
+        """
         for done, symptom in self.base.unsettled if self.base else ():
             if done.failure:
                 stage.fail(done.failure, Blame(symptom, Has.UNKNOWN, "the replays were interrupted"))
@@ -205,7 +217,9 @@ class Stages:
             self._lacking[FAILPOINTS] = "the failpoints do not build"
 
     def _build_previous_release(self, target: str) -> bool:
-        """Returns whether sequences can begin on the minor release before the target's."""
+        """Builds the minor release before the target's, for upgrade sequences. Returns whether it is
+        available.
+        """
         spec = TargetSpec.parse(target)
         if not is_upgradable(spec):
             return False
@@ -233,8 +247,10 @@ class Stages:
         self._in_runs |= hunt.faults
 
     def _do(self, stage: Stage, queues: Sequence[Iterator[Job]], until: float) -> bool:
-        """Does the jobs of each queue, as many at a time as there are cores, until one fails or the clock
-        says `until`. Returns False in that last case."""
+        """Runs the jobs of each queue, one per core at a time, until one fails or the clock reaches `until`.
+
+        Returns False if the time ran out, and True otherwise.
+        """
         workers = Workers(len(queues) * cores())  # before the loop has threads, so that it can fork
         return run_until_interrupted(self._do_jobs(stage, workers, queues, until))
 
@@ -266,7 +282,11 @@ class Stages:
         return True
 
     async def _do_job(self, stage: Stage, workers: Workers, job: Job, must_finish: bool) -> None:
-        """After a finding of the base, it also does what that may have hidden. Raises _Failed."""
+        """Runs one job and records its result in the stage. Raises _Failed if it fails the stage.
+
+        If the job only finds bugs that the base commit has too, the remaining work that they may have hidden
+        is run as well.
+        """
         done = await self._call(workers, job)
         stage.judged += done.judged
         # The end of the stage must not cut off the replays of a symptom that may be the patch's.
@@ -293,7 +313,10 @@ class Stages:
         return done
 
     async def _sets_aside(self, stage: Stage, workers: Workers, job: Job, done: Done) -> bool:
-        """Returns whether the work has findings of the base, and no others. Raises _Failed."""
+        """Returns whether the job has findings, and all of them are attributed to the patch's base commit.
+
+        Records any other finding in the stage, and raises _Failed if that is a failure.
+        """
         base, blame = self.base if done.symptoms else None, None
         if done.failure and not (base and all(map(base.has_shown, done.symptoms))):
             self._say(f"{self._time()}: failed: {done.failure.strip().splitlines()[0]}")
@@ -315,7 +338,9 @@ class Stages:
         return False
 
     def _shrinking(self, job: Job, done: Done, symptom: Symptom | None) -> Job | None:
-        """Returns a job that makes the report of a failure shorter, and leaves the base's part out of it."""
+        """Returns a job that gives a shorter report of the failure, without the base commit's bugs, or
+        None.
+        """
         if job[0] is stage_jobs.play_sequence:
             return (*job, symptom, SHRINK_SECONDS)
         if job[0] is stage_jobs.run_cases and self.base and any(map(self.base.has_shown, done.symptoms)):
@@ -324,7 +349,9 @@ class Stages:
         return None
 
     async def _shrink(self, stage: Stage, workers: Workers, job: Job, symptom: Symptom | None) -> None:
-        """If the job does not fail in the same way, the first report stays."""
+        """Runs the shrinking job, and replaces the stage's failure report if the job fails in the same
+        way.
+        """
         self._say(f"shrinking it, for {SHRINK_SECONDS:.0f} s at most")
         with suppress(HarnessError):
             done = await stage_jobs.call(workers, self.setup, job)
@@ -343,14 +370,17 @@ class Stages:
 
 
 class _Failed(Exception):
-    """Ends the other jobs of a stage. The report of the job `shrinking` is better if it has the `symptom`."""
+    """Raised when a job fails, to end the other jobs of the stage.
+
+    `shrinking` is a job whose shorter report replaces the first one if it shows `symptom`.
+    """
 
     def __init__(self, shrinking: Job | None, symptom: Symptom | None) -> None:
         self.shrinking, self.symptom = shrinking, symptom
 
 
 def _mixed(others: Iterator[Job], upgrades: Iterator[Job]) -> Iterator[Job]:
-    """Takes turns between two endless series."""
+    """Interleaves two endless series of jobs, with one of `upgrades` after every two of `others`."""
     for upgrade in upgrades:
         yield from islice(others, _BETWEEN_UPGRADES)
         yield upgrade

@@ -1,12 +1,12 @@
 """The audit of a cluster's replicated state: after each episode, after restarts, and at the end of a run.
 
 Rules:
-1. Every member is asked the same (`audit_steps`). The checks judge the responses, errors included.
-2. It looks before it uses: a write could hide what a member has lost.
-3. On a healed, quiet cluster each step is a trial (`liveness`), so one that keeps failing is a finding. Under
+1. Every member gets the same requests (`member_requests`). The checks judge the responses, errors included.
+2. It reads before it writes, because a write could hide what a member has lost.
+3. On a healed, quiet cluster each step is a liveness trial, so one that keeps failing is a finding. Under
    load the next fault may be the reason, and nothing follows from a failure.
-4. Beyond that it notices only that members are plainly out of step, so that the run can end with the episode
-   that did the damage.
+4. Beyond that it notices only that members plainly disagree, so that the run can end with the episode that
+   did the damage.
 """
 
 from __future__ import annotations
@@ -30,7 +30,10 @@ _PAUSE: Final = 0.2
 
 
 class Audit:
-    """The journal gets the trials that have failed, and all of the last audit."""
+    """Reads and uses the replicated state at every member, so that the checks can see any damage.
+
+    The run's journal records the liveness trials that have failed, and all those of the last audit.
+    """
 
     def __init__(self, steps: Steps, trials: Trials) -> None:
         self._run, self._steps, self._trials = trials.run, steps, trials
@@ -47,7 +50,9 @@ class Audit:
 
     @property
     def has_contended(self) -> bool:
-        """Whether it has tried a lock or an election. Their keys have lease IDs that the store chose."""
+        """Whether the audit has tried a lock or an election, whose keys contain lease IDs that the store
+        chose.
+        """
         return self._services is not None and self._services.has_contended
 
     @property
@@ -60,7 +65,10 @@ class Audit:
         await self._take(services, self._steps.reads(services))
 
     async def use(self, member: str) -> None:
-        """Follows `look`. `member` is the one that was under test, whose history is watched again."""
+        """Compares the members' hashes, then writes, watches and scans at each member. Call it after `look`.
+
+        `member` is the one that was under test. Its past events are watched again.
+        """
         services = self._connected()
         await self._take(services, await self._steps.compare(services))
         await self._take(services, self._steps.uses(services, replayed=[member]))
@@ -69,7 +77,9 @@ class Audit:
         await self._take(services, await self._steps.compare(services))
 
     def after_phase(self, faults: Collection[Mapping[str, Any]]) -> None:
-        """Has an audit made beside the load, if these faults restarted a member or sent it a snapshot."""
+        """Starts a background audit under load if the phase's faults restarted a member or sent it a
+        snapshot.
+        """
         restarts = [cause for fault in faults for cause in causes_of(fault) if cause.effect is Effect.RESTART]
         restarted = {name for name in self._run.target.members if any(cause.hits(name) for cause in restarts)}
         if not (restarted or any(fault["kind"] == "recovery" for fault in faults)):
@@ -81,27 +91,30 @@ class Audit:
             self._beside_the_load = asyncio.create_task(self._audit_while_due(), name="audit")
 
     async def stop(self) -> None:
-        """Ends an audit beside the load."""
+        """Cancels the background audit under load, if there is one, and raises any exception that it had."""
         if self._beside_the_load is not None:
             await ended(self._beside_the_load)
             raise_errors([self._beside_the_load])
 
     async def glance(self, member: str) -> None:
-        """Reads once at one member: before a scenario, or before the healing of a fault restarts it."""
+        """Makes the audit's reads once at one member: before a scenario, or before healing a fault restarts
+        it.
+        """
         await self.stop()  # a client makes one call at a time
         await self._try(self._steps.reads(self._connected()), [member], attempts=1)
 
     async def finish(self) -> None:
-        """The audit at the end of a run."""
+        """Runs the final audit of a run, on new connections."""
         self._services = None  # a fault may have broken the connections without a word
         services = self._connected()
         for steps in (self._steps.reads, self._steps.uses, self._steps.scans, self._steps.repeats):
             await self._take(services, steps(services), is_last=True)
 
     async def end_leases(self) -> None:
-        """Revokes leases that the load has left, and reads what remains at every member.
+        """Revokes leases that the load has left, and reads the remaining keys at every member.
 
-        Only that shows which keys a follower has attached to a lease: the leader responds to all questions.
+        Only that shows which keys a follower has attached to a lease, because the leader answers all lease
+        queries.
         """
         services = self._connected()
         if revocations := list(self._steps.revocations(services)):
@@ -123,7 +136,11 @@ class Audit:
         return self._services
 
     async def _take(self, services: Services, steps: Iterable[Service], is_last: bool = False) -> None:
-        """Makes trials of the steps. After one has failed, others are not worth waiting for."""
+        """Runs the audit steps as liveness trials, and records those that fail (with `is_last`, also those
+        served).
+
+        Once any trial has failed, steps get only one quick attempt, because they are not worth waiting for.
+        """
         if self._has_failed:
             await self._try(steps, services.at, attempts=1)
             return
@@ -131,7 +148,9 @@ class Audit:
         self._recorded.extend(trial for trial in trials if trial.has_failed or (is_last and trial.served))
 
     async def _try(self, steps: Iterable[Service], members: Iterable[str], attempts: int = ATTEMPTS) -> None:
-        """Takes the steps at all these members at once. One that does not respond is asked nothing more."""
+        """Runs the audit steps at all these members concurrently. A member that does not respond gets no more
+        steps.
+        """
         all_steps = list(steps)
 
         async def take_all(member: str) -> None:

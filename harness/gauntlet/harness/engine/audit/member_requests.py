@@ -1,7 +1,8 @@
-"""What the audit (`audit`) asks of a member.
+"""The requests that the audit of a cluster's state sends to each member.
 
 Each step is a service that a correct member provides: its requests are served, or refused in one particular
-way. It asks only what the run may: on a confined cluster no list of leases, alarms or users, and no hash.
+way. The audit sends only what the run is allowed to: a run that is confined to a key prefix lists no leases,
+alarms or users, and asks for no hash.
 """
 
 from __future__ import annotations
@@ -35,7 +36,11 @@ REVOKED_LEASES: Final = 16
 
 
 class Steps:
-    """scope: the keys that the run may touch. reveal: as in `Guest`."""
+    """Produces the audit's steps: the requests that read and use each member's state.
+
+    `scope` is the range of keys that the run may touch. `reveal` returns the real password for its
+    placeholder in the history, as in `Guest`.
+    """
 
     def __init__(
         self,
@@ -61,7 +66,7 @@ class Steps:
         self._listers: dict[str, list[int]] = {}  # by member, the numbers of clients for `list_rights`
         self._oldest = 1  # revision that can be watched
         self.are_out_of_step = False
-        """Whether a member has plainly shown another revision or hash than it must."""
+        """Whether a member has returned a revision or a hash that is plainly wrong."""
 
     def read_of_keys(self, services: Services) -> Service:
         return _step(services, "read of all keys", self._read_keys)
@@ -105,12 +110,14 @@ class Steps:
             yield self._optional(services, "list of leases", self._list_leases)
 
     def scans(self, services: Services) -> Iterator[Service]:
-        """Steps that go through the whole database, which would disturb a load."""
+        """Yields the audit steps that scan the whole database, and so would disturb a running load."""
         if self._may_administer and self._observed.compacted > 1:
             yield self._optional(services, "hash at the last compaction", self._hash_the_edge, SCAN_SECONDS)
 
     def repeats(self, services: Services) -> Iterator[Service]:
-        """The RPCs whose latest call at a member has failed, where the other steps do not use them."""
+        """Yields steps that retry each RPC whose latest call at a member failed, unless other steps use that
+        RPC.
+        """
         for member in services.at if self._is_whole else ():
             failing = list(self._observed.failing[member])
             tried = {service.name: service for rpc in failing for service in services.of_rpc(rpc)}
@@ -129,7 +136,9 @@ class Steps:
     def _optional(
         self, services: Services, name: str, ask: Callable[[Client], Awaitable[None]], takes: float = 0.0
     ) -> Service:
-        """Returns a step that an older release may lack, and that somebody else's cluster may deny."""
+        """Returns an audit step that is skipped if the release lacks its RPC or an external cluster denies
+        it.
+        """
         is_managed = self._run.plan.spec.features.managed
 
         async def unless_lacking(etcd: Client) -> None:
@@ -148,14 +157,17 @@ class Steps:
         self.are_out_of_step |= self._is_whole and response.header.revision < acknowledged
 
     async def _read_the_edge(self, etcd: Client) -> None:
-        """The revision before it has to be refused."""
+        """Reads at the last compacted revision, and at the revision before it, which must be refused."""
         compacted, (begin, end) = self._observed.compacted, self._scope
         for revision in (compacted - 1, compacted):
             request = pb.RangeRequest(key=begin, range_end=end, revision=revision, limit=1)
             await expect(etcd, "KV/Range", request, errors.COMPACTED)
 
     async def _hash_the_edge(self, etcd: Client) -> None:
-        """The check `responses` allows a refusal only if another compaction may have come since."""
+        """Requests the hash at the last compacted revision.
+
+        The check `responses` allows a refusal only if another compaction may have come since.
+        """
         request = pb.HashKVRequest(revision=self._observed.compacted)
         await expect(etcd, "Maintenance/HashKV", request, errors.COMPACTED)
 
@@ -190,7 +202,10 @@ class Steps:
             await etcd.time_to_live(lease, keys=True)
 
     async def compare(self, services: Services) -> list[Service]:
-        """Compares the members' hashes. Returns a step for each member that gave none, which asks again."""
+        """Compares the members' revisions and hashes, and sets `are_out_of_step` if they disagree.
+
+        Returns a step for each member that gave no hash, which requests the hash again.
+        """
         if not self._is_whole or self._run.plan.confined:
             return []
         acknowledged, seconds = self._observed.revision, self._run.plan.timeout
@@ -223,9 +238,10 @@ class Steps:
 
 
 async def _hash_at(etcd: Client, revision: int, timeout: float | None) -> tuple[int, pb.HashKVResponse]:
-    """Returns a hash with its revision: this one, or the member's newest if it refuses this one.
+    """Returns a revision and the member's HashKV response for it.
 
-    The check `responses` judges whether it was right to refuse.
+    That is `revision`, or the member's newest if it refuses `revision`. The check `responses` judges whether
+    the refusal was right.
     """
     ask = partial(etcd.call, "Maintenance/HashKV", timeout=timeout)
     try:

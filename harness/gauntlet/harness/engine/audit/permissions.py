@@ -1,4 +1,4 @@
-"""The part of the audit that is about users. The check `auth` judges what the members respond."""
+"""The audit's requests about users, roles and permissions. The check `auth` judges the responses."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ TRIED_RANGES: Final = 2  # by each of them
 
 
 async def list_rights(etcd: Client, numbers: Sequence[int]) -> None:
-    """Reads the users and roles. One that is gone by the time it is asked for is no failure.
+    """Lists the users and roles, and reads each by name. One that was deleted meanwhile is no failure.
 
     Each of these reads goes through Raft's log, so those of one list are sent together, and share its syncs.
-    The history has them under `numbers`, which are LISTED numbers of clients of this member.
+    The history records them under `numbers`, which are LISTED client numbers for this member.
     """
 
     async def read(number: int, rpc: str, request: Message, refusal: RpcError) -> None:
@@ -46,10 +46,11 @@ async def list_rights(etcd: Client, numbers: Sequence[int]) -> None:
 
 
 class Guest:
-    """Tries at one member what users were given and what was taken from them. It changes no key.
+    """Logs in at one member as various users, to test their granted and revoked permissions. It changes no
+    key.
 
-    reveal: returns the password that the history has under a stand-in, or "" if that is not known.
-    key: is tried by a user who never had a permission.
+    `reveal` returns the real password for its placeholder in the history, or "" if that is not known. `key`
+    is tried by a user who never had a permission.
     """
 
     def __init__(self, etcd: Client, observed: Observed, reveal: Callable[[str], str], key: str) -> None:
@@ -57,7 +58,10 @@ class Guest:
         self._fallback: Range = key.encode(), b""
 
     async def try_rights(self) -> None:
-        """RpcError if the member fails a request in another way than by refusing the user."""
+        """Sends requests with an old token, without a token, and as each recently changed user.
+
+        Raises RpcError if the member fails a request in another way than by refusing the user.
+        """
         etcd = self._etcd
         if not etcd.needs_token and etcd.user:  # with the token of the last audit, which may have ended
             await self._read(self._ranges(etcd.user)[-1])

@@ -1,6 +1,6 @@
-"""A run that an exception has ended is judged as far as it goes, because a wrong response may be the cause.
+"""Checks the partial history of a run that an exception ended, because a wrong response may be the cause.
 
-A violation wins: the run then has a result like any other. Without one, the exception is raised again.
+If there is a violation, the run has a result like any other. Otherwise the exception is raised again.
 """
 
 from __future__ import annotations
@@ -19,7 +19,9 @@ from porcupine.search import Verdict
 
 @contextmanager
 def recording_until_an_error(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
-    """Is like `recording`, but suppresses an exception if the history up to there has a violation."""
+    """Records a run as `recording` does, but suppresses an exception if the history so far has a
+    violation.
+    """
     directory = None
     try:
         with recording(prepared, path) as directory:

@@ -1,7 +1,8 @@
-"""Checks the load's history while the run still tries the healed cluster, which is slow if that is broken.
+"""Checks the load's history in the background during a run's final probes, which are slow on a broken
+cluster.
 
-It only tells a violation sooner. The verdict comes from the check of the whole run. A healthy cluster is
-through its final checks before this one begins, so its history is checked only once.
+It only reports a violation sooner. The verdict comes from the check of the whole run. A healthy cluster
+finishes its final probes before this check begins, so its history is checked only once.
 """
 
 from __future__ import annotations
@@ -26,7 +27,11 @@ LOWEST_PRIORITY = 19  # so that it slows no trial
 
 
 def _copy(run: RunDirectory, folder: Path) -> RunDirectory:
-    """The checkpoint says how much of the growing files counts."""
+    """Returns a view of the unfinished run in `folder`, with its growing files linked and its checkpoint
+    copied.
+
+    The checkpoint says how much of the growing files counts.
+    """
     for path in (run.plan_file, run.checkpoint_file):
         shutil.copy(path, folder)
     for path in (run.history_file, run.faults_file, run.leaders_file, run.members):
@@ -35,13 +40,20 @@ def _copy(run: RunDirectory, folder: Path) -> RunDirectory:
 
 
 def _may_be_upgraded(run: RunDirectory) -> bool:
-    """A member that its owner has restarted may run another release, whose known bugs only the final checks
-    learn of. Before those, one of them would be announced as a violation."""
+    """Returns whether a member was restarted from outside Gauntlet, and so may run another release.
+
+    Only the final checks learn of that release's known bugs. An earlier check would announce one as a
+    violation.
+    """
     return any(fault.name == "outside-restart" for fault in faults_of(run))
 
 
 async def check_early(run: RunDirectory, say: Callable[[str], None]) -> None:
-    """Of the run as far as its checkpoint. Cancel it when the run is over."""
+    """After a delay, checks the run up to its checkpoint in a subprocess, and announces a violation with
+    `say`.
+
+    Cancel it when the run is over.
+    """
     await asyncio.sleep(USUAL_SECONDS)
     if names_a_class(run) or temporary_folder() is None:
         return

@@ -22,16 +22,20 @@ NO_REPORT = "--no-report"
 
 
 def names_a_class(directory: RunDirectory) -> bool:
-    """Does checking it need a `module:Class`? Another process may be unable to import that, and would not see
-    what a test has set on it."""
+    """Returns whether checking the run needs a workload or check that is given as `module:Class`.
+
+    Another process may be unable to import that class, and would not see what a test has set on it.
+    """
     of_faults = (name for fault in faults_of(directory) for name in fault.checks)
     names = (directory.read_plan()["workload"], *planned_checks(directory), *of_faults)
     return any(":" in name for name in names)
 
 
 async def judge_apart(directory: RunDirectory) -> int:
-    """Like `judge`, with a report unless the verdict is valid. Gives the exit code, which is 0 once they are
-    written, whatever the verdict."""
+    """Checks the run in a subprocess, which writes the results, and a report unless the verdict is valid.
+
+    Returns the exit code, which is 0 once those are written, whatever the verdict.
+    """
     return await start_judging(directory).ended
 
 

@@ -24,13 +24,17 @@ class CompactionProbe:
         self._revisions: deque[int] = deque()  # one of each look, as far as they may still be readable
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Reads the oldest available revision at regular intervals, until cancelled."""
         while True:
             await asyncio.sleep(EVERY)
             await self.look()
 
     async def look(self) -> None:
-        """After an error, the next look is at another member."""
+        """Reads at the oldest revision that it has noted and that is not compacted, and notes the current
+        revision.
+
+        After any other error than a compaction, the next call uses another member.
+        """
         revisions, skipped = self._revisions, 1
         while True:
             try:

@@ -1,4 +1,4 @@
-"""The harness's own connections to the members, past the links that faults break."""
+"""The harness's own connections to the members, which bypass the proxies that inject network faults."""
 
 from __future__ import annotations
 
@@ -28,9 +28,10 @@ WATCH_SECONDS: Final = 3.0  # until a member lets the store be read, so that it 
 
 
 class Connections:
-    """Keeps one connection to each member, in `direct`, and opens further ones. The stack closes them all.
+    """Keeps one direct connection to each member, in `direct`, and opens further ones. `stack` closes them
+    all.
 
-    The watch of the store uses the kept ones. Its clients log in, and so leave a token on each.
+    The watch of the whole store uses the kept connections. Its clients log in, and so leave a token on each.
     """
 
     def __init__(
@@ -62,7 +63,9 @@ class Connections:
         return {name: _Witness(self.direct[name], self.watchers[name]) for name in self.direct}
 
     async def follow_members(self) -> None:
-        """Keeps connections to the members that the cluster has now."""
+        """Adds connections and watches for members that have joined the cluster, and drops those of removed
+        ones.
+        """
         members = self._target.members
         for name in [name for name in self.direct if name not in members]:
             await self.store.remove(name)
@@ -72,11 +75,14 @@ class Connections:
             self.store.add(name, self.watchers[name])
 
     async def log_in(self) -> None:
-        """Leaves a valid token on each kept connection."""
+        """Logs in where necessary, so that the direct connection to each member has a valid token."""
         await asyncio.gather(*map(self._log_in_at, self.watchers))
 
     async def _log_in_at(self, member: str) -> None:
-        """A member that has restarted knows no earlier token. A read shows that at less cost than a login."""
+        """Makes sure that the connection to `member` has a valid token, and logs in again if not.
+
+        A member that has restarted knows no earlier token. A read shows that at less cost than a login.
+        """
         client = self.watchers[member]
         for _ in range(READ_ATTEMPTS if client.user else 0):
             try:
@@ -90,13 +96,22 @@ class Connections:
                 client.refused(error.message)
 
     def _keep(self, member: str) -> None:
-        """What a watcher reads is evidence, so it waits however soon the load gives its calls up."""
+        """Opens the permanent connection to `member`, and creates the client that watches the store through
+        it.
+
+        That client's reads are evidence for the checks, so it has its own timeout, however short the load's
+        is.
+        """
         self.direct[member] = self.open(self._target.direct_endpoints[member])
         self.watchers[member] = self._clients.of(self.direct[member], member, WATCH_SECONDS)
 
 
 def _scope_of(run: PreparedRun) -> tuple[bytes, bytes]:
-    """On an external cluster, only the run's own keys. A partial store may refuse a range of all keys."""
+    """Returns the range of keys that the run may touch: all keys, or only those under the run's prefix.
+
+    The prefix applies on an external cluster, and on a store with a partial API, which may refuse a range of
+    all keys.
+    """
     plan, target = run.plan, run.target
     all_over = plan.relayed or (plan.disposable and not all(kind.mixes for kind in plan.workloads()))
     if (target.can(PROCESS) or all_over) and target.whole:
@@ -106,8 +121,10 @@ def _scope_of(run: PreparedRun) -> tuple[bytes, bytes]:
 
 @dataclass(frozen=True, slots=True)
 class _Witness:
-    """Calls a member, unrecorded, with the token of a client. A watch outlives its token, so that
-    client would not notice when it is lost."""
+    """Makes unrecorded calls to a member with the token of its watching client, and logs in again if needed.
+
+    A watch outlives its token, so that client would not notice by itself when the token is lost.
+    """
 
     connection: EtcdClient
     client: Client

@@ -30,9 +30,10 @@ async def election_timeout(run: PreparedRun, facts: Facts, members: Mapping[str,
 
 
 def add_to_facts(facts: Facts, target: Target) -> bool:
-    """Tells the checks the timeout that an external etcd has given. Returns whether it did.
+    """Records an external etcd's detected election timeout in `facts`, for the checks. Returns whether it
+    did.
 
-    They may rely on it only if every voter was asked, and if every election will be seen.
+    The checks may rely on the timeout only if every voter was asked, and if every election will be seen.
     """
     found, seconds = examination_of(target), target._gauntlet_election_timeout
     sees_all = found.has_an_endpoint_for_each_voter and not found.hides_status
@@ -56,7 +57,10 @@ def _may_break_members(run: PreparedRun) -> bool:
 
 
 async def _by_least_ttl(members: Mapping[str, EtcdClient]) -> float | None:
-    """Asks each member for a lease of one second. The TTL that it grants gives an upper bound."""
+    """Returns an upper bound on the election timeout in seconds, derived from the minimum lease TTL, or None.
+
+    It asks each member for a lease of one second, and looks at the TTL that is granted.
+    """
     granted = 0
     for connection in members.values():
         try:

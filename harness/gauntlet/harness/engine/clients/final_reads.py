@@ -1,7 +1,7 @@
-"""After the faults: every member is asked for every key.
+"""The final reads of a run: after the faults, every key is read at every member.
 
-The final reads are ordinary operations of the history, so the checkers hold them against all the rest: a
-write that a member lost shows even if nobody asked it again before.
+They are ordinary operations of the history, so the checks compare them with all the rest. A write that a
+member lost thus shows even if no client read it there before.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ _ASK_AGAIN = 0.1  # seconds between two rounds of questions
 
 class Writer(Protocol):
     async def finish(self, etcd: Client) -> None:
-        """Reads everything that it wrote."""
+        """Reads back, through `etcd`, everything that this workload wrote."""
 
 
 async def final_reads(
     workloads: Sequence[Writer], clients: Mapping[str, Client], attempts: int = READ_ATTEMPTS
 ) -> None:
-    """Every member at once is asked for everything that the workloads wrote."""
+    """Reads everything that the workloads wrote, at all members concurrently."""
 
     async def ask(workload: Writer, client: Client) -> None:
         for _ in range(attempts):
@@ -41,7 +41,7 @@ async def final_reads(
 
 
 async def until_leases_end(etcd: Client, leases: Set[int], seconds: float) -> None:
-    """Until the member lists none of them, for so many seconds at the most."""
+    """Waits until the member lists none of `leases`, for at most `seconds`."""
     deadline = asyncio.get_running_loop().time() + seconds
     while asyncio.get_running_loop().time() < deadline:
         with contextlib.suppress(RpcError):

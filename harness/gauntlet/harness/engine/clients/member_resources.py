@@ -1,4 +1,6 @@
-"""What members hold before the run's clients connect, and after they have left."""
+"""Detects leaked goroutines, files and watchers in members, from their metrics before and after a run's
+clients.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,9 @@ Levels = dict[tuple[str, str], int]
 
 
 async def levels(target: Target) -> Levels:
-    """By member and resource; 0 where a member does not say."""
+    """Returns the current resource counts by (member, resource name), with 0 where a member has no such
+    metric.
+    """
     asked = [(member, name) for member in target.members for name in METRICS]
     values = await asyncio.gather(
         *(target.members[member].metric(METRICS[name][0]) for member, name in asked)

@@ -1,4 +1,7 @@
-"""Makes one of Gauntlet's own clients look like a copy of a service: it has a name, and can be cut off."""
+"""Makes one of Gauntlet's own clients look like a process of the service under test.
+
+Such a client has a name in the history, and faults can cut it off.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,9 @@ _CUT_OFF: Final = "the client is cut off"
 
 
 class NamedHistory:
-    """Writes the name into each line, where the relay writes that of a process."""
+    """A wrapper of a history that adds `name` to each record, in the field where the relay names a
+    process.
+    """
 
     def __init__(self, history: History, name: str) -> None:
         self._history, self._name = history, name
@@ -33,7 +38,10 @@ class NamedHistory:
 
 
 class GatedConnection:
-    """Its calls and streams fail when the gate is cut, and while that refuses."""
+    """A wrapper of a connection that a fault can cut off through `gate`.
+
+    Pending calls and streams fail when the gate is cut, and new ones fail while the gate refuses connections.
+    """
 
     def __init__(self, connection: Connection, gate: Gate) -> None:
         self._connection, self._gate = connection, gate

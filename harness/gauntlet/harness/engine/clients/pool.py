@@ -1,4 +1,4 @@
-"""The recording clients of one run, their connections, and whom they log in as."""
+"""Manages the clients that record a run's history, with their connections and logins."""
 
 from __future__ import annotations
 
@@ -35,15 +35,18 @@ LATENCIES = 6  # of its member, that a call gets at least
 
 
 class ClientPool:
-    """Hands out clients, each with a connection and a number of its own, through the links that faults
-    break. `store` tells what revisions did; compactions wait for it."""
+    """Creates a run's clients, each with its own number and its own connection through the links that faults
+    break.
+
+    `store` is the watch of the whole store. A compaction waits until it has received the revision's events.
+    """
 
     store: StoreWatch | None = None
 
     def __init__(
         self, plan: Plan, target: Target, recorder: Recorder, guard: Guard | None, lacks: Container[str] = ()
     ) -> None:
-        """lacks: the calls that the store does not serve."""
+        """Creates an empty pool. `lacks` names the RPCs that the store does not serve."""
         self._guard = guard
         self._plan = plan
         self._target = target
@@ -65,14 +68,18 @@ class ClientPool:
         return self._on(there.endpoint, self._target.dial, member)
 
     def connect_as(self, member: str, name: str, gate: Gate) -> Client:
-        """Returns a client that the checks take for a part of the service of this name."""
+        """Returns a client that the checks treat as part of the tested service `name`, and that `gate` can
+        cut off.
+        """
         connection = self._connection(member_or_spare(self._target, member).endpoint, self._target.dial)
         client = self.of(GatedConnection(connection, gate), member, name=name)
         self._open[-1] = client, connection
         return client
 
     def lend(self, member: str) -> Client:
-        """To a fault, which has it until the first border after its phase."""
+        """Returns a new client for a fault. It stays open until the first epoch boundary after the fault's
+        phase.
+        """
         self.lent_in_phase.append(client := self.connect(member))
         return client
 
@@ -85,7 +92,7 @@ class ClientPool:
         await self.release(lent)
 
     async def release(self, clients: Iterable[Client]) -> None:
-        """Closes these, and forgets them."""
+        """Closes these clients and their connections, and removes them from the pool."""
         gone = set(clients)
         for client, connection in [each for each in self._open if each[0] in gone]:
             await client.close()
@@ -117,7 +124,7 @@ class ClientPool:
         return client
 
     def lanes(self, member: str, count: int) -> list[Client]:
-        """On one connection of our wire."""
+        """Returns `count` clients of `member` that share one connection of Gauntlet's own gRPC client."""
         endpoint = self._target.members[member].endpoint
         channel = self._target.wire(endpoint, None)
         return [self._on(endpoint, lambda _endpoint, _tls: channel, member) for _ in range(count)]
@@ -125,10 +132,9 @@ class ClientPool:
     def probe(self, member: str, is_patient: bool = False) -> Client:
         """Returns a client that adds as little delay to its calls as possible.
 
-        It gives them up soon, unless it `is_patient`: another store may be far slower than etcd, and may
-        respond to a call that is cancelled with an error of its database.
-
-        All such clients of a member share one connection of our wire, past the links that faults break.
+        Its calls have a short timeout, unless it `is_patient`: another store may be far slower than etcd, and
+        may respond to a cancelled call with an error of its database. All such clients of a member share one
+        connection of Gauntlet's own gRPC client, which bypasses the links that faults break.
         """
         endpoint = self._target.tested_endpoints.get(member) or member_or_spare(self._target, member).direct
         if endpoint not in self._probe_channels:
@@ -147,7 +153,10 @@ class ClientPool:
         return client
 
     def of(self, connection: Connection, member: str, timeout: float | None = None, name: str = "") -> Client:
-        """On a connection that somebody else closes. timeout: seconds; None: that of the plan."""
+        """Returns a new recording client on an existing connection, which the caller must close.
+
+        `timeout` is in seconds. None means the run's timeout.
+        """
         client = Client(
             next(self.numbers),
             member,
@@ -168,7 +177,7 @@ class ClientPool:
 
     @contextmanager
     def waiting_longer(self, seconds: float) -> Iterator[None]:
-        """Adds so much to the timeout of every call that begins within it."""
+        """Adds `seconds` to the timeout of every call that begins within the `with` block."""
         self._extra_seconds = seconds
         for client, _ in self._open:
             self._wait_longer(client)
@@ -185,7 +194,9 @@ class ClientPool:
             client.timeout += self._extra_seconds
 
     def _timeout_at(self, member: str) -> float:
-        """The default grows for a distant member. A timeout that the user has chosen stays."""
+        """Returns the timeout for calls to `member`: the user's choice, or else the default, raised for high
+        latency.
+        """
         if self._plan.timeout != DEFAULT.timeout:
             return self._plan.timeout
         latency = examination_of(self._target).endpoint(member).latency_ms / 1000
@@ -196,7 +207,9 @@ class ClientPool:
             await self.store.told(revision)
 
     async def ready(self, seconds: float) -> None:
-        """TargetError when a member cannot be reached."""
+        """Waits up to `seconds` for all clients to connect. Raises TargetError if a member cannot be
+        reached.
+        """
 
         async def one(client: Client, connection: EtcdClient) -> None:
             try:
@@ -208,14 +221,18 @@ class ClientPool:
         await asyncio.gather(*(one(client, link) for client, link in self._open if link is not None))
 
     async def wait_for_connection(self, client: Client, seconds: float) -> None:
-        """Waits until this client's connection stands, for so long at the most."""
+        """Waits at most `seconds` until this client is connected. A timeout is no error."""
         connection = next(link for known, link in self._open if known is client)
         assert connection is not None
         with suppress(TimeoutError):
             await connection.ready(seconds)
 
     async def turn_auth_on(self, client: Client) -> None:
-        """From now on every client is root until it logs in as somebody else. client: none of a workload."""
+        """Creates the user root and enables authentication, unless it is on already.
+
+        Afterwards every client is root until it logs in as another user. `client` must not belong to a
+        workload.
+        """
         if self._user is not None:  # it is on, and who we are is somebody else's business
             return
         await _enable_auth(partial(client.call, timeout=CONNECT_SECONDS))  # a password can take seconds
@@ -231,7 +248,9 @@ class ClientPool:
             await login.wait()
 
     def as_root(self, root: bool) -> None:
-        """Who all clients are from their next call on, those to come too: root, or nobody."""
+        """Makes all present and future clients act as root, or as no user if `root` is false, from their next
+        call on.
+        """
         self._user = (ROOT, ROOT) if root else None
         for login in self._logins.values():
             login.forget()
@@ -250,7 +269,7 @@ class ClientPool:
 
 
 async def turn_auth_on_unrecorded(target: Target) -> None:
-    """Does what `ClientPool.turn_auth_on` does, for a cluster on which no run has begun."""
+    """Creates the user root and enables authentication before any run has begun, and records nothing."""
     async with target.connect(next(iter(target.members.values())).direct, CONNECT_SECONDS) as client:
         await _enable_auth(lambda rpc, request: client.call(PATHS[rpc], request))
 

@@ -1,8 +1,7 @@
-"""One watch of the whole store at every member, for the whole run: what every revision did.
+"""Watches the whole store at every member throughout a run, to record what every revision changed.
 
-It is the evidence that all answers are held against (`gauntlet.checkers.store`). It goes past the
-links that faults break, and is taken up again where a member was down; what one member could not tell,
-another does.
+All responses are checked against this record (`gauntlet.checkers.store`). The watches bypass the links that
+faults break, and resume after a member was down. Events that one member could not send come from another.
 """
 
 from __future__ import annotations
@@ -22,7 +21,10 @@ _LOOK_AGAIN = 0.02
 
 
 class StoreWatch:
-    """`begin` and `end` hold the keys that the run may touch: all there are, where the cluster is ours."""
+    """A watch at every member on all keys that the run may touch, from `begin` to `end`.
+
+    On a cluster that Gauntlet started, those are all keys.
+    """
 
     def __init__(self, clients: Mapping[str, Client], begin: bytes, end: bytes) -> None:
         self._clients = dict(clients)
@@ -33,8 +35,11 @@ class StoreWatch:
         self.listener: Callable[[Sequence[Any]], None] = lambda _events: None  # gets those of every member
 
     async def start(self, seconds: float) -> None:
-        """Reads everything once, and watches from there on. A cluster that answers nobody in so many seconds
-        is not watched: then its history is judged without."""
+        """Reads all keys once, and starts watching at every member from that revision on.
+
+        If no member responds within `seconds`, nothing is watched, and the history is judged without these
+        events.
+        """
         if (begun := await self._read(seconds)) is None:
             return
         revision = begun.header.revision
@@ -95,8 +100,11 @@ class StoreWatch:
             self.listener(answer.events)
 
     async def told(self, revision: int, seconds: float = 1.0) -> None:
-        """Waits until a member has told what this revision did: so many seconds, and longer if the store has
-        reached it. On a busy machine all watches may be far behind."""
+        """Waits until some member's watch has delivered the events of `revision`, or until a timeout.
+
+        The timeout is `seconds`, and is extended if the store has reached that revision, because on a busy
+        machine all watches may be far behind.
+        """
         if not await self._told_within(revision, seconds):
             answer = await self._read(0.0, count_only=True)
             if answer is None or answer.header.revision >= revision:
@@ -116,32 +124,44 @@ class StoreWatch:
         return bool(self._tasks)
 
     def is_behind(self, revision: int) -> bool:
-        """Has no member sent the event of that revision yet? One that changed other keys has none."""
+        """Returns whether no member's watch has delivered the events of `revision` yet.
+
+        It is always False unless all keys are watched, because a revision that changed other keys has no
+        event.
+        """
         return self.watching and self.scope == (b"\0", ALL) and max(self._seen.values()) < revision
 
     async def finish(self, etcd: Client) -> None:
-        """A final read of all its keys."""
+        """Reads all watched keys through `etcd`, as one of the run's final reads."""
         await etcd.range(*self.scope)
 
     async def reaches(self, member: str, revision: int) -> None:
-        """Waits for this member's event of a revision, without a limit."""
+        """Waits, without a timeout, until this member's watch has delivered an event of `revision` or
+        later.
+        """
         while self._seen[member] < revision:
             self._advanced.clear()
             await self._advanced.wait()
 
     async def mark_end(self, key: str) -> None:
-        """Creates a key. Only its event shows that the revisions before it, at which the final reads were
-        made, changed none of the watched keys."""
+        """Creates `key` to mark the end of the watched events.
+
+        Only its event shows that the revisions before it, at which the final reads were made, changed none of
+        the watched keys.
+        """
         for client in self._clients.values():
             with contextlib.suppress(RpcError, Avoided):
                 await client.txn([compare(key, "mod", "=", 0)], [put(key, "end")])
                 return
 
     async def drain(self, seconds: float, members: Collection[str] | None = None) -> None:
-        """Until these members, or all, have told of the newest change there is, or the last of them has told
-        nothing for so many seconds: on a busy machine it may be far behind. Where others change keys as well,
-        the store's revision does not say which change is the newest: then it is that of the newest key of
-        ours, or what any member has told of."""
+        """Waits until the watches of `members`, by default all, have delivered the newest change.
+
+        It gives up once the slowest has delivered nothing for `seconds`: on a busy machine it may be far
+        behind. If other clients change keys as well, the store's revision does not identify the newest
+        change. Then the newest of the run's own keys counts, or the newest event that any member has
+        delivered.
+        """
         now = asyncio.get_running_loop().time
         most = now() + PATIENCE * seconds
         newest = slowest = 0
