@@ -83,7 +83,9 @@ class Modelled:
 
     def _known(self, response: Any, with_leases: bool = True) -> Any:
         """Returns the response without the fields that this store does not maintain (versions or leases)."""
-        unknown = ["version"] * (Trait.NO_KEY_VERSIONS in self.talk.traits) + ["lease"] * (not with_leases)
+        unknown = ["version"] if Trait.NO_KEY_VERSIONS in self.talk.traits else []
+        if not with_leases:
+            unknown.append("lease")
         return without_fields(response, unknown)
 
     async def ask(self, request: pb.RangeRequest | pb.TxnRequest) -> Any:

@@ -40,7 +40,8 @@ async def judge_apart(directory: RunDirectory) -> int:
 
 
 def start_judging(directory: RunDirectory, report: bool = True) -> Child:
-    command = python_command("-m", __name__, str(directory.path), *[NO_REPORT] * (not report))
+    options = [] if report else [NO_REPORT]
+    command = python_command("-m", __name__, str(directory.path), *options)
     return spawn(command, Path(os.devnull))
 
 
