@@ -34,26 +34,26 @@ class LiveRun:
     journal: Journal
     stop: Stop
     stack: AsyncExitStack
-    """Closes when the run leaves this cluster."""
+    """The exit stack that is closed when the run is done with this cluster."""
     until_recovery: AsyncExitStack
-    """Closes when the members have recovered from the load."""
+    """The exit stack that is closed when the members have recovered from the load."""
     claim: Claim | None
-    """The run's claim on an external cluster, unless that is disposable."""
+    """The run's claim on its key prefix on an external cluster. A disposable cluster needs none."""
     clock: RunClock
     """The clock by which the history records its times."""
     recorder: Recorder
     carry: Carry | None
-    """What the next epoch needs of the history, if the run may get another."""
+    """Collects the parts of the history that the next epoch needs. None if no epoch can follow."""
     clients: ClientPool
     connections: Connections
     load: Load
     members: MemberObserver
     observing: asyncio.Task[None]
-    """Runs `members`, and ends only with an error."""
+    """The task that runs the member observer `members`. It ends only with an error."""
     trials: Trials
     audit: Audit
     application: Application | None
-    """Records other client libraries, where they can connect."""
+    """Relays and records the traffic of other client libraries. None if they cannot connect to this run."""
     context: FaultContext
     schedule: Schedule
     """The injector of all faults, with the run's timetable if it has one."""

@@ -1,1 +1,1 @@
-"""Tries whether the cluster serves: during a fault that leaves a quorum, and after all faults are healed."""
+"""Tests that the cluster serves requests, during a fault that leaves a quorum and after all have healed."""

@@ -1,10 +1,10 @@
-"""What the trials do about a lasting error that clients may have caused on purpose.
+"""Handles persistent errors that clients may have caused on purpose and that a liveness trial runs into.
 
 Rules:
-1. Where the state is Gauntlet's, the remedy of etcd's maintenance guide is applied, once: an alarm is
-   disarmed, after a compaction and a defragmentation if the quota is small. The error then counts as any
-   other. A refused token has its remedy in the client, which logs in again.
-2. Elsewhere, or if clients have locked the run's own user out, the error is excused. The state behind it is
+1. If Gauntlet owns the cluster's state, it applies the remedy of etcd's maintenance guide, once: it disarms
+   the alarm, after a compaction and a defragmentation if the quota is small. The error then counts like any
+   other. A refused token is handled by the client, which logs in again.
+2. Otherwise, or if clients have locked the run's own user out, the error is excused. The state behind it is
    replicated, so every member has to give the same error.
 3. A store whose live data fills a small quota may go on refusing writes.
 """
@@ -45,7 +45,10 @@ class Remedies:
         self._has_disarmed = False
 
     async def excuse(self, error: RpcError, ask: Ask, member: str) -> bool:
-        """Returns whether the member was right to fail `ask` like this. If not, it may serve it next time."""
+        """Returns whether the member was right to fail the request `ask` with this error.
+
+        It may disarm an alarm before it returns False, so a retry of the request can succeed.
+        """
         alarm = next((name for name, refusal in _OF_ALARMS.items() if _is(error, refusal)), "")
         may_be_full = alarm == "NOSPACE" and self._has_small_quota
         if alarm in self._observed.raised_alarms or may_be_full:
@@ -61,7 +64,10 @@ class Remedies:
         return False
 
     async def _disarm(self, member: str) -> None:
-        """Every member lists its alarms first, so that the history shows one that has others."""
+        """Disarms the alarms through this member, after compacting and defragmenting if the quota is small.
+
+        Every member is asked for its alarms first, so that the history shows if their lists differ.
+        """
         clients, etcd = self._services.at.values(), self._services.at[member]
         lists = [(await client.call("Maintenance/Alarm", pb.AlarmRequest())).alarms for client in clients]
         if self._has_small_quota:
@@ -78,7 +84,10 @@ class Remedies:
         self._has_disarmed = True
 
     async def _is_full(self) -> bool:
-        """A database file grows by doubling, so one of half the quota can exceed it with the next write."""
+        """Returns whether any member's database has reached half of the quota.
+
+        A database file grows by doubling, so such a file can exceed the quota with the next write.
+        """
         for client in self._services.at.values():
             if 2 * (await client.call("Maintenance/Status", pb.StatusRequest())).dbSize >= self._quota:
                 return True
@@ -91,7 +100,11 @@ class Remedies:
         return True
 
     async def _fails_alike(self, error: RpcError, ask: Ask, member: str) -> bool:
-        """The status does not tell: an alarm shares it with overload, and a missing member with no leader."""
+        """Returns whether this member also fails the request `ask`, for the same reason as `error`.
+
+        It compares messages too, because an alarm has the same status code as overload, and a missing member
+        the same as a missing leader. A request that the run may not send counts as failing alike.
+        """
         try:
             await ask(member)
         except RpcError as other:
@@ -109,5 +122,8 @@ class Remedies:
 
 
 def _is(error: RpcError, *refusals: RpcError) -> bool:
-    """Locks, elections and watches pass an error on under another status."""
+    """Returns whether the error's message ends with the message of one of the refusals.
+
+    The status code is ignored, because locks, elections and watches pass errors on under another code.
+    """
     return any(error.message.endswith(refusal.message) for refusal in refusals)

@@ -1,19 +1,20 @@
-"""The guarantee of failover: a quorum that the faults have left up and connected has to serve.
+"""Tests failover: a quorum that the faults have left up and connected has to serve requests.
 
 Rules:
-1. Its members are asked in turn, past the links of clients. One that serves a linearizable read gets a
-   recorded write (service_writes.py), and only that proves a failover. The read is enough if the run or its
-   user may not write, or if the run has left the store no space on purpose.
-2. They get the deadline of an election. It begins anew whenever the faults change, and while the members
-   get on: their terms rise, or they apply entries and serve no read yet. On Gauntlet's own cluster a slow
-   control prolongs it too. So does a time in which Gauntlet has a token for none of them, because its logins
-   may have been lost.
-3. However they get on, the wait ends after `ROUNDS` deadlines, or after that of a recovery.
-4. A failure is a violation only if nothing got on, the control was prompt, and the election timeout is known.
-5. Members that are no quorum owe nothing. A refused read is recorded, and nothing follows from it.
-6. Another store may let a leader go on that is cut off, as under a lock in an object store. If the quorum has
-   not served after the shortest deadline, the members outside it get a write too. If one takes that, no
-   failover was due. Whether it was right to is for the checks of the data to say.
+1. The quorum's members are asked in turn, bypassing the client links. A member that serves a linearizable
+   read gets a recorded write (service_writes.py), and only that write proves a failover. The read is enough
+   if the run or its user may not write, or if the run has left the store no space on purpose.
+2. The members get the deadline of an election. It restarts whenever the faults change, and while the members
+   make progress: their terms rise, or they apply entries and serve no read yet. On Gauntlet's own cluster, a
+   slow control (the measurement of the machine's speed) extends it too. So does a period in which Gauntlet
+   has a token for none of the members, because its logins may have been lost.
+3. Even with progress, the wait ends after `ROUNDS` deadlines or the recovery deadline, whichever is later.
+4. A failure is a violation only if there was no progress, the control was fast, and the election timeout is
+   known.
+5. Members that are not a quorum need not serve. A refused read is recorded, but has no consequences.
+6. A store other than etcd may let an isolated leader continue, for example under a lock in an object store.
+   If the quorum has not served after the shortest deadline, the members outside it get a write too. If one of
+   them accepts it, no failover was required. The checks of the data judge whether accepting it was correct.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ class _Outcome(Enum):
 
 @dataclass(slots=True)
 class _Responses:
-    """What the members have said in one trial. `readers` are those that have served a read."""
+    """What the members have responded during one failover trial. `readers` are those that served a read."""
 
     readers: set[str] = field(default_factory=set)
     last_error: str = ""
@@ -76,7 +77,12 @@ class FailoverWatch:
         self._pause = min(self._deadlines.election / _REQUESTS_IN_A_DEADLINE, 0.5)
 
     async def await_quorum(self, fault: Fault, active: Collection[Fault], holds_the_fault: bool) -> None:
-        """Does what `AwaitQuorum` says, and records the trial."""
+        """Waits until the members that the active faults have left alone serve requests, and records the
+        trial.
+
+        Raises TargetError if they are a quorum and do not serve. `holds_the_fault` says whether the fault
+        lasts until this returns. It implements `AwaitQuorum`.
+        """
         if not is_clear_cut(fault):
             return
         since = self._clock.seconds()
@@ -101,7 +107,11 @@ class FailoverWatch:
         since: float,
         is_undisturbed: bool,
     ) -> bool:
-        """Returns False if the faults have changed before the quorum served or failed."""
+        """Runs one failover trial on `quorum` and records it. Raises TargetError if the quorum does not
+        serve.
+
+        Returns False if the trial has to be repeated, as when the faults changed before it had a result.
+        """
         trials, deadline = self._trials, self._deadlines.election
         if not holds_the_fault and 2 * len(quorum) <= len(self._target.members):
             return False
@@ -148,9 +158,11 @@ class FailoverWatch:
     async def _ask_until(
         self, due: float, quorum: list[str], active: Collection[Fault], responses: _Responses
     ) -> tuple[_Outcome, bool, bool]:
-        """Returns the outcome, whether the members got on meanwhile, and whether all lacked a token at times.
+        """Sends requests to the quorum's members in turn, until there is an outcome or the time `due` passes.
 
-        A request that a member has passed to the old leader is lost, so each is sent beside the earlier ones.
+        Returns the outcome, whether the members made progress meanwhile, and whether at some point Gauntlet
+        had a token for none of them. Requests overlap, because one that was forwarded to the old leader is
+        lost.
         """
         requests: list[asyncio.Task[_Outcome]] = []
         outcome, before, lacked_tokens = _Outcome.SILENT, None, False
@@ -216,7 +228,9 @@ class FailoverWatch:
         return _Outcome.SILENT
 
     def _may_lead_on(self, quorum: Sequence[str]) -> list[str]:
-        """Returns the members to which rule 6 applies."""
+        """Returns the running members outside the quorum, one of which may still be leader. Empty for
+        etcd.
+        """
         if not is_another_store(self._target):
             return []
         return [
@@ -235,7 +249,12 @@ class FailoverWatch:
         return (client is not None and client.needs_token) or self._writes.awaits_a_login(member)
 
     def _progress(self, quorum: Sequence[str], responses: _Responses) -> list[tuple[int, int | None]]:
-        """A member that has served a read has caught up, so the entries that it applies are no progress."""
+        """Returns each quorum member's term and applied index, which are compared over time to detect
+        progress.
+
+        The index is None for a member that has served a read: it has caught up, so applying more is no
+        progress.
+        """
         statuses = self._members.statuses
         return [
             (statuses[name].raftTerm, None if name in responses.readers else statuses[name].raftAppliedIndex)
@@ -255,7 +274,11 @@ class FailoverWatch:
         return max((2 * cause.end - cause.start for cause in drops), default=0) / 1e9
 
     async def _is_a_quorum(self, names: Sequence[str]) -> bool:
-        """Asks for the voters, because clients may have changed them, and not every one has an endpoint."""
+        """Returns whether these members are a majority of the voters.
+
+        It asks the cluster for the voters, because clients may have changed them, and not all have an
+        endpoint.
+        """
         statuses = self._members.statuses
         listed = await listed_members(self._members.view.calls[names[0]])
         voters = {

@@ -46,9 +46,9 @@ class Recent(Generic[T]):
 class Observed:
     def __init__(self) -> None:
         self.first_revision = 0
-        """The one at which the run began."""
+        """The store's revision when the run began."""
         self.revision = 0
-        """The newest one in any response."""
+        """The highest revision in any response so far."""
         self.compacted = 0
         """The revision of the newest acknowledged compaction."""
         self.failing: dict[str, dict[str, None]] = defaultdict(dict)
@@ -63,13 +63,13 @@ class Observed:
         self.users: Recent[str] = Recent(KEPT_NAMES)
         """The names of users whose passwords or rights have changed."""
         self.passwords: dict[str, Recent[str]] = defaultdict(lambda: Recent(2))
-        """By user: the present and the former one, as the history has them."""
+        """Each user's current and previous password, as recorded in the history."""
         self._holders: dict[str, Recent[str]] = defaultdict(lambda: Recent(KEPT_NAMES))  # now or formerly
         self._permissions: Recent[tuple[str, Range]] = Recent(KEPT_NAMES)  # with their roles
         self._was_root_restricted = False
 
     def note(self, line: Line) -> None:
-        """Gets every line of the history."""
+        """Updates the summary from one line of the history. It is called for every line."""
         if "rpc" not in line:
             return
         rpc, failing = line["rpc"], self.failing[line.get("member", "")]
@@ -83,7 +83,9 @@ class Observed:
             self._note_change(rpc, line["request"], line["outcome"] == "ok", "process" in line)
 
     def ranges_of(self, user: str) -> list[Range]:
-        """Returns the ranges that the user's present or former roles were given or lost, the oldest first."""
+        """Returns the key ranges granted to or revoked from the user's current or former roles, oldest
+        first.
+        """
         return [keys for role, keys in self._permissions if user in self._holders[role]]
 
     def may_be_locked_out(self, user: str) -> bool:

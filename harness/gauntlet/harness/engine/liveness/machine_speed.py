@@ -28,13 +28,16 @@ _OF_A_MEMBER: Final = "etcdserver: "  # such an error is a response, and takes t
 
 
 class Control:
-    """`connections` are not recorded. `patience` is the seconds that the first try of a request gets."""
+    """Measures the machine's speed during a liveness trial, with local reads and disk syncs.
+
+    Calls on `connections` are not recorded. `patience` is the timeout of a request's first try, in seconds.
+    """
 
     def __init__(self, run: PreparedRun, usage: Usage, connections: Mapping[str, EtcdClient]) -> None:
         self._run, self._connections = run, connections
         self.patience = max(LEAST_SECONDS, run.plan.timeout, PROMPT * (usage.fastest_write or 0))
         self.slowest = 0.0
-        """The seconds of the slowest round of the last measurement, without its round trips."""
+        """The duration in seconds of the last measurement's slowest round, minus network round trips."""
 
     @property
     def was_prompt(self) -> bool:
@@ -42,7 +45,7 @@ class Control:
 
     @property
     def covers_the_disk(self) -> bool:
-        """Whether a prompt control rules out a slow disk. It cannot sync one that is not on this machine."""
+        """Whether a fast measurement rules out a slow disk. A disk on another machine cannot be measured."""
         features = self._run.plan.spec.features
         return features.local_processes or features.virtual_time
 
@@ -56,7 +59,11 @@ class Control:
             await ended(task)
 
     async def _measure(self) -> None:
-        """A round that is cut off counts with the time that it has taken."""
+        """Times rounds of local reads and a disk sync until cancelled, and keeps the longest time in
+        `slowest`.
+
+        An interrupted round counts with the time that it has taken so far.
+        """
         key, now = probe_key(self._run.prefix), asyncio.get_running_loop().time
         round_trips = (
             sum(endpoint.round_trip_ms for endpoint in examination_of(self._run.target).endpoints) / 1000

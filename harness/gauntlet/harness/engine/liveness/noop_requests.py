@@ -24,18 +24,22 @@ SCAN_SECONDS: Final = 30.0  # for a call that goes through the whole database
 RECONNECT_SECONDS: Final = 5.0  # for which etcd changes no member after one has connected
 
 OF_THE_CLUSTER: Final = (errors.UNHEALTHY, errors.MEMBER_NOT_ENOUGH_STARTED)
-"""Refusals of a change of members that are right if every member gives them: another one may be missing."""
+"""Refusals of a membership change that are correct if all members give them, as a member may be missing."""
 
 
 class Harmless(NamedTuple):
-    """`ask` gets the RPC and a client, and returns when the member has served. `takes`: as in `Service`."""
+    """A request that changes nothing, but shows that a member serves an RPC.
+
+    `ask` takes the RPC's name and a client, and returns once the member has served the request. `takes` is
+    the seconds that it needs even on a fast machine.
+    """
 
     ask: Callable[[str, Client], Awaitable[None]]
     takes: float = 0.0
 
 
 async def expect(etcd: Client, rpc: str, request: Message, *refusals: RpcError) -> None:
-    """Sends the request. RpcError for any error but these refusals."""
+    """Sends the request and ignores the expected `refusals`. Raises any other RpcError."""
     try:
         await etcd.call(rpc, request)
     except RpcError as error:
@@ -67,7 +71,7 @@ async def _validate_no_downgrade(rpc: str, etcd: Client) -> None:
 
 
 async def _keep_the_leader(rpc: str, etcd: Client) -> None:
-    """Asks the member to hand the lead to itself, which only the leader accepts."""
+    """Asks the member to transfer leadership to itself, which only the leader accepts."""
     status = await etcd.call("Maintenance/Status", pb.StatusRequest())
     request = pb.MoveLeaderRequest(targetID=status.header.member_id)
     if status.leader == status.header.member_id:
@@ -77,7 +81,7 @@ async def _keep_the_leader(rpc: str, etcd: Client) -> None:
 
 
 async def _begin_a_backup(rpc: str, etcd: Client) -> None:
-    """Reads only its first part, because the database may be large."""
+    """Requests a snapshot and reads only its first message, because the database may be large."""
     stream = await etcd.open(rpc, pb.SnapshotRequest())
     try:
         if await stream.receive() is None:

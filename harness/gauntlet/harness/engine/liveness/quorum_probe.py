@@ -1,14 +1,14 @@
-"""Keeps asking for service while no other call gets any, so that the history shows when an outage ends.
+"""Keeps sending requests while no other call succeeds, so that the history shows when an outage ends.
 
-The load cannot tell that: its clients may all be waiting for a timeout, or backing off.
+The load cannot show that: its clients may all be waiting for a timeout, or backing off.
 
 Rules:
-1. The probe goes past the links of clients, and sends nothing while the load's writes are being served.
-2. It reads at every member while no call gets a quorum. One read at a time is enough for a member, because
-   that responds as soon as it has a quorum.
-3. Writes are in doubt when one has failed or waits, and none that began later has been served. Then every
-   member that serves a read gets a write.
-4. With `--max-outage`, one member also gets a write whenever none has been served for a moment.
+1. The probe bypasses the client links, and sends nothing while the load's writes are being served.
+2. It reads from every member while no call gets a quorum. One read at a time per member is enough, because a
+   member responds as soon as it has a quorum.
+3. Writes are in doubt when one has failed or is pending, and none that began later has been served. Then
+   every member that serves a read gets a write.
+4. With `--max-outage`, one member also gets a write whenever no write has been served for a moment.
 """
 
 from __future__ import annotations
@@ -34,8 +34,11 @@ Line = Mapping[str, Any]
 
 
 def measures_outages(run: PreparedRun) -> bool:
-    """Without a limit, it leaves alone the runs in which every request is meant: simulated ones, which a seed
-    repeats, and those of episodes, tests and applications."""
+    """Returns whether the run sends extra probe requests to measure its outages.
+
+    Without `--max-outage`, it does not in runs where every request is deliberate: simulated runs, which a
+    seed repeats, and those of episodes, tests and applications.
+    """
     if run.plan.max_outage > 0:
         return True
     is_a_load = run.nemesis.has_schedule and not run.nemesis.has_outside_calls
@@ -59,7 +62,9 @@ class QuorumProbe:
         self._served_write_ns = self._failed_write_ns = 0  # when the latest of each was called
 
     def note(self, line: Line) -> None:
-        """Gets every line of the history."""
+        """Updates the times of the latest served request and failed write. Is called for every history
+        line.
+        """
         if "outcome" not in line:
             return
         is_ok, is_a_write, error = line["outcome"] == "ok", _puts(line), line.get("error", {})
@@ -77,7 +82,7 @@ class QuorumProbe:
             self._served_at = self._clock.seconds()
 
     async def run(self) -> None:
-        """Runs until it is cancelled."""
+        """Probes every member whenever requests stop being served. Runs until it is cancelled."""
         clients: dict[str, Client] = {}
         reads: dict[str, asyncio.Task[None]] = {}
         try:

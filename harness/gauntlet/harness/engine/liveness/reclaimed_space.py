@@ -27,13 +27,18 @@ _OF_LIMITS: Final = (errors.TOO_MANY_OPS, errors.REQUEST_TOO_LARGE, errors.NO_SP
 
 
 def batch_limit(flags_of_members: Iterable[Iterable[str]]) -> int:
-    """Returns the most records that any of these members removes at a time, up to etcd's default."""
+    """Returns the largest compaction batch size, in records, among these members, capped at etcd's
+    default.
+    """
     limits = [read_settings(flags).integer("compaction-batch-limit") or 0 for flags in flags_of_members]
     return max(limit if 0 < limit < DEFAULT_BATCH else DEFAULT_BATCH for limit in limits)
 
 
 class Space:
-    """`connections`: one to each member, unrecorded. `batch`: the members' `batch_limit`."""
+    """The liveness trial that checks that a compaction frees database space at each member.
+
+    `connections` has an unrecorded connection to each member. `batch` is the members' `batch_limit`.
+    """
 
     def __init__(
         self, connections: Mapping[str, EtcdClient], prefix: str, batch: int = DEFAULT_BATCH

@@ -49,7 +49,11 @@ IN_A_ROW: Final = 3  # exchanges on one stream, which may work only at first
 
 
 class Service(NamedTuple):
-    """`ask` returns when the member has served. `takes`: seconds that it needs even on a fast machine."""
+    """A kind of request that a member must serve, such as a put or a watch, with a function that tests it.
+
+    `ask` takes a member's name and returns once that member has served the request. `takes` is the seconds
+    that it needs even on a fast machine.
+    """
 
     name: str
     ask: Callable[[str], Awaitable[object]]
@@ -62,8 +66,11 @@ class Service(NamedTuple):
 
 
 class Services:
-    """`clients`: two for each member, whose calls wait as long as the caller does. `at` has the first ones.
-    `area`: the name below the run's prefix under which their keys are."""
+    """The short exchanges with which liveness trials test that a member serves each kind of request.
+
+    `clients` has two clients per member, whose calls wait as long as the caller does; `at` holds the first of
+    each pair. The keys are written below `area`, within the run's prefix.
+    """
 
     def __init__(
         self,
@@ -161,7 +168,7 @@ class Services:
 
     @property
     def logged_in(self) -> bool:
-        """A client certificate can name the user too."""
+        """Whether requests are sent as an authenticated user, by a login or by a client certificate."""
         comparison = examination_of(self._run.target).comparison
         return any(etcd.user for etcd in self.at.values()) or bool(comparison and comparison.has_auth)
 
@@ -174,14 +181,18 @@ class Services:
             raise Avoided(f"known bug {' or '.join(met)}")
 
     def _avoid_the_members_own_watch(self) -> None:
-        """Waiters and observers share a watch inside their member, which authentication can break."""
+        """Raises Avoided if authentication is in use and a known bug may break the member's internal watch.
+
+        Lock waiters and election observers share that watch.
+        """
         if self.logged_in or self._observed.was_auth_enabled:
             self._avoid(KEEPS_OLD_TOKEN, HANGS_AFTER_A_DENIAL)
 
     def _notify_interval(self) -> float:
-        """Returns the seconds between progress notifications, or 0 if they are unknown or too many.
+        """Returns the seconds between progress notifications, or 0 if the interval is unknown or too long.
 
-        Only a flag counts. The variable's name depends on the release, and etcd ignores the wrong one.
+        Only the flag counts. The environment variable's name depends on the release, and etcd ignores the
+        wrong one.
         """
         target = self._run.target
         features = target.spec.features
@@ -194,13 +205,20 @@ class Services:
         return max(intervals) if all(0 < interval <= 1 for interval in intervals) else 0
 
     async def write(self, member: str, key: str = "", lease: int = 0) -> int:
-        """The revision. Some stores take only Kubernetes' transactions."""
+        """Writes a key through the member and returns the revision.
+
+        It uses a transaction if the workload sent no puts, since some stores accept only Kubernetes'
+        transactions.
+        """
         if not self.usage.calls["KV/Put"]:
             return await self._create(member, key, lease)
         return (await self.at[member].put(key or next(self._keys), "1", lease=lease)).header.revision
 
     async def _keep_up(self, member: str) -> None:
-        """Each kind that the workload used, some times in a row."""
+        """Raises RpcError if the member is far slower than its fastest write under load.
+
+        It times reads, puts and transactions several times each, as far as the workload used them.
+        """
         now, fastest = asyncio.get_running_loop().time, self.usage.fastest_at.get(member, math.inf)
         kinds: dict[str, Callable[[str], Awaitable[object]]] = {
             "KV/Range": self._read,
@@ -227,7 +245,9 @@ class Services:
         return done.header.revision
 
     async def _repeat(self, rpc: str, request: Any, member: str) -> None:
-        """Any verdict on the request will do."""
+        """Sends a previously failed request again. An error about the request itself counts as being
+        served.
+        """
         etcd = self.at[member]
         try:
             if rpc == "KV/Put":
@@ -244,7 +264,7 @@ class Services:
                 raise
 
     async def _lease(self, member: str, calls: Counter[str]) -> None:
-        """Grants one, and makes those of the other calls that are counted."""
+        """Grants a lease, then renews, queries and revokes it, as far as `calls` contains those RPCs."""
         etcd = self.at[member]
         lease = await etcd.grant(LONG_TTL)
         for _ in range(min(IN_A_ROW, calls["Lease/LeaseKeepAlive"])):
@@ -268,7 +288,11 @@ class Services:
     async def _new_watch(
         self, member: str, past: bool = False, progress: bool = False, notify: bool = False
     ) -> None:
-        """etcd ignores a progress request until the watch has had its first revision."""
+        """Opens a watch and waits for an event, then for progress responses or notifications if requested.
+
+        With `past`, the event is written before the watch opens. The event comes first because etcd ignores a
+        progress request until the watch has had its first revision.
+        """
         key = next(self._keys)
         start = await self.write(member, key) if past else 0
         create = pb.WatchCreateRequest(key=key.encode(), start_revision=start, progress_notify=notify)
@@ -309,7 +333,7 @@ class Services:
         await etcd.revoke(leader.lease)
 
     async def _observe(self, member: str) -> None:
-        """The leader, its next values, and its successor."""
+        """Observes an election, and waits for the leader, a value that it proclaims, and its successor."""
         self._avoid_the_members_own_watch()
         name = next(self._keys)
         first, second = [await self._contender(etcd, name) for etcd in self._pairs[member]]
@@ -330,7 +354,7 @@ class Services:
         await second.etcd.revoke(second.lease)
 
     async def _abandon(self, member: str) -> None:
-        """A waiter that gives up must leave the queue, or it would block all behind it."""
+        """Checks that a cancelled lock waiter leaves the queue, where it would block all later waiters."""
         if self.logged_in:
             self._avoid(KEEPS_ABANDONED_KEY)
         await self._hand_over(ByService.lock, None, member)

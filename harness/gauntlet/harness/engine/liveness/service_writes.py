@@ -1,14 +1,14 @@
-"""The recorded writes by which Gauntlet sees that a cluster serves, for failovers and for outages.
+"""The recorded writes with which Gauntlet tests that a cluster serves, for failovers and for outages.
 
 Rules:
 1. A write is of the workload's kind: a put if the workload has sent any, and otherwise a transaction in the
    form that Kubernetes uses. Its key is below the run's prefix, and users' checks do not see the call.
 2. Where a revision must not be added, it is a transaction whose comparison cannot hold. That goes through the
    log and is refused under NOSPACE like any put, but changes nothing. This is the case without a workload,
-   with a user's class that may count revisions, while a fault has the load rest, and while the run is ahead
-   of its write budget.
+   with a user's class that may count revisions, while a fault pauses the load, and while the run is ahead of
+   its write budget.
 3. Nothing is sent that `--calls` or the store's profile rules out.
-4. A write that a member has passed to the old leader is lost, so one that takes long gets another beside it.
+4. A write that a member has forwarded to the old leader is lost, so a second is sent if the first takes long.
 """
 
 from __future__ import annotations
@@ -37,8 +37,10 @@ Failure = RpcError | Avoided | None
 
 
 class ServiceWrites:
-    """Its keys are below `area`. `endpoints` returns the present address of each member, and `load_runs` is
-    clear while a fault has the load rest."""
+    """Sends recorded writes, to keys below `area`, that show whether the cluster accepts writes.
+
+    `endpoints` returns each member's current address. `load_runs` is clear while a fault pauses the load.
+    """
 
     def __init__(
         self,
@@ -78,9 +80,10 @@ class ServiceWrites:
         return any(client.member == member and client.needs_token for client in self._busy.values())
 
     def send(self, member: str) -> asyncio.Task[Failure] | None:
-        """Returns a write at the member that has just begun, or None if the run may send none.
+        """Starts a write at the member, or reuses a very recent one, and returns its task.
 
-        The task gives the error, or None after a success. Callers share it, and must not cancel it.
+        Returns None if the run may send no write. The task's result is the error, or None after a success.
+        Callers share the task, and must not cancel it.
         """
         now, latest = self._trials.clock.seconds(), self._latest.get(member)
         if latest and not latest[1].done() and now < latest[0] + _AGAIN:

@@ -1,4 +1,4 @@
-"""Connects the clients of the liveness trials and of the audit, and makes their trials."""
+"""Connects the clients of the liveness trials and of the audit, and runs their trials."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Trials:
     clock: RunClock
 
     def client_of(self, member: str, timeout: float | None = None) -> Client:
-        """Returns a client past the links that faults break, whose calls are no part of the load."""
+        """Returns a client that bypasses the links that faults break. Its calls do not count as load."""
         client = self.clients.of(
             self.connections.open(self.run.target.tested_endpoints[member]), member, timeout
         )
@@ -45,7 +45,9 @@ class Trials:
         return client
 
     def connect(self, area: str) -> Services:
-        """Returns the services of the present members, with their keys below `area`."""
+        """Connects to the current members and returns the `Services` that test them, with keys below
+        `area`.
+        """
         pairs = {
             member: (self.client_of(member, TRIAL_SECONDS), self.client_of(member, TRIAL_SECONDS))
             for member in self.run.target.tested_endpoints
@@ -54,7 +56,10 @@ class Trials:
         return Services(self.run, self.facts, self.load.usage, self.observed, pairs, store, area)
 
     async def make(self, services: Services, wanted: Iterable[Service]) -> list[Trial]:
-        """Returns no trial if a member has ended meanwhile, because that is the finding."""
+        """Runs the liveness trials of the `wanted` services and returns their records.
+
+        Returns an empty list if a member has died meanwhile, because that crash is then the finding.
+        """
         # A loss of power can leave a login without a response, and a trial would wait for it to end.
         await self.clients.wait_for_logins()
         remedies = Remedies(self.run.plan, self.facts, services, self.observed)

@@ -1,12 +1,14 @@
-"""Asks a healed, quiet cluster for the workload's services and the audit's, for `analysis.liveness`.
+"""Tests that a healed, quiet cluster serves each kind of request of the workload and the audit.
+
+`analysis.liveness` judges the results.
 
 Rules:
-1. One service is asked of one member at a time, reads first, so that no other request helps it along.
-2. A request that is not served is tried again, with more patience. Meanwhile a control measures the machine.
+1. One service is requested from one member at a time, reads first, so that no other request unblocks it.
+2. A request that is not served is retried with a longer timeout. Meanwhile a control measures the machine.
 3. Only then is the cluster written to, and the service tried once more.
-4. Where the control was slow or the leader changed, a failure says nothing, and all of it is repeated.
-5. Distance is no failure: each call of a trial gets its member's latency on top, and the control is measured
-   without its round trips.
+4. If the control was slow or the leader changed, a failure proves nothing, and all these steps are repeated.
+5. Network latency is no failure: each call of a trial gets its member's latency as extra time, and the
+   control is measured without its round trips.
 """
 
 from __future__ import annotations
@@ -49,7 +51,10 @@ class _NotOwed(Exception):
 
 
 class Liveness:
-    """`controls`: an unrecorded connection to each member. `term` gives that of the leader."""
+    """Runs liveness trials, each of which tests that one member serves one kind of request.
+
+    `controls` has an unrecorded connection to each member. `term` returns the leader's term.
+    """
 
     def __init__(
         self,
@@ -75,7 +80,10 @@ class Liveness:
         self._trials: list[Trial] = []
 
     async def trials(self, services: Iterable[Service]) -> list[Trial]:
-        """Ends with the first failure that decides the verdict: each takes a long time."""
+        """Tries each service on its members and returns the records of the trials.
+
+        It stops at the first failure that decides the verdict, because each failure takes a long time.
+        """
         for service in services:
             members = [service.member] if service.member else list(self._controls)
             for member in members[: 1 if service.once else None]:
@@ -91,7 +99,10 @@ class Liveness:
         return self._trials
 
     def _may_be_suppressed(self, trial: Trial) -> bool:
-        """As a known bug; whether the history has its trigger is decided later. Or as a slow machine's."""
+        """Returns whether a known bug or a slow machine may explain this failed trial.
+
+        Whether the history contains the bug's trigger is decided later.
+        """
         plan, lost = self._run.plan, trial.lost >= LOSSES
         if trial.service == EARLIER_SPEED:
             return not trial.control_healthy or Violation.MEMBER_STAYS_SLOW.id in plan.known
@@ -147,13 +158,16 @@ class Liveness:
         trial.served = trial.helped and not trial.control_healthy
 
     def _on_the_way(self, member: str, calls: int) -> float:
-        """Returns the seconds that so many calls in a row may spend between us, the member and its peers."""
+        """Returns the seconds of network latency to allow for this many consecutive calls to the member.
+
+        That covers the way from Gauntlet to the member, and from the member to its peers.
+        """
         return LATENCIES * calls * self._examination.endpoint(member).latency_ms / 1000
 
     async def _try(self, ask: Ask, member: str, seconds: float, takes: float = 0.0) -> str:
-        """What went wrong; empty if it was served in time. After an error it is asked again at once.
+        """Retries `ask` for up to `seconds`. Returns the last error's text, or "" if it was served in time.
 
-        A request may need `takes` seconds more, but one that is refused is not repeated for so long.
+        A request may need `takes` seconds more, but a refused request is not retried during that extra time.
         """
         error, last_start = NO_RESPONSE, self._clock.seconds() + seconds
         with suppress(TimeoutError):

@@ -1,4 +1,4 @@
-"""The application of a run: a relay before each member, and the copies of the command, if there is one."""
+"""Runs the user's application: a relay in front of each member, and the processes of its command, if any."""
 
 from __future__ import annotations
 
@@ -55,9 +55,10 @@ _LOOK_AGAIN = 0.05
 
 
 class Application:
-    """Within `addresses`: `listen`, `start`, `stop`, and in any case `close`.
+    """Manages the user's application during a run: its processes, and the relay that records their traffic.
 
-    `over` is set when every copy has ended by itself, or when a standing cluster is to stop.
+    Inside the `addresses` block, call `listen`, `start` and `stop`, and in any case `close`. `over` is set
+    when every process (copy) has exited by itself, or when a standing cluster is to stop.
     """
 
     def __init__(
@@ -78,7 +79,10 @@ class Application:
 
     @asynccontextmanager
     async def addresses(self) -> AsyncIterator[None]:
-        """Changes the members' endpoints, so it comes before the run's own clients connect."""
+        """Sets up the addresses at which the application reaches the members, for the duration of the block.
+
+        This changes the members' endpoints, so enter it before the run's own clients connect.
+        """
         plan, target = self._plan, self._run.target
         login = Credentials(None, ROOT, ROOT) if plan.auth else Credentials()
         async with access(
@@ -90,7 +94,10 @@ class Application:
     async def listen(
         self, recorder: Recorder, numbers: Iterator[int], usage: Usage, store: StoreWatch
     ) -> None:
-        """numbers: of clients, unused."""
+        """Starts the relay in front of each member, and prepares the application's processes for `start`.
+
+        `numbers` yields unused client numbers.
+        """
 
         def new_client() -> int:
             usage.clients.add(number := next(numbers))
@@ -142,30 +149,39 @@ class Application:
         self.recovery = Recovery(plan, self._run.target, debts, self._copies, self._ready, self._say)
 
     async def listen_for(self, client: str, addresses: Mapping[str, Address], gate: Gate) -> None:
-        """Opens a further address before each member. Whoever connects there is the client of this name."""
+        """Opens another relay address for each member. All connections to it count as the client of this
+        name.
+        """
         self._relay.gates[client] = gate
         for member, where in addresses.items():
             route = partial(self._route_as, client, member, where)
             await self._relay.listen(member, where, route, self._access.tls, self._members[member].tls)
 
     async def _route_as(self, client: str, member: str, ours: Address, peer: Address) -> Route:
-        """Another process than the test's keeps the name at the addresses that members advertise."""
+        """Returns the route for a connection that counts as the named client.
+
+        If it comes from a process other than the test's, that process also gets this name when it connects to
+        the addresses that members advertise.
+        """
         if (process := await self._dialers.name(peer, ours)) != process_name(os.getpid()):
             self._given_names[process] = client
         return Route(client, 0, address(self._members[member].endpoint), member)
 
     def address_of(self, member: str) -> str:
-        """Returns the `HOST:PORT` of the relay before a member or a spare."""
+        """Returns the `HOST:PORT` of the relay in front of a member or a spare."""
         return "{}:{}".format(*self._access.addresses[member])
 
     def environment(self) -> dict[str, str]:
-        """Returns `variables` for the members that the cluster has now."""
+        """Returns the application's environment variables, with the endpoints of the current members."""
         scheme = "https" if self._access.tls else "http"
         urls = (f"{scheme}://{self.address_of(name)}" for name in self._run.target.members)
         return self.variables | {ENDPOINTS: ",".join(urls)}
 
     async def _route(self, member: str, ours: Address, peer: Address) -> Route:
-        """The other commands go past the links that faults break."""
+        """Identifies the process behind a new relay connection, and returns where to forward the connection.
+
+        The helper commands (the writer and the verifier) bypass the links that faults break.
+        """
         name = await self._dialers.name(peer, ours)
         name = self._given_names.get(name, name)
         member, life = self._relay.gates[name].member or member, 0
@@ -177,7 +193,10 @@ class Application:
         return Route(name, life, upstream, member)
 
     async def start(self) -> None:
-        """Returns when each copy is ready, or has connected and ended. Else ApplicationError."""
+        """Starts the application's processes, and waits until each is ready, or has connected and exited.
+
+        Raises ApplicationError otherwise.
+        """
         for copy in (*filter(None, [self._helpers.get(WRITER)]), *self._copies):
             await copy.start()
         self._stack.push_async_callback(ended, asyncio.create_task(self._until_all_exit(), name="command"))
@@ -209,8 +228,10 @@ class Application:
         return replace(context, copies=list(self._copies), copy_links=self._links, moments=self._moments)
 
     def extend(self, reached: float) -> float:
-        """Returns the seconds for which the load lasts, now that it has lasted for `reached`. Only the
-        default limit is extended, and only for a command that does not act as a service."""
+        """Returns the total seconds that the load should last, given that it has lasted for `reached`.
+
+        Only the default limit is extended, and only for a command that does not act as a service.
+        """
         longest = self._plan.awaited_seconds
         if not longest:
             return reached
@@ -226,7 +247,9 @@ class Application:
         return longest
 
     async def after_faults(self) -> None:
-        """Judges the recovery of a command that outlives its faults without a time limit, and says so."""
+        """Judges and prints the recovery of a command that has no time limit and still runs after the
+        faults.
+        """
         if not (self.recovery and self._plan.unlimited) or self._plan.until or self.over.is_set():
             return
         result = await self.recovery.after_plan()
@@ -237,7 +260,9 @@ class Application:
             )
 
     async def finish_checks(self) -> None:
-        """While the copies still run: their recovery, and then --verify."""
+        """Checks the application's recovery and then runs the --verify command, while its processes still
+        run.
+        """
         if self.recovery:
             with suppress(TargetError):  # the checks of the members say so
                 await self.recovery.finish()
@@ -257,7 +282,9 @@ class Application:
         return [Lapse(Code.VERIFY_FAILED.id, brief, story, end.at_ns)] * (end.failed or not verifier.exited)
 
     async def stop(self) -> None:
-        """ApplicationError for a copy that was ready, but never used the cluster."""
+        """Stops the application. Raises ApplicationError if a process was ready but never used the
+        cluster.
+        """
         await self.close()
         for copy in self._copies:
             _require_connection(copy)
@@ -274,7 +301,7 @@ class Application:
             self._record.stopped_after = self._limit
 
     async def finish(self, etcd: Client) -> None:
-        """The final read: its keys may be anywhere."""
+        """Makes the final read, of the whole store, because the application's keys may be anywhere."""
         await etcd.range(b"\0", ALL)
 
 

@@ -1,7 +1,7 @@
-"""The keys of workloads that start again in each epoch, below a prefix of its own.
+"""Manages the keys of workloads that restart in each epoch, below a new prefix each time.
 
-Old keys stay while they fit a budget; beyond that, a sample does. Every border reads them, so a key that goes
-without an event is noticed however long ago it was written.
+Old keys are kept while they fit a budget; beyond that, a sample is kept. They are read between any two
+epochs, so a key that disappears without an event is noticed however long ago it was written.
 """
 
 from __future__ import annotations
@@ -25,12 +25,15 @@ _NEIGHBOURS: Final = 8  # keys of one directory that are kept together, so that 
 
 
 def epoch_prefix(prefix: str, number: int) -> str:
-    """number: 0 for a run without epochs."""
+    """Returns the key prefix of the epoch with this number, which is 0 for a run without epochs."""
     return f"{prefix}/{_EPOCH}{number}" if number else prefix
 
 
 async def make_room(client: Client, store: pb.RangeResponse, prefix: str, compact: bool) -> None:
-    """Deletes the keys that earlier epochs left beyond the budget. What fails now, the next border does."""
+    """Deletes the keys of earlier epochs that exceed the budget, and compacts if `compact` is set.
+
+    Errors are ignored, because the deletion is repeated after the next epoch.
+    """
     with suppress(RpcError, Avoided):
         for begin, end in surplus(store.kvs, prefix):
             await client.delete(begin, end)
@@ -39,8 +42,10 @@ async def make_room(client: Client, store: pb.RangeResponse, prefix: str, compac
 
 
 def surplus(kvs: Sequence[Any], prefix: str) -> Iterator[tuple[bytes, bytes]]:
-    """Ranges of the keys to delete, among all pairs in the order of their keys. Which stay does not depend on
-    their age, and every directory has a few before any has many."""
+    """Yields the ranges of old epochs' keys to delete, given all key-value pairs in key order.
+
+    Which keys are kept does not depend on their age, and every directory keeps a few before any keeps many.
+    """
     ours = re.compile(re.escape(f"{prefix}/{_EPOCH}".encode()) + rb"\d+/").match
     before: Counter[bytes] = Counter()
 
@@ -57,7 +62,11 @@ def surplus(kvs: Sequence[Any], prefix: str) -> Iterator[tuple[bytes, bytes]]:
             doomed.add(kv.key)
 
     def doomed_epoch(key: bytes) -> bytes | None:
-        """A range stays within one epoch's keys: those that the new one writes may sort between two."""
+        """Returns the key's epoch prefix if the key is to be deleted, and otherwise None.
+
+        A deleted range must stay within one epoch, because the new epoch's keys may sort between two old
+        ones.
+        """
         return found[0] if key in doomed and (found := ours(key)) else None
 
     for goes, run in groupby((kv.key for kv in kvs), doomed_epoch):

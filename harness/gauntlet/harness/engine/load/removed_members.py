@@ -22,7 +22,7 @@ _PAUSE: Final = 0.5
 
 
 async def follow_departures(target: Target, observer: MemberObserver, load: Load) -> None:
-    """Runs until it is cancelled."""
+    """Polls the voter list until cancelled, and moves the load off endpoints whose member was removed."""
     found, view = examination_of(target), observer.view
     ids = {endpoint.name: endpoint.member_id for endpoint in found.endpoints if endpoint.member_id}
     while ids and found.members:
@@ -40,7 +40,7 @@ async def follow_departures(target: Target, observer: MemberObserver, load: Load
 
 
 async def _voters(view: MemberView) -> set[int]:
-    """Returns their IDs, as the first member that has a quorum lists them."""
+    """Returns the voters' IDs, as listed by the first member that has a quorum. Empty if none has."""
     for name in sorted(view.calls, key=lambda name: name in view.target._gauntlet_departed):
         with suppress(RpcError):
             listed = await view.calls[name](

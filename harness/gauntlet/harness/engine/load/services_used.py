@@ -1,4 +1,4 @@
-"""What a workload asked of the cluster, and so what the cluster owes after the faults."""
+"""Tracks the kinds of requests that a workload sent, which the cluster must still serve after the faults."""
 
 from __future__ import annotations
 
@@ -29,8 +29,11 @@ def is_no_verdict(code: str, message: str) -> bool:
 
 @dataclass(slots=True)
 class Usage:
-    """`calls` counts by RPC and by kind of watch request. `failed`: RPCs that were not always served.
-    `fastest_write`: seconds. `responses`: the number of unary calls that succeeded."""
+    """Statistics on the requests that the workload's clients have sent.
+
+    `calls` counts them by RPC and by kind of watch request. `failed` has the RPCs that were not always
+    served. `fastest_write` is in seconds. `responses` is the number of unary calls that succeeded.
+    """
 
     clients: set[Hashable] = field(default_factory=set)
     calls: Counter[str] = field(default_factory=Counter)
@@ -70,6 +73,8 @@ class Usage:
                 self.short_leases.discard(response.get("ID", 0))
 
     def last_failures(self, member: str) -> Iterator[tuple[str, Any]]:
-        """(RPC, request) of those that it failed most recently, each with other fields or of another size."""
+        """Yields (RPC, request) for the member's latest failed requests, which differ in fields or in
+        size.
+        """
         for line in sorted(self._by_shape[member].values(), key=lambda line: line["id"])[-REPEATED:]:
             yield line["rpc"], filled(services[PATHS[line["rpc"]]].request, line["request"])

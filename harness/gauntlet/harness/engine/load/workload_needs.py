@@ -1,4 +1,4 @@
-"""Whether what the workloads need has succeeded in their own steps (`Workload.needs`)."""
+"""Tracks whether the RPCs that each workload needs (`Workload.needs`) have succeeded in its own steps."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ _IN_TXNS: Final = {
 
 
 class Evidence:
-    """only: the RPCs that clients may send; empty for all. The others are not needed."""
+    """Tracks which of the RPCs that each workload needs have not succeeded yet.
+
+    `only` has the RPCs that clients may send, or is empty for all. Other RPCs are not required.
+    """
 
     def __init__(self, only: frozenset[str]) -> None:
         self._only = only
@@ -33,7 +36,7 @@ class Evidence:
         self._lacking.setdefault(workload, {ANY_CALL: None}).update(dict.fromkeys(allowed))
 
     def note(self, line: Mapping[str, Any]) -> None:
-        """Gets every line of the history."""
+        """Marks the RPCs that succeeded in this line of the history. It is called for every line."""
         if (lacking := self._lacking.get(self._workload_of.get(line["client"], ""))) and "setup" not in line:
             for rpc in _succeeded(line):
                 lacking.pop(rpc, None)
@@ -42,7 +45,7 @@ class Evidence:
 
     @property
     def missing(self) -> list[tuple[str, str]]:
-        """(workload, RPC)."""
+        """The (workload, RPC) pairs for which a needed RPC has not succeeded yet."""
         return [
             (workload, rpc)
             for workload, lacking in self._lacking.items()

@@ -1,4 +1,4 @@
-"""The load of a run: a workload for each client, and what runs beside them."""
+"""The load of a run: a workload for each client, and background clients such as probes and maintenance."""
 
 from __future__ import annotations
 
@@ -45,13 +45,19 @@ from gauntlet.workloads.workload import (
 _PROBES: Final = (Chaser, PlainChaser)
 
 Turn = Callable[[Callable[[], Awaitable[None]] | None], Awaitable[bool]]
-"""Waits until a client may take a step, with its pace if it has one. Returns False if the load is over."""
+"""A function that waits until a client may take a step, using the client's rate limiter if one is passed.
+
+It returns False if the load is over.
+"""
 
 
 class Load:
-    """Client i has its home at member i modulo their number. `tasks`: of the clients, once they are started.
+    """Creates and runs the clients of a run, each with its workload.
 
-    Most workloads go on across the borders of epochs. The others have a *generation* of clients in each.
+    Client i connects to member i modulo the number of members. `tasks` holds the clients' tasks once they are
+    started.
+
+    Most workloads continue from one epoch to the next. The others get a new *generation* of clients in each.
     """
 
     def __init__(
@@ -62,7 +68,7 @@ class Load:
         guard: Guard | None,
         note_error: Callable[[Exception], None],
     ) -> None:
-        """`note_error` gets the exceptions that built-in workloads survive."""
+        """Creates the clients. `note_error` is called with the exceptions that built-in workloads survive."""
         plan, self._note_error = run.plan, note_error
         self._run, self._clients, self._guard = run, clients, guard
         self._uses_gateway = run.target.gateway is not None and all(
@@ -135,7 +141,10 @@ class Load:
         await self._clients.move({*self._own, *self.probes}, self._members)
 
     def rest(self, resting: bool, but_beside: bool = False) -> None:
-        """Resting clients take only the steps that they are given."""
+        """Suspends or resumes the clients. Suspended clients take only the steps that are assigned to them.
+
+        With `but_beside`, the workloads' background (`beside`) methods keep running.
+        """
         for allowed, now in ((self._may_step, not resting), (self._may_restart, but_beside or not resting)):
             allowed.set() if now else allowed.clear()
 
@@ -145,13 +154,13 @@ class Load:
 
     @cached_property
     def _probing(self) -> Probing:
-        """Is shared by all generations of probes."""
+        """The state that the probe clients of all epochs share."""
         run = self._run
         return probing_of(run.plan, run.target, run.profile, self._step_pace, Maintenance in self._kinds)
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """The workloads begin nothing during the block. The probes go on."""
+        """Keeps the workloads from starting new steps during the block. The probes continue."""
         self._unpaused.clear()
         try:
             yield
@@ -172,7 +181,10 @@ class Load:
         await self._keep(self._pace)
 
     async def _keep(self, pace: Pace) -> None:
-        """Clients that a sharp phase has held do not all go on at one moment."""
+        """Waits until the rate limiter allows a step and the load is not paused.
+
+        After a pause it waits for the rate limiter again, so that the clients do not all resume at once.
+        """
         await pace.wait()
         while not self._unpaused.is_set():
             await self._unpaused.wait()
@@ -204,7 +216,7 @@ class Load:
         return asyncio.create_task(workload.live(turn), name=f"client {workload.etcd.number}")
 
     async def end_generation(self, seconds: float) -> None:
-        """Its steps get so long to end."""
+        """Stops the clients that are replaced in each epoch. Their current steps get `seconds` to finish."""
         self._resting = True
         if tasks := [self.tasks[number] for number in self._places]:
             await asyncio.wait(tasks, timeout=seconds)
@@ -227,7 +239,7 @@ class Load:
 
     @property
     def writers(self) -> list[Workload]:
-        """One of each kind, for the final reads."""
+        """One workload instance of each class, for the final reads."""
         return list({type(workload): workload for workload in self.workloads}.values())
 
     def _noted(
@@ -279,7 +291,11 @@ class Load:
         return any(isinstance(each, Maintenance) for each in self.workloads)
 
     def reserved(self) -> dict[str, str]:
-        """What faults have to leave to the workloads."""
+        """Returns what the workloads change themselves (members, users), which faults must therefore not
+        change.
+
+        Each is mapped to the name of its owner, "the workload".
+        """
         changed = [MEMBERS for each in self.workloads if each.spares]
         return dict.fromkeys(changed + [USERS for each in self.workloads if each.makes_users], "the workload")
 
@@ -302,14 +318,21 @@ class Load:
 
 
 def _needs(kind: type[Workload]) -> tuple[str, ...]:
-    """A user's subclass of a built-in workload may take other steps."""
+    """Returns the RPCs that must succeed for this workload class.
+
+    A user's subclass does not inherit them from a built-in workload, because it may take other steps.
+    """
     declaring = next(each for each in kind.__mro__ if "needs" in vars(each))
     return () if declaring in BUILT_IN and kind not in BUILT_IN else declared_needs(kind)
 
 
 def _beside(run: PreparedRun) -> list[type[Workload]]:
-    """Somebody administers the cluster, unless it is somebody else's, `unattended`, or another store that is
-    tested only for Kubernetes. An application that runs without a workload has the store to itself."""
+    """Returns the classes of the background clients that run beside the workloads, one per client.
+
+    They include a maintenance client, unless the cluster is external, the run is `unattended`, or the target
+    is another store that is tested only for Kubernetes. An application that runs without a workload has the
+    store to itself.
+    """
     if run.nemesis.gives_steps:
         kinds = (kind for kind in helpers(run.plan, run.target) if kind not in run.workloads)
         return [kind for kind in kinds for _ in range(len(run.target.members) if kind is Sizes else 1)]

@@ -1,4 +1,4 @@
-"""What the load and the final checks know of a nemesis."""
+"""The base class of nemeses: the interface that the load and the final checks use."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ class Nemesis(ABC):
     outlasts_a_crash = False
     """Whether the load goes on until `run` returns, although a member has ended by itself."""
     gives_overtime = False
-    """Whether workloads get `OVERTIME` for calls that they need, and that its faults have prevented."""
+    """Whether the load may last `OVERTIME` seconds longer for needed calls that the faults have prevented."""
     ends_briefly = False
-    """Whether the final checks wait for no lease to expire, and for no space to be freed."""
+    """Whether the final checks skip waiting for leases to expire and for space to be freed."""
     members_have_caught_up = False
-    """Whether the members' hashes need no time to become equal."""
+    """Whether the members have already caught up, so that their hashes can be compared without waiting."""
 
     def __init__(self, live: LiveRun) -> None:
         self._live = live
 
     @abstractmethod
     async def run(self) -> None:
-        """Returns when all its faults are healed. Raises TargetError if it cannot go on."""
+        """Injects the faults, and returns when all are healed. Raises TargetError if it cannot continue."""
 
     @property
     def audits_under_load(self) -> bool:
@@ -35,5 +35,7 @@ class Nemesis(ABC):
         return bool(self._live.run.workloads)
 
     async def notice_removals(self) -> None:
-        """Dismisses the members that have ended because they were removed, which is no crash."""
+        """Stops tracking members that exited because they were removed, so that they do not count as
+        crashed.
+        """
         return

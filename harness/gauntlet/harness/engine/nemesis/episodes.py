@@ -1,13 +1,18 @@
-"""Plays a run's episodes (faults/planning/episode.py), one after the other.
+"""Runs the episodes of a run (faults/planning/episode.py), one after the other.
+
+An episode is a short experiment: a stimulus makes a member do something, an action interrupts it, and an
+audit looks for damage.
 
 Rules:
-1. Clients rest, unless an episode has `load`. Each episode begins with some of their steps.
-2. All that an episode and its clients draw comes from its own seed. So it does much the same without the
-   episodes before it, and on another release.
-3. Every member counts its sites, from the stimulus until the first action or until the members serve again.
-4. A trap that is not reached is a refused fault, and the actions are left out.
+1. Clients are idle, unless an episode has `load`. Each episode begins with some of their steps.
+2. All random choices of an episode and its clients come from its own seed. So it does much the same without
+   the episodes before it, and on another release.
+3. Every member counts its visits to sites (places in its code), from the stimulus until the first action or
+   until the members serve again.
+4. A trap (a breakpoint at a site) that is not reached is a refused fault, and the actions are left out.
 5. The first audit that finds damage ends the run.
-6. Clients wait longer by the time that a trap may hold their request, or its response would never be checked.
+6. Clients' timeouts grow by the time that a trap may hold their request, or its response would never be
+   checked.
 """
 
 from __future__ import annotations
@@ -49,7 +54,10 @@ BRIEF_ENDS: Final = 0.8  # the share of runs; a full end costs as much as severa
 
 
 class Episodes(Nemesis):
-    """The journal gets a record for each episode that begins."""
+    """The nemesis that runs episodes: short experiments that interrupt a member and then look for damage.
+
+    The journal gets a record for each episode that begins.
+    """
 
     def __init__(self, live: LiveRun) -> None:
         super().__init__(live)
@@ -80,11 +88,11 @@ class Episodes(Nemesis):
 
     @property
     def audits_under_load(self) -> bool:
-        """Each episode has audits of its own."""
+        """Always False, because each episode runs its own audits."""
         return False
 
     def _is_warm(self) -> bool:
-        """Returns whether every client has begun, and the workload has done what it needs."""
+        """Returns whether every client has started, and every RPC that the workloads need has succeeded."""
         return not self._load.evidence.missing and all(map(has_begun, self._load.workloads))
 
     async def _play(self, episode: Episode) -> None:
@@ -126,7 +134,10 @@ class Episodes(Nemesis):
             left -= len(together)
 
     async def _roles(self) -> dict[str, str]:
-        """A member has several in a cluster of fewer than three."""
+        """Returns the member for each role: leader, follower and other.
+
+        In a cluster of fewer than three, one member has several roles.
+        """
         names = self._random.sample(list(self._members), len(self._members))
         leader = await observed_leader(self._live.context, None if self._live.run.target.whole else 0.0)
         names.sort(key=lambda name: name != leader)
@@ -167,7 +178,9 @@ class Episodes(Nemesis):
         played.taken = not started[0].done() or started[0].result() is not False
 
     def _longest_delay(self, episode: Episode, hold: float) -> float:
-        """Returns the seconds for which the trap and the actions on it can hold up a response."""
+        """Returns the most seconds by which the episode's trap (a breakpoint) and actions can delay a
+        response.
+        """
         if not episode.trap:
             return 0.0
         seconds = hold
@@ -181,7 +194,11 @@ class Episodes(Nemesis):
         return seconds
 
     def _patience(self, action: str) -> float:
-        """A fault that only holds the member goes on beside the next action."""
+        """Returns the seconds to wait for an episode's action before starting the next one.
+
+        The wait is short for a workload step, and for a fault that only suspends the member and so may
+        overlap.
+        """
         kind = self._faults.get(action)
         return STIMULUS_SECONDS if kind and not kind.only_holds else STEP_SECONDS
 
@@ -199,7 +216,10 @@ class Episodes(Nemesis):
     def _begin(
         self, name: str, member: str, inject: Inject, context: FaultContext, at_once: bool = False
     ) -> asyncio.Task[Any]:
-        """at_once: a member that it crashes has to run again before another fault looks."""
+        """Starts the named workload step or fault on the member, and returns its task.
+
+        With `at_once`, a member that the fault crashes restarts immediately, before another fault needs it.
+        """
         if (kind := self._faults.get(name)) is None:
             return self._beside(self._take(name, member))
         others = [other for other in self._members if other != member]
@@ -209,7 +229,10 @@ class Episodes(Nemesis):
         return inject(replace(planned, end=0.0) if at_once and crashes else planned, context)
 
     async def _take(self, name: str, member: str) -> bool:
-        """By a client of that member, if one has something to do."""
+        """Runs the named workload step, preferably on a client of this member.
+
+        Returns False if no client found anything to do in that step.
+        """
         clients = [load for load in self._load.workloads if name in steps_of(type(load))]
         clients.sort(key=lambda load: load.etcd.member != member)
         for load in (load for load in clients for _ in range(TRIES)):
@@ -235,7 +258,7 @@ class Episodes(Nemesis):
 
 
 async def _until_set(event: asyncio.Event, *tasks: asyncio.Task[Any], seconds: float | None = None) -> None:
-    """Or until one of the tasks is done."""
+    """Waits until the event is set, one of the tasks is done, or `seconds` have passed."""
     waiting = asyncio.create_task(event.wait())
     try:
         await asyncio.wait([waiting, *tasks], timeout=seconds, return_when=asyncio.FIRST_COMPLETED)

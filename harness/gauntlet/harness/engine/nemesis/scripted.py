@@ -22,7 +22,7 @@ from gauntlet.workloads.workload import has_begun
 BEGIN_SECONDS: Final = 10.0  # for the workloads to set up their keys
 
 Script = Callable[[LiveRun, Blocks], Awaitable[None]]
-"""Takes the place of the schedule. The load lasts until it returns."""
+"""A function that injects a run's faults in place of a schedule. The load lasts until it returns."""
 
 
 class Scripted(Nemesis):
@@ -52,7 +52,7 @@ class Scripted(Nemesis):
             await self._follow_changes_by_clients()
 
     async def _follow_changes_by_clients(self) -> None:
-        """A scenario may change the members with a client."""
+        """Updates the run's list of members, which a scenario may have changed through a client."""
         run = self._live.run
         before = list(run.target.members)
         await follow_membership(run.target, (ROOT, ROOT) if run.plan.auth else None)

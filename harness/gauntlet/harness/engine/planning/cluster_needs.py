@@ -24,7 +24,11 @@ GROWN: Final = 5  # members, where a workload or a fault adds some
 
 
 class UnmetNeed(NamedTuple):
-    """`of_the_user`: a user's own class declared it. Built-in classes only test less without theirs."""
+    """Something that a workload or a fault needs and the cluster lacks, described in `sentence`.
+
+    `of_the_user` is True if a user's own class declared the need. A built-in class merely tests less without
+    it.
+    """
 
     sentence: str
     of_the_user: bool
@@ -59,7 +63,10 @@ def needs_of_run(plan: Plan, workloads: Sequence[type[Workload]], faults: Sequen
 
 
 def _needs_of_any_seed(plan: Plan) -> Needs:
-    """The length of the log and the limit of files depend on the faults that are asked for, drawn or not."""
+    """Returns the needs that are the same for every seed: a short log and a low limit of files.
+
+    They depend on the faults that the plan asks for, whether or not the seed picks them.
+    """
     if plan.phases:
         return Needs(short_log=True, few_files=True)
     needs = Needs()
@@ -71,7 +78,7 @@ def _needs_of_any_seed(plan: Plan) -> Needs:
 def unmet_needs(
     plan: Plan, target: Target, workloads: Sequence[type[Workload]], faults: Sequence[type[Fault]]
 ) -> Iterator[UnmetNeed]:
-    """Yields what the run has to do without."""
+    """Yields each need of these workloads and faults that the target cannot satisfy."""
     for workload in dict.fromkeys(workloads):
         if lacking := lacks(target, needs_of_workload(workload, plan.seed)):
             sentence = redact(f"the workload {workload.name()} {lacking}")
@@ -83,7 +90,7 @@ def unmet_needs(
 
 
 def ignored_needs(workload: Workload | type[Workload]) -> str:
-    """Returns a clause if the workload has a `needs` that declares nothing, as after a typo."""
+    """Returns a warning if the workload's `needs` declares nothing, as after a typo, and otherwise ""."""
     kind = workload if isinstance(workload, type) else type(workload)
     ignored = f"ignored `needs` of the workload {kind.name()}"
     if workload is not kind and "needs" in vars(workload):
@@ -96,6 +103,9 @@ def ignored_needs(workload: Workload | type[Workload]) -> str:
 
 
 def ignored_declarations(plan: Plan) -> list[str]:
-    """Returns the clauses for the plan's classes. A search says them once, as it shows no run's verdict."""
+    """Returns a warning for each ignored declaration in the plan's workload and fault classes.
+
+    A search prints them once, because it does not show the verdict of each run.
+    """
     clauses = (*map(ignored_needs, plan.workloads()), *map(ignored_causes, parse_faults(plan.faults)))
     return list(filter(None, clauses))

@@ -1,4 +1,4 @@
-"""The stimuli that the episodes of a run can name."""
+"""Lists the workload steps and faults that a run's episodes can name, and validates the episodes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from gauntlet.workloads.workload import Workload, steps_of
 
 
 def helpers(plan: Plan, target: Target) -> list[type[Workload]]:
-    """The workloads that stand by in episodes, beside the run's own."""
+    """Returns the extra workloads whose steps episodes can use, in addition to the run's own."""
     if plan.profile or not target.whole:
         return []
     return [Sizes, *[Maintenance] * (target.can(PROCESS) and not plan.unattended)]
@@ -31,7 +31,7 @@ def steps(plan: Plan, target: Target) -> list[str]:
 
 
 def faults(plan: Plan) -> dict[str, type[Fault]]:
-    """A user's class is known once --faults names it."""
+    """Returns the fault classes that episodes can use, by name. A user's class must be named in --faults."""
     known = known_faults() | {kind.name(): kind for kind in parse_faults(plan.faults or "none")}
     is_external = not plan.spec.features.managed
     return {name: variant_of(kind, plan.nodes, is_external) for name, kind in known.items()}
@@ -45,7 +45,9 @@ def faults_named(plan: Plan) -> list[type[Fault]]:
 
 
 def check_episodes(plan: Plan, target: Target) -> None:
-    """PlanError for episodes that this run cannot play."""
+    """Raises an error, such as PlanError, if the plan's episodes cannot run with its options or this
+    target.
+    """
     for name in ("phases", "only", "until", "epoch"):
         if getattr(plan, name):
             raise PlanError(f"--episode decides about the faults and the time: leave {option_of(name)} out")

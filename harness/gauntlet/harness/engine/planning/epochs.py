@@ -19,12 +19,15 @@ _OF_OBJECTS: Final = frozenset({"set", "counter", "queue", "txn"})
 
 
 def needs_new_clusters(plan: Plan) -> bool:
-    """Do its workloads change users, members or others' keys? Their checks need a cluster's whole past."""
+    """Returns whether each epoch needs a new cluster, as workloads change users, members or others' keys.
+
+    The checks of such workloads need a cluster's whole history.
+    """
     return any(not kind.mixes or kind.makes_users or kind.spares for kind in plan.workloads())
 
 
 def has_own_classes(plan: Plan) -> bool:
-    """Does it have a workload or a check of the user's?"""
+    """Returns whether the plan has a user-defined workload or check."""
     return any(kind not in BUILT_IN for kind in plan.workloads()) or has_own_checks(plan)
 
 
@@ -33,8 +36,10 @@ def has_own_checks(plan: Plan) -> bool:
 
 
 def starts_again(kind: type[Workload], plan: Plan) -> bool:
-    """In each epoch, below another prefix? Some checks need all that ever happened to a key, and a user's
-    may."""
+    """Returns whether the workload restarts in each epoch, below a new key prefix.
+
+    Some checks need the whole history of a key, and a user's check may need it too.
+    """
     return not _OF_OBJECTS.isdisjoint(kind.checks) or has_own_classes(plan)
 
 
@@ -51,8 +56,11 @@ def needing_the_whole_run(plan: Plan) -> list[str]:
 
 
 def count_epochs(plan: Plan, replaceable: bool) -> int:
-    """As planned: 1 for a run that is checked as a whole, which that of an application is until it grows too
-    large. replaceable: whether the run may start further clusters."""
+    """Returns the planned number of epochs, which is 1 for a run that is checked as a whole.
+
+    An application's run is checked as a whole until it grows too large. `replaceable` says whether the run
+    may start further clusters.
+    """
     if not choose_nemesis(plan).has_schedule:
         return 1
     if plan.relayed:
@@ -67,7 +75,10 @@ def count_epochs(plan: Plan, replaceable: bool) -> int:
 
 
 def plan_of(plan: Plan, number: int, duration: float) -> Plan:
-    """For the cluster that begins with that epoch. A file of faults is carried out once, on the first."""
+    """Returns the plan for the new cluster that starts with epoch `number`.
+
+    A schedule file is carried out only once, on the first cluster.
+    """
     own = replace(plan, duration=duration)
     if number == 1:
         return own
@@ -76,7 +87,7 @@ def plan_of(plan: Plan, number: int, duration: float) -> Plan:
 
 
 def _seed(plan: Plan, number: int) -> int:
-    """One for which the workloads want the flags that the members have."""
+    """Returns a seed for epoch `number` with which the workloads need the same member flags as before."""
 
     def flags(seed: int) -> list[list[str]]:
         return [list(kind.flags(Swarm(seed))) for kind in plan.workloads()]

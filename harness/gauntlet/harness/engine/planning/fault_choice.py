@@ -1,8 +1,8 @@
-"""Which of the faults that a plan asks for a run injects.
+"""Chooses which of the faults that a plan asks for are injected in a run.
 
 A group leaves out what the target or the machine cannot do, and what could not act on this store
-(unsuitable_faults.py); a fault that is named may not be left out. What
-the machine cannot do changes the schedule, so the command that repeats the run lists it.
+(unsuitable_faults.py); a fault that is named may not be left out. What the machine cannot do changes the
+schedule, so the command that repeats the run lists it.
 """
 
 from __future__ import annotations
@@ -42,7 +42,10 @@ _ALLOW: Final = "--allow-missing-faults (in pytest: --gauntlet-allow-missing-fau
 
 
 def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
-    """The schedule, and the plan that gives it on any machine. NotPossible where there is none."""
+    """Returns a plan that reproduces the run's fault schedule on any machine, and that schedule.
+
+    Raises NotPossible if no schedule is possible.
+    """
     if choose_nemesis(plan).stimuli:
         check_episodes(plan, target)
         return plan, FaultPlan()
@@ -85,8 +88,11 @@ def _has_all_faults(plan: Plan) -> bool:
 
 
 def _begins_decisively(plan: Plan) -> bool:
-    """Returns whether this is a default run on a cluster of ours, and long enough for the decisive faults.
-    Failpoints and an application's traffic have faults of their own that come first."""
+    """Returns whether the schedule starts with the fixed set of most important ("decisive") faults.
+
+    It does in a long enough default run on a cluster that Gauntlet starts. Runs with failpoints or an
+    application have their own faults that come first.
+    """
     is_long_enough = plan.duration / plan.fault_scale >= DECISIVE_SECONDS
     return _has_all_faults(plan) and is_long_enough and not (plan.foreign or plan.relayed or plan.failpoints)
 
@@ -100,8 +106,12 @@ def _depending_on_the_machine(plan: Plan) -> tuple[str, ...]:
 
 
 def _with_a_quiet_stretch(plan: Plan, faults: FaultPlan) -> tuple[Phase, ...]:
-    """Before the last faults, so that it follows others and is under load; in a long run now and then. In
-    real time it comes at the end if it would otherwise leave time for none but the decisive faults."""
+    """Returns the schedule's phases with a longer fault-free period added, if the run is long enough.
+
+    The period comes before the last faults, so that it follows other faults and is under load. A long run
+    gets several. In real time it comes at the end if it would otherwise leave time only for the opening
+    ("decisive") faults.
+    """
     if plan.relayed or plan.duration < LONG_SECONDS or len(faults.phases) < 2:
         return faults.phases
     final = len(faults.phases) - 2
@@ -115,7 +125,7 @@ def _with_a_quiet_stretch(plan: Plan, faults: FaultPlan) -> tuple[Phase, ...]:
 
 
 def extensions(plan: Plan, target: Target, count: int) -> Iterator[FaultPlan]:
-    """Further phases of a drawn schedule that has `count` faults."""
+    """Yields further random phases that can extend a generated schedule of `count` faults."""
     if plan.phases or plan.only or plan.until or not count:
         return
     ids = (f"f{number}" for number in itertools.count(count + 1))
@@ -129,14 +139,19 @@ def extensions(plan: Plan, target: Target, count: int) -> Iterator[FaultPlan]:
 
 
 def is_punctual(plan: Plan) -> bool:
-    """Does its schedule leave out the faults that would end late? A short simulated run keeps them all: its
-    time costs little, and it repeats exactly."""
+    """Returns whether the schedule skips faults that would end after the run's duration.
+
+    A short simulated run keeps them all: its time costs little, and it repeats exactly.
+    """
     drawn = not (plan.phases or plan.only or plan.until or plan.unlimited)
     return drawn and (not plan.spec.features.virtual_time or plan.duration > LONG)
 
 
 def possible(plan: Plan, faults: FaultPlan, more: bool = False) -> list[type[Fault]]:
-    """The kinds of faults for which a run has to be set up. more: with those that may be drawn later."""
+    """Returns the fault classes for which a run has to be set up.
+
+    With `more`, that includes those that may be added to the schedule later.
+    """
     if not choose_nemesis(plan).has_schedule:
         return faults_named(plan)
     later = _kinds(plan) if (more or plan.relayed) and not plan.phases else []
@@ -158,7 +173,9 @@ def named_faults(plan: Plan) -> list[str]:
 
 
 def requested_faults(plan: Plan, faults: FaultPlan) -> list[RequestedFault]:
-    """Returns what the user expects of this run: each fault of a file, or else each named one."""
+    """Returns the faults that the user explicitly asked for: those of a schedule file, or else the named
+    ones.
+    """
     if plan.until:  # which asks for only the beginning of it
         return []
     if plan.phases:
@@ -170,7 +187,7 @@ def requested_faults(plan: Plan, faults: FaultPlan) -> list[RequestedFault]:
 
 
 def overtime_notice(plan: Plan, faults: FaultPlan, new_clusters: bool) -> str:
-    """Returns a sentence if the first turns of the named faults outlast the duration, or an empty text.
+    """Returns a notice if injecting each named fault once takes longer than the duration, and otherwise "".
 
     With `new_clusters`, the schedule is that of one epoch, and each further epoch gets its own.
     """
@@ -199,7 +216,7 @@ def overtime_notice(plan: Plan, faults: FaultPlan, new_clusters: bool) -> str:
 
 
 def owed_faults(plan: Plan, faults: FaultPlan) -> list[str]:
-    """Returns the name of a fault for each turn that it gets even if the time is up."""
+    """Returns the names of the faults that are injected even if the time is up, once per injection."""
     kinds = _kinds(plan) if plan.application and not plan.phases else ()
     triggered = [kind.name() for kind in kinds if declaration_of(kind).triggered]
     decisive = faults.decisive if plan.duration >= LONG_SECONDS else ()
@@ -208,13 +225,19 @@ def owed_faults(plan: Plan, faults: FaultPlan) -> list[str]:
 
 
 def _in_vain(plan: Plan) -> dict[str, str]:
-    """Returns, by name, why a fault of the plan's groups could not act, as far as the plan itself shows."""
+    """Returns the reason, by fault name, for each fault of the plan's groups that could have no effect.
+
+    It uses only what the plan itself shows.
+    """
     return faults_in_vain(plan, lacks_by_plan(plan))
 
 
 def _kinds(plan: Plan) -> list[type[Fault]]:
-    """An application cannot be told to log in, nor can an API server: for them no group switches
-    authentication."""
+    """Returns the fault classes from which the plan's schedule is generated.
+
+    Neither an application nor a Kubernetes API server can be told to log in, so their runs get faults that
+    switch authentication only if those are named.
+    """
     unwanted = [*_names(plan.left_out), *_in_vain(plan)]
     kinds = [kind for kind in parse_faults(plan.faults) if kind.name() not in unwanted]
     logs_in = not plan.relayed and not (plan.profile and plan.workload == "kubernetes")

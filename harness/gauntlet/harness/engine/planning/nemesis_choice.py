@@ -24,9 +24,9 @@ class NemesisPlan:
     stimuli: Sequence[Episode] = ()
     """The episodes to play. They decide which faults the cluster has to be ready for."""
     has_schedule: bool = False
-    """Whether its faults are listed beforehand. Only such a run can be divided into epochs."""
+    """Whether the nemesis lists its faults beforehand. Only such a run can be divided into epochs."""
     gives_steps: bool = False
-    """Whether the workloads rest, except for the steps that the nemesis gives them."""
+    """Whether the workloads are idle, except for the steps that the nemesis tells them to take."""
     has_outside_calls: bool = False
     """Whether a test or an application uses the store, and may count on its keys, leases and alarms."""
     follows_other_runs: bool = False
@@ -53,7 +53,10 @@ def choose_nemesis(plan: Plan) -> NemesisPlan:
 
 
 def check_nemesis(plan: Plan, is_running: bool) -> None:
-    """Raises PlanError for a script that cannot direct this run. `is_running` is said of the cluster."""
+    """Raises PlanError if the plan is scripted, but a script cannot control this run.
+
+    `is_running` says whether the cluster is already running.
+    """
     if not plan.scripted:
         return
     if not is_running:
