@@ -1,4 +1,4 @@
-"""What the harness cannot do, as opposed to what a cluster does wrong."""
+"""The exceptions for failures of the harness itself, as opposed to wrong behavior of a cluster."""
 
 from __future__ import annotations
 
@@ -23,8 +23,11 @@ class HarnessError(Exception):
 
     @property
     def telling(self) -> str:
-        """The line of the detail that says most. A log and a traceback end with it; a program that was called
-        wrongly begins with it and explains its usage after."""
+        """The most informative line of `detail`.
+
+        That is the last line of a log or a traceback, and otherwise the first, because a program that was
+        called wrongly prints the error before its usage.
+        """
         lines = [line.strip() for line in self.detail.splitlines()]
         lines = [line for line in lines if line and not line.startswith(_COVERAGE_WARNING)] or [""]
         return lines[-1] if lines[0].startswith(("{", "Traceback")) else lines[0]
@@ -49,19 +52,23 @@ def is_of_this_machine(error: BaseException) -> bool:
 def unknown(
     what: str, name: str, known: Iterable[str], listed_by: str = "", meant: Mapping[str, str] | None = None
 ) -> str:
-    """`porcupine.names.unknown`, which only a mistyped name waits for."""
+    """Returns the error message for an unknown name, from `porcupine.names.unknown`, which is imported
+    lazily.
+    """
     from porcupine import names
 
     return names.unknown(what, name, known, listed_by, meant)
 
 
 def counted(number: int, noun: str) -> str:
-    """`1 finding`, `2 findings`."""
+    """Returns the number with the noun in singular or plural: `1 finding`, `2 findings`."""
     return f"{number:,} {noun}{'s' * (number != 1)}"
 
 
 def printable(line: str) -> str:
-    """`porcupine.escape.printable`, which only a line with control characters waits for."""
+    """Returns the line with control characters escaped. It imports `porcupine.escape` only if there are
+    any.
+    """
     if line.isprintable():
         return line
     from porcupine import escape

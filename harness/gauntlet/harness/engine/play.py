@@ -1,7 +1,7 @@
-"""The life of a run on one cluster: connect, run the load under a nemesis, and make the final checks.
+"""Carries out a run on one cluster: connects, runs the load under a nemesis, and makes the final checks.
 
-A request to stop ends the step that it meets. Clients are cut off, with their operations recorded as what
-they are, and faults are healed. So does an unexpected exception, which is also recorded and raised again.
+A request to stop ends the current step. Clients are cancelled, their operations are recorded as they are, and
+faults are healed. An unexpected exception has the same effect, and is also recorded and raised again.
 """
 
 from __future__ import annotations
@@ -35,10 +35,11 @@ async def play(
     script: Script | None = None,
     after_load: Callable[[], None] | None = None,
 ) -> None:
-    """Raises Stopped if it was asked to stop, with everything healed and written down.
+    """Carries out a run on its started cluster: connects, runs load and faults, and makes the final checks.
 
-    `enough` ends the load of a long run early. `script` directs a scripted run. In a run without epochs,
-    `after_load` is called once a checkpoint has saved the whole load.
+    If it is asked to stop, it heals all faults, saves the records and raises Stopped. `enough` ends the load
+    of a long run early. `script` directs a scripted run. In a run without epochs, `after_load` is called once
+    a checkpoint has saved the whole load.
     """
     with closing(journal.epochs) as epochs:
         try:

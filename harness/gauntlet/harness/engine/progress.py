@@ -1,4 +1,4 @@
-"""What a run shows of itself while it goes on, and who may look."""
+"""The live state of a run, the observer that is notified of its progress, and the request to stop it."""
 
 from __future__ import annotations
 
@@ -49,12 +49,12 @@ class View:
 
     @property
     def left(self) -> float:
-        """Seconds of load to come."""
+        """The seconds of load that remain."""
         return max(0.0, (self.plan.until or self.plan.duration) - self.elapsed)
 
 
 class Observer:
-    """Sees nothing and says nothing; the others derive from it."""
+    """The base class for callbacks on a run's progress. By default it prints only announcements."""
 
     story = False  # whether it wants a line from `say` for every event of a simulated member
     verbose = True  # whether it wants the settings that a seed chose for a simulated cluster
@@ -62,24 +62,28 @@ class Observer:
     dump_at: tuple[float, ...] = ()  # seconds of the run's clock at which simulated etcd dumps its goroutines
 
     def begin(self, view: View) -> None:
-        """Before anything happens."""
+        """Is called at the start of the run, before anything else happens."""
 
     def phase(self, view: View) -> None:
-        """`view.phase` is another one now."""
+        """Is called when the run enters a new phase, which is in `view.phase`."""
 
     def announce(self, message: str) -> None:
-        """What is about to be done to an external cluster. Even this observer says that."""
+        """Prints what is about to be done to an external cluster. Even the silent default observer does
+        so.
+        """
         print(message, file=sys.stderr, flush=True)
 
     def unmet_need(self, sentence: str, of_the_user: bool) -> None:
-        """Before the load: a workload or a fault does not get something that it declared."""
+        """Reports, before the load, that a workload or a fault does not get something that it declared."""
         self.say(sentence)
 
     def standing(self, variables: Mapping[str, str]) -> None:
-        """A standing cluster takes clients now, with these settings of etcdctl."""
+        """Is called when a standing cluster is ready for clients, with etcdctl's environment variables for
+        it.
+        """
 
     def say(self, message: str) -> None:
-        """Something happened that people want to know: a build, a member that ended by itself."""
+        """Reports an event of interest to the user, such as a build or a member that exited by itself."""
 
 
 class Stopped(Exception):
@@ -104,7 +108,9 @@ class Stop:
         await self._event.wait()
 
     async def unless(self, work: Coroutine[Any, Any, T]) -> T:
-        """The result of the work; Stopped, with the work cancelled and ended, when the request is first."""
+        """Awaits `work` and returns its result. If a stop is requested first, cancels it and raises
+        Stopped.
+        """
         if self.asked:
             work.close()
             raise Stopped

@@ -1,4 +1,4 @@
-"""The run's clock, its pace, and the file that its history goes to."""
+"""The run's clock, its rate limiter, and the recorder that writes its history file."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ _fast = msgspec.json.Encoder().encode
 
 
 def _encoded(line: Mapping[str, Any]) -> bytes:
-    """msgspec is faster than `encode`, but does not escape what some readers take for a line end."""
+    """Returns a history line as JSON, using the faster msgspec if the result is ASCII.
+
+    Unlike `encode`, msgspec does not escape characters that some readers take for a line end.
+    """
     try:
         encoded = _fast(line)
     except UnicodeEncodeError:
@@ -35,7 +38,9 @@ def _encoded(line: Mapping[str, Any]) -> bytes:
 
 
 class RunClock:
-    """Nanoseconds since the run began; the one clock of a run's files. `now` tells the time in seconds."""
+    """The clock of all of a run's files, which counts from the run's start. `now` returns a time in
+    seconds.
+    """
 
     def __init__(self, now: Callable[[], float] = time.monotonic) -> None:
         self._now = now
@@ -49,8 +54,7 @@ class RunClock:
 
 
 class Pace:
-    """Lets steps through at no more than a steady rate, shared by all clients; a late one is not made up
-    for."""
+    """A rate limiter that all clients share. Missed turns are not made up for with a burst."""
 
     def __init__(self, per_second: float) -> None:
         self._interval = 1.0 / per_second
@@ -67,7 +71,7 @@ class Pace:
 
 @dataclass(slots=True)
 class Counts:
-    """What the progress display shows."""
+    """The number of calls by outcome, for the progress display."""
 
     outcomes: Counter[str] = field(default_factory=Counter)
 
@@ -77,15 +81,20 @@ class Counts:
 
 
 class Recorder:
-    """Writes the lines of the history (`gauntlet.checkers.history`) as clients give them. `pending`: by ID,
-    those of calls in flight. `now_and_then` is called between two lines, every `CHECKPOINT_SECONDS` of real
-    time. `taps` get each line without its secrets."""
+    """Writes the lines of the history (`gauntlet.checkers.history`) as clients report them.
+
+    `pending` holds the lines of calls in flight, by ID. The callback `now_and_then` is called between two
+    lines, every `CHECKPOINT_SECONDS` of real time. The callbacks in `taps` get each line without its secrets.
+    """
 
     def __init__(
         self, writer: LineWriter, clock: RunClock, *, relayed: bool = False, digests: bool = False
     ) -> None:
-        """No line has a password or a token. relayed: with an application. Then a long value is stored once
-        or, with `digests`, not at all. Without one, only very long values are stored once."""
+        """Creates a recorder that writes to `writer`. No line contains a password or a token.
+
+        `relayed` is for a run with an application: a long value is then stored only once or, with `digests`,
+        not at all. In other runs, only very long values are stored once.
+        """
         from gauntlet.checkers.decoding import long_values  # after the run has shown itself
         from porcupine.jsonl import HISTORY_FORMAT, VERSION_FIELD
 
@@ -110,25 +119,31 @@ class Recorder:
         self.begin(writer)
 
     def begin(self, writer: LineWriter) -> None:
-        """From now on, lines go to another history, which can be read alone."""
+        """Sends all further lines to a new history file, which can be read on its own."""
         self._writer, self._packer, self._first = writer, self._new_packer(), self._head
         self._snapshots: set[int] = set()  # the streams of those that it has from their start
 
     def now(self) -> int:
-        """Never returns the same time twice. No simulated time passes between a response and the next call,
-        and the checks would take calls that touch for concurrent ones."""
+        """Returns the current time in nanoseconds, and never the same value twice.
+
+        No simulated time passes between a response and the next call, and the checks would take calls with
+        equal times for concurrent ones.
+        """
         self._latest = max(self._clock.ns(), self._latest + 1)
         return self._latest
 
     def present(self) -> int:
-        """Returns a time that no line so far is after. Unlike `now`, it leaves no trace."""
+        """Returns the current time in nanoseconds, at or after that of every line so far.
+
+        Unlike `now`, it does not affect later timestamps.
+        """
         return max(self._clock.ns(), self._latest)
 
     def number(self) -> int:
         return next(self._numbers)
 
     def end_calls(self) -> None:
-        """Leaves out every later unary call: the store is about to be changed behind the history's back."""
+        """Stops recording unary calls, because the store is about to be changed by unrecorded requests."""
         self._takes_calls = False
 
     def write(self, line: Mapping[str, Any]) -> None:
@@ -146,7 +161,9 @@ class Recorder:
             self._due = time.monotonic() + CHECKPOINT_SECONDS
 
     def write_carried(self, lines: Iterable[Mapping[str, Any]]) -> None:
-        """Lines without secrets that are another epoch's own."""
+        """Writes lines that belong to another epoch, marked as carried. They must already be free of
+        secrets.
+        """
         for line in lines:
             self._store({**line, CARRIED: True})
 
@@ -171,7 +188,7 @@ class Recorder:
 
     @contextmanager
     def collecting(self) -> Iterator[list[Mapping[str, Any]]]:
-        """The lines that are written meanwhile."""
+        """Yields a list that collects the history lines written during the block."""
         lines: list[Mapping[str, Any]] = []
         self.taps.append(lines.append)
         try:
@@ -186,7 +203,9 @@ class Recorder:
         return [self._without_secrets({**line, **ended}) for line in self.pending.values()]
 
     def cut_off(self) -> list[Mapping[str, Any]]:
-        """The same for a checkpoint."""
+        """Returns history lines for the calls in flight, as if cancelled now, in the form that a checkpoint
+        stores.
+        """
         lines = self.in_flight()
         if not self._relayed:
             return lines
@@ -194,7 +213,9 @@ class Recorder:
         return [packer.pack(each) if "rpc" in each else each for each in lines]
 
     def reveal(self, stand_in: str) -> str:
-        """Returns the password that the history has under this stand-in, or "" if it has none whole."""
+        """Returns the password that this placeholder replaces in the history, or "" if it is not fully
+        known.
+        """
         return next((secret for secret, known in self._secrets.items() if known == stand_in), "")
 
     def _without_secrets(self, line: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -204,8 +225,11 @@ class Recorder:
         return {**line, **{part: self._redacted(line[part]) for part in parts}}
 
     def _redacted(self, message: Mapping[str, Any]) -> dict[str, Any]:
-        """Equal secrets get the same number, which is all that the check `auth` needs of them. A password
-        that is too long for bcrypt stays too long."""
+        """Returns the message with its passwords and tokens replaced by numbered placeholders.
+
+        Equal secrets get the same number, which is all that the check `auth` needs of them. A password that
+        is too long for bcrypt stays too long.
+        """
         from gauntlet.checkers.auth.check import BCRYPT_READS
 
         redacted = dict(message)

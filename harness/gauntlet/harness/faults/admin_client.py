@@ -1,4 +1,4 @@
-"""Makes the calls of a fault, while other faults may keep members from answering."""
+"""Sends a fault's administrative requests, with retries, as other faults may keep members from responding."""
 
 from __future__ import annotations
 
@@ -27,19 +27,24 @@ def is_hasty(params: Params) -> bool:
 
 
 def hastily(params: Params) -> str:
-    """Returns the end of a procedure's `words`."""
+    """Returns the suffix for a fault's description: ", hastily" if its steps skip the waits, and otherwise
+    "".
+    """
     return ", hastily" if is_hasty(params) else ""
 
 
 class NotYet(Exception):
-    """The cluster has answered, but is not as it is wanted."""
+    """Raised to request a retry when the cluster has responded, but is not in the desired state yet."""
 
 
 class Administrator:
-    """One call to a member at a time, each a line of the history. `without` is asked only by name.
+    """The client through which a fault sends administrative requests. Each is recorded in the history.
 
-    A `hasty` one sends each call to the next member. Once a try has failed it stays with one for the whole of
-    each try, or a single member that clients cannot reach would spoil them all."""
+    It calls one member at a time. The member `without` is called only when it is named explicitly.
+
+    With `hasty`, each call goes to the next member. After a failed try, all calls of a try go to one member,
+    or a single member that clients cannot reach would make every try fail.
+    """
 
     def __init__(self, context: FaultContext, without: Member | None = None, hasty: bool = False) -> None:
         self._context = context
@@ -47,24 +52,27 @@ class Administrator:
         self._clients: dict[str, Client] = {}
         self._turn = 0
         self.lasting_refusals: Collection[RpcError] = ()
-        """`until_done` raises Refused for one of these, once it has tried for REFUSED_SECONDS."""
+        """The errors for which `until_done` raises Refused, once it has tried for REFUSED_SECONDS."""
         self._hasty = self._moves_on = hasty
 
     @property
     def reachable(self) -> list[str]:
-        """The members that run; all, when none does."""
+        """The names of the running members other than `without`, or of all of them if none is running."""
         members = [each for each in self._context.target.members.values() if each is not self._without]
         return [each.name for each in [each for each in members if each.running] or members]
 
     def client(self, member: str = "") -> Client:
-        """Of this member, or of any."""
+        """Returns a client of the named member, or of any reachable member if none is named."""
         member = member or self.reachable[self._turn % len(self.reachable)]
         if member not in self._clients:
             self._clients[member] = self._context.connect(member)
         return self._clients[member]
 
     async def ask(self, rpc: str, member: str = "", /, **fields: Any) -> Any:
-        """A unary call by its name, `Cluster/MemberRemove`, with the fields of its request. RpcError."""
+        """Sends a unary request with these fields, and returns the response or raises RpcError.
+
+        `rpc` is a name such as `Cluster/MemberRemove`.
+        """
         from gauntlet.api.messages import services  # lists of faults do without
         from gauntlet.workloads.client import PATHS
 
@@ -78,8 +86,10 @@ class Administrator:
     async def until_done(
         self, change: Callable[[], Awaitable[T]], otherwise: str, seconds: float = SECONDS
     ) -> T:
-        """Tries while it raises RpcError or NotYet, so it must bear being done twice. NotServing in the end,
-        with the words of `otherwise`."""
+        """Retries `change` while it raises RpcError or NotYet, and returns its result. It must be idempotent.
+
+        After `seconds`, raises NotServing with the message `otherwise`.
+        """
         now = asyncio.get_running_loop().time
         began = now()
         pause = HASTY_AGAIN if self._hasty else AGAIN

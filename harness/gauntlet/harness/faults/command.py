@@ -1,4 +1,4 @@
-"""Faults that a user's own commands cause, in a cluster that is not ours to touch.
+"""Faults that a user's own shell commands inject, in a cluster that Gauntlet does not control.
 
     class Stop(Command):
         "etcd is stopped on one machine."
@@ -6,7 +6,7 @@
         do = "ssh {host} systemctl stop etcd"
         undo = "ssh {host} systemctl start etcd"
 
-A written plan can say the same without Python (faults/planning/plan_file.py).
+A schedule file can say the same without Python (faults/planning/plan_file.py).
 """
 
 from __future__ import annotations
@@ -60,8 +60,11 @@ class Command(Fault):
     do: ClassVar[str] = ""
     undo: ClassVar[str] = ""
     proves: ClassVar[str] = ""
-    """A command that succeeds while the fault is in effect, and only then. Without one it took effect when a
-    member that served before does not, has restarted, or was deposed."""
+    """A shell command that succeeds while the fault is in effect, and only then.
+
+    Without it, the fault counts as effective if a member that served before has stopped serving, has
+    restarted, or has lost the leadership.
+    """
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         from gauntlet.harness.faults.command_effects import (
@@ -78,7 +81,10 @@ class Command(Fault):
 
     @classmethod
     def called(cls, name: str, causes: Causes = None) -> type[Command]:
-        """For a written plan, which gives the commands as parameters, and may declare what they do."""
+        """Returns a subclass with this name, for a schedule file that gives the commands as parameters.
+
+        `causes` optionally declares the commands' effects.
+        """
         attributes: dict[str, Any] = {
             "name": classmethod(lambda _: name),
             "__doc__": "Commands of a written plan.",
@@ -115,7 +121,11 @@ class Command(Fault):
         await self.took_effect()
 
     async def took_effect(self) -> bool:
-        """It is looked for at the start and at the end: a member may have come back by itself."""
+        """Returns whether the `proves` command or a member's symptoms have shown that the fault had an
+        effect.
+
+        It is called at the fault's start and at its end, because a member may have come back by itself.
+        """
         await self._symptoms.look(lambda: self.context.holding.keys() <= {self.id, *self._healed_before})
         self.paused = self._symptoms.paused
         for name in self._unproven:
@@ -128,7 +138,9 @@ class Command(Fault):
         return self._felt
 
     async def heal(self) -> None:
-        """Every member gets its `undo`, whatever became of the others'."""
+        """Runs `undo` for every affected member, even if it fails for some. Then raises TargetError for
+        those.
+        """
         failures = []
         for name, undo in list(self._undos.items()):
             try:
@@ -173,7 +185,11 @@ class Command(Fault):
             self.__listed_names[name] = plain_word(listed[roll.ids[name]], NAME)
 
     def _prepare_undo(self, name: str) -> Undo:
-        """A user without a home folder gets a temporary note, which only this run and its watchdog know."""
+        """Saves a note with the member's `undo` command, so that the fault can be undone if Gauntlet is
+        killed.
+
+        A user without a home folder gets a temporary note, which only this run and its watchdog know.
+        """
         line, addresses = self._filled_command("undo", name), self.target.direct_endpoints
         path = new_path(notes_folder(), name)
         note = Note(path, self.name(), name, addresses[name], list(addresses.values()), redact(line))
@@ -205,8 +221,11 @@ class Command(Fault):
         return line
 
     async def _run(self, which: str, name: str) -> tuple[int | None, str]:
-        """A command for a member: its exit code, None if it took too long; and the same in words, with the
-        last line that it printed."""
+        """Runs the `do`, `undo` or `proves` command for a member, and returns its exit code and a message.
+
+        The code is None after a timeout. The message gives the outcome and the last line that the command
+        printed.
+        """
         command, what = ["/bin/sh", "-c", self._filled_command(which, name)], f"`{which}` of {self.name()}"
         log = self.target.options.directory / LOG
         before = log.stat().st_size if log.exists() else 0
@@ -230,7 +249,10 @@ class Command(Fault):
 
 
 def _redact_from(log: Path, start: int) -> None:
-    """The end of the run redacts all logs, but a kill may come first."""
+    """Removes secrets from the log, from the byte offset `start` on.
+
+    The end of the run redacts all logs, but Gauntlet may be killed before that.
+    """
     with suppress(OSError), log.open("r+b") as file:
         file.seek(start)
         output = file.read()

@@ -21,7 +21,7 @@ from gauntlet.harness.targets.external.examination.member_status import Sighting
 
 
 class Symptoms:
-    """Compares the members with how they were at `begin`."""
+    """Detects what a user's command did to members, by comparing them with their state at `begin`."""
 
     def __init__(self, context: FaultContext) -> None:
         self.seen: dict[str, str] = {}
@@ -35,7 +35,10 @@ class Symptoms:
 
     @property
     def paused(self) -> list[str]:
-        """The members that may have stood still. One that is starting accepts connections in silence too."""
+        """The members that may have been paused: they were silent and did not restart.
+
+        A member that is starting also accepts connections without responding.
+        """
         return [name for name in self._members if name in self._silent - self._restarted]
 
     async def begin(self, members: Sequence[str]) -> None:
@@ -46,7 +49,10 @@ class Symptoms:
                 await self._start_times.has_changed(name)
 
     async def look(self, is_alone: Callable[[], bool]) -> None:
-        """`is_alone` says whether no other fault has held members since `begin`."""
+        """Examines the members and records their symptoms in `seen`.
+
+        `is_alone` returns whether no other fault has affected members since `begin`.
+        """
         sightings = await self._look_at_all()
         self._note(sightings, is_alone())
         for name in self._members:

@@ -30,56 +30,69 @@ class Assumption(Enum):
     HTTP = auto()
     """Members serve HTTP on their client port."""
     METRICS = auto()
-    """They serve etcd's metrics there."""
+    """Members serve etcd's metrics on their client port."""
     OWN_DATA = auto()
     """Members keep data in their folders."""
     PEER_LINKS = auto()
     """Members use the links between them."""
     ANY_LINKS = auto()
-    """Members use those links, or links to a backend."""
+    """Members use the links between them, or links to a backend."""
 
 
 @dataclass(frozen=True, slots=True)
 class Declaration:
     links: Collection[str] = ()
-    """The kinds of links that it breaks, beyond those that its `needs` implies."""
+    """The kinds of links that the fault breaks, beyond those that its `needs` implies."""
     short_log: bool = False
     """Whether members have to keep a short log, so that they write and send snapshots."""
     few_files: bool = False
     """Whether members have to start with a low limit of open files."""
     copy_links: bool = False
-    """Whether each copy of the run's command needs links of its own."""
+    """Whether each process (copy) of the application under test needs links of its own."""
     names_a_copy: bool = False
-    """Whether its parameter `copy` names a copy of the run's command."""
+    """Whether the fault's parameter `copy` names a process of the application under test."""
     triggered: bool = False
-    """Whether the command's traffic decides its moment."""
+    """Whether the fault is triggered by the application's traffic, rather than at a scheduled time."""
     runs_commands: bool = False
-    """Whether it runs a user's own commands."""
+    """Whether the fault runs a user's own shell commands."""
     only_the_leader: bool = False
-    """Whether it hits the leader, whichever member it is given."""
+    """Whether the fault always hits the leader, whichever member it is given."""
     kills: bool = False
-    """Whether it begins by ending its members' processes without warning."""
+    """Whether the fault begins by killing its members' processes."""
     stops_gracefully: bool = False
-    """Whether the members that it restarts are asked to end. Otherwise each counts as a crash."""
+    """Whether the fault shuts members down gracefully to restart them. Otherwise each restart counts as a
+    crash.
+    """
     severs_links: bool = False
-    """Whether nothing passes on its `links`, which part the members into sides."""
+    """Whether the fault blocks all traffic on its `links`, and so partitions the members."""
     takes_held_members: bool = False
-    """Whether it can hit a member that another fault holds. Two faults of one disk cannot, because they
-    would repair each other's damage."""
+    """Whether the fault can hit a member that another fault already affects.
+
+    Two faults of one disk cannot, because they would repair each other's damage.
+    """
     sharp: bool = False
-    """Whether it is the slight delay of a sharp phase (faults/planning/sharp_phases.py)."""
+    """Whether the fault is the slight delay that lets probes see short races
+    (faults/planning/sharp_phases.py).
+    """
     when_idle: Mapping[str, Any] = field(default_factory=dict)
-    """Parameters to use in place of the drawn ones while nobody writes."""
+    """Fault parameters that replace the randomly chosen ones while no client writes."""
     in_a_block: Mapping[str, Any] = field(default_factory=dict)
-    """Parameters to use in place of the drawn ones in a scenario, where those decide who is down."""
+    """Fault parameters that replace, in a scenario, the random ones that would decide which members are
+    down.
+    """
     exists_for: tuple[str, str] | None = None
-    """The check and the guarantee that it exists to test. It took no effect unless that was judged."""
+    """The check and the guarantee that the fault exists to test.
+
+    The fault counts as having taken effect only if that guarantee was judged.
+    """
     sends: Collection[str] = ()
-    """The RPCs with which it changes the cluster. Those that only read are left out."""
+    """The RPCs with which the fault changes the cluster. Those that only read are left out."""
     can_do_without: Collection[str] = ()
-    """The RPCs in `sends` that it replaces or omits if the store's profile leaves them out."""
+    """The RPCs in `sends` that the fault replaces or omits if the store's profile leaves them out."""
     assumes: Collection[Assumption] = ()
-    """What a store must have in common with etcd for the fault to act. Otherwise no group draws it."""
+    """What a store must have in common with etcd for the fault to act. Otherwise fault groups leave it
+    out.
+    """
 
 
 def declaration_of(kind: type) -> Declaration:

@@ -1,4 +1,4 @@
-"""Everything that is decided before a run starts. Whatever is wrong with a plan shows here."""
+"""Makes all decisions about a run before it starts, and reports any error in its plan."""
 
 from __future__ import annotations
 
@@ -70,9 +70,13 @@ SHORT_SIMULATED_LOG = ("--snapshot-count=40", "--snapshot-catchup-entries=5")
 
 @dataclass(frozen=True)
 class PreparedRun:
-    """`plan` has the run's own key prefix. `workloads`: one for each client. `faults`: those on its first
-    cluster. `epochs`: as planned. `epoch`: the number of the first on this cluster, in a long run.
-    `absent`: members of a running cluster that a test has taken down, and that take no part."""
+    """A run that is ready to start: its validated plan, target, workloads and fault schedule.
+
+    `plan` has the run's own key prefix. `workloads` has one class per client. `faults` is the schedule for
+    the first cluster. `epochs` is the planned number of epochs, and `epoch` the number of the first one on
+    this cluster, in a long run. `absent` lists members of a running cluster that a test has taken down and
+    that take no part.
+    """
 
     plan: Plan
     target: Target
@@ -96,23 +100,28 @@ class PreparedRun:
 
     @property
     def overtime(self) -> str:
-        """A sentence if the named faults make the load longer than was asked for, or an empty text."""
+        """A notice that the named faults make the load last longer than requested, or "" if they do not."""
         return overtime_notice(self.plan, self.faults, self.epochs > 1 and needs_new_clusters(self.plan))
 
     @property
     def prefix(self) -> str:
-        """Of the run's keys."""
+        """The prefix of the run's keys."""
         return self.plan.prefix
 
     @property
     def has_long_lived(self) -> bool:
-        """Does `LongLived` run beside its workloads? Not where they may touch its keys, or see its calls."""
+        """Whether the `LongLived` workload runs beside the run's workloads.
+
+        It does only in a long run, and not if those may touch its keys or see its calls.
+        """
         plan = self.plan
         alone = plan.calls or self.profile != Profile() or needs_new_clusters(plan) or has_own_classes(plan)
         return plan.duration > LONG and bool(self.workloads) and self.target.whole and not alone
 
     def on_cluster(self, target: Target, number: int, done: float) -> PreparedRun:
-        """What one cluster does of the run: from that epoch on, after `done` seconds of load."""
+        """Returns the part of this run for the cluster that starts at epoch `number`, after `done` s of
+        load.
+        """
         if self.epochs == 1:
             return self
         one = needs_new_clusters(self.plan)
@@ -124,9 +133,9 @@ class PreparedRun:
 
 
 async def fitted(run: PreparedRun) -> PreparedRun:
-    """Returns the run without the faults that turn out to be in vain now that its cluster runs.
+    """Returns the run without the faults that turn out to be unable to affect its running cluster.
 
-    They become a part of `--left-out`, so the command that repeats the run draws the same schedule at once.
+    They are added to `--left-out`, so the command that repeats the run generates the same schedule at once.
     """
     plan = run.plan
     if not run.faults.phases or plan.phases or plan.only or not run.nemesis.has_schedule:
@@ -149,7 +158,10 @@ def _plan_of_the_first_cluster(plan: Plan, epochs: int) -> Plan:
 
 
 def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) -> PreparedRun:
-    """Starts and writes nothing. where: the folder for the members of a new cluster, or a running one."""
+    """Validates the plan, and chooses the run's target, workloads and faults. Starts and writes nothing.
+
+    `where` is the folder for the members of a new cluster, or a cluster that is already running.
+    """
     require_posix()
     features, is_running = plan.spec.features, isinstance(where, Target)
     if not features.managed and (not plan.disposable or plan.prefix == DEFAULT.prefix or is_running):
@@ -201,7 +213,7 @@ def prepare(plan: Plan, where: Path | Target, observer: Observer | None = None) 
 
 
 def standing_target(plan: Plan, members: Path) -> Target:
-    """A cluster for many runs: ready for all faults that the plan names, not only for those of one seed."""
+    """Returns a cluster for many runs, set up for all faults that the plan names, not only for one seed's."""
     require_posix()
     if plan.phases:
         faults = possible(plan, choose(plan, provide(plan))[1])
@@ -213,7 +225,10 @@ def standing_target(plan: Plan, members: Path) -> Target:
 
 
 def _with_a_certain_short_log(plan: Plan, needs: Needs) -> Needs:
-    """The simulated node's seed may choose a long log, and then a fault that needs a short one is refused."""
+    """Returns `needs` with flags that force a short Raft log on the simulated node, if one is needed.
+
+    Otherwise the node's seed may choose a long log, and a fault that needs a short one is refused.
+    """
     features = plan.spec.features
     if needs.short_log and features.virtual_time and not features.controls_goroutines:
         return needs | Needs(flags=SHORT_SIMULATED_LOG)
@@ -232,7 +247,7 @@ def _provide_for(plan: Plan, needs: Needs, members: Path, observer: Observer) ->
 
 
 def check_options(plan: Plan) -> None:
-    """PlanError for values that do not go together."""
+    """Raises PlanError if the plan has options that cannot be combined."""
     _check_application(plan)
     _check_instrumentation(plan)
 
@@ -332,7 +347,7 @@ def why_no_relay(plan: Plan) -> str:
 
 
 def _check_confinable(plan: Plan, target: Target) -> None:
-    """NotPossible for what is known beforehand to need more than a prefix of an external cluster."""
+    """Raises NotPossible if a run that is confined to a key prefix has a workload or flag that needs more."""
     if not plan.confined:
         return
     beyond = [f"--flag={flag}" for flag in plan.flags if flag.startswith(LEASING)]

@@ -1,4 +1,4 @@
-"""Which runs have probes, and what those may do there."""
+"""Decides which runs have probes (extra requests beside the workload), and what the probes may do."""
 
 from __future__ import annotations
 
@@ -46,7 +46,10 @@ def probe_kind(plan: Plan, target: Target, profile: Profile, has_faults: bool) -
 
 
 def probing_of(plan: Plan, target: Target, profile: Profile, steps: Pace, is_administered: bool) -> Probing:
-    """`steps` is the pace of the workloads. On an external cluster each call of a probe counts there."""
+    """Returns the settings of the run's probes.
+
+    `steps` is the workloads' rate limiter. On an external cluster, each call of a probe counts against it.
+    """
     probing = Probing(uses_leases="lease" in _checks_of(plan), administers=is_administered)
     probing.only_puts_and_reads = has_own_checks(plan)
     probing.plain_writes = _plain_writes(plan, profile)
@@ -58,21 +61,28 @@ def probing_of(plan: Plan, target: Target, profile: Profile, steps: Pace, is_adm
 
 
 def _allows_full_probes(plan: Plan, target: Target, has_faults: bool) -> bool:
-    """They need all of etcd's API. On a cluster of ours, they also need faults."""
+    """Returns whether the run may use the probes that need all of etcd's API.
+
+    On a cluster that Gauntlet starts, the run must also have faults.
+    """
     return target.whole and (has_faults or not plan.spec.features.managed)
 
 
 def _allows_plain_probes(plan: Plan, target: Target, has_faults: bool) -> bool:
-    """They are for other stores, whose members may serve stale reads even without faults.
+    """Returns whether the run may use the simple probes for stores other than etcd.
 
-    A user's own class may count on their absence.
+    Members of such stores may serve stale reads even without faults. A user's own workload or check rules
+    these probes out, because it may rely on their absence.
     """
     is_wanted = has_faults or not plan.spec.features.managed or len(target.members) > 1
     return is_wanted and is_another_store(target) and not has_own_classes(plan)
 
 
 def _plain_writes(plan: Plan, profile: Profile) -> list[str]:
-    """An API server never sends a put, so a store that is tested for one need not get that right."""
+    """Returns the write RPCs that the simple probes may send.
+
+    A Kubernetes API server never sends a put, so a store that is tested for one need not get puts right.
+    """
     writes = ["KV/Txn"] if set(plan.workloads()) == {Kubernetes} else ["KV/Put", "KV/Txn"]
     only = plan.calls.split(",") if plan.calls else writes
     return [rpc for rpc in writes if rpc in only and not profile.leaves_out(rpc)]
@@ -83,5 +93,8 @@ def _checks_of(plan: Plan) -> set[str]:
 
 
 def _are_calls_cheap(plan: Plan, target: Target) -> bool:
-    """Calls burden an external cluster, and they are what a simulated run spends its CPU on."""
+    """Returns whether extra calls cost little, which is so on real members that Gauntlet starts.
+
+    Calls burden an external cluster, and they are what a simulated run spends its CPU on.
+    """
     return target.can(PROCESS) and not plan.spec.features.virtual_time

@@ -1,4 +1,4 @@
-"""Which faults would be in vain on a store that is not built like etcd, and why.
+"""Finds the faults that could have no effect on a store that is not built like etcd, with the reasons.
 
 A fault declares what it assumes of a store, and which calls it sends. Some of what a store lacks shows in its
 command line or its profile, and the rest once its members run. Groups leave such faults out, so that the
@@ -34,7 +34,10 @@ _OWN_DATA: Final = "data in the members' folders"
 
 
 def faults_in_vain(plan: Plan, lacks: Lacks) -> dict[str, str]:
-    """Returns why, by the name of each such fault that the plan has only through a group."""
+    """Returns the reason, by fault name, for each fault of the plan that could not affect this store.
+
+    Only faults that the plan includes through a group are considered.
+    """
     kinds = parse_faults(plan.faults or "none")
     return why_in_vain((kind for kind in kinds if kind.name() not in kinds.named), plan, lacks)
 
@@ -114,7 +117,10 @@ async def _tells_the_time(member: Member) -> bool:
 
 
 async def _are_unused(target: Target, kind: str) -> bool:
-    """An idle store may be silent on a link, but then it has a connection there."""
+    """Returns whether the members make no use of the links of this kind.
+
+    An idle store may send nothing on a link that it uses, but then it has a connection open there.
+    """
     links, counts = target.links.all(kind), await target.links.counts()
     counted = [counts[link.dialer, link.target] for link in links if (link.dialer, link.target) in counts]
     if not counted or any(count.active for count in counted):

@@ -35,7 +35,10 @@ GATEWAY_SECONDS: Final = 3.0  # for each request that looks for a gateway
 
 
 async def gather_facts(plan: Plan, target: Target) -> Facts:
-    """Flags and variables come from the target, because it may have been started for another plan."""
+    """Returns the running cluster's versions, member settings and other facts that the checks need.
+
+    Flags and variables come from the target, because it may have been started for another plan.
+    """
     spec, options = target.spec, target.options
     members = {name: facts_of_member(target, name) for name in (*target.members, *target.spares)}
     if dial := target.gateway:
@@ -88,7 +91,9 @@ def member_flags(target: Target) -> list[str]:
 
 
 def is_script(program: str) -> bool:
-    """`program` is a path or a version, as in `etcd:PROGRAM`."""
+    """Returns whether the etcd program is a `#!` script. `program` is a path or a version, as in
+    `etcd:PROGRAM`.
+    """
     found = program if "/" in program else cached("etcd", program, "etcd") or shutil.which("etcd")
     if not found:
         return False

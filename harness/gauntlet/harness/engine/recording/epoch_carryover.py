@@ -45,7 +45,10 @@ class _Attempt(NamedTuple):
 
 
 class Carry:
-    """new_id: gives an unused ID of a line."""
+    """Collects the history lines that the next epoch's checks need: open calls, lease renewals and streams.
+
+    `new_id` returns an unused line ID.
+    """
 
     def __init__(self, new_id: Callable[[], int]) -> None:
         self._new_id = new_id
@@ -58,7 +61,7 @@ class Carry:
         self._members_changed = -LINGER  # when; that may renew all leases, or bring back old ones
 
     def note(self, line: Line) -> None:
-        """Gets every line of the history."""
+        """Keeps what the next epoch may need from this line of the history. It is called for every line."""
         if "stream" in line:
             self._message(line)
         elif "rpc" in line:
@@ -106,8 +109,11 @@ class Carry:
                 self._renewals[lease] = renewal
 
     def forget(self, now: int, calm: int, leases: bool) -> int:
-        """Lets go of what is too old to matter, and gives the time of the oldest that is left. calm: since
-        when faults have been in force lately, or now. leases: are elections known, which extend them?"""
+        """Drops the records that are too old to matter, and returns the earliest time that is still relevant.
+
+        `calm` is the start of the earliest recent fault, or else the present. `leases` says whether to keep
+        lease renewals, which requires that all elections are known, because they extend leases.
+        """
         for line in self._calls:
             if line["rpc"] in (_GRANT, _REVOKE):
                 self._renewals.pop(line["request"].get("ID", 0), None)

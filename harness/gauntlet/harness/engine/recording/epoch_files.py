@@ -1,7 +1,7 @@
-"""The files of a run's epochs. A short run has one, which is the run's directory itself.
+"""The files of a run's epochs. A short run has one epoch, whose directory is the run's own.
 
-An epoch's history ends at its border. It is *sealed* a little later, when the faults and elections that were
-under way then are on record. A record that is another epoch's own has `carried`.
+An epoch's history ends where the next epoch begins. The epoch is *sealed* a little later, when the faults and
+elections that were under way then have been recorded. A record copied from another epoch has `carried`.
 """
 
 from __future__ import annotations
@@ -28,7 +28,9 @@ Record = Mapping[str, Any]
 
 
 class NewLogs:
-    """Gives each run on a standing cluster what the members have logged since the one before."""
+    """Copies what the members have logged since the last copy, so each run on a shared cluster gets its
+    part.
+    """
 
     def __init__(self, target: Target) -> None:
         self.target = target
@@ -44,7 +46,11 @@ class NewLogs:
 
 
 class Epoch:
-    """`number`: from 1 on; 0 while it is the whole run. `begun`: seconds of load before it."""
+    """The open files of one epoch: its history, and its records of faults and leaders.
+
+    `number` counts from 1, and is 0 while the epoch is the whole run. `begun` is the seconds of load before
+    it.
+    """
 
     def __init__(self, directory: RunDirectory, number: int, begun: float) -> None:
         self.directory, self.number, self.begun = directory, number, begun
@@ -61,7 +67,9 @@ class Epoch:
             self._files.enter_context(directory.held())
 
     def checkpoint(self, members: Members, calls: Sequence[Record], faults: Sequence[Record]) -> None:
-        """calls, faults: those that are under way."""
+        """Flushes the history and writes a checkpoint, with the `calls` and `faults` that are still under
+        way.
+        """
         self.history.flush()
         directory = self.directory
         unwritten = {
@@ -73,7 +81,9 @@ class Epoch:
         directory.write_checkpoint(members.to_json(), unwritten)
 
     def close(self) -> None:
-        """Unless it is sealed, its checkpoint says what can be checked."""
+        """Closes the epoch's files. Unless the epoch is sealed, its checkpoint says how much can be
+        checked.
+        """
         self._files.close()
 
     def seal(self, state: str) -> None:
@@ -110,8 +120,11 @@ def write_carried(file: LineWriter, records: Iterable[Record]) -> None:
 
 
 class Epochs:
-    """Of one run, on however many clusters. `open`: those that are not sealed. `sealed`: those that wait for
-    their check. logs: of a cluster that stands for more than this run."""
+    """Creates, ends and seals (finalizes) the epochs of one run, across all of its clusters.
+
+    `open` holds the epochs that are not sealed, and `sealed` those that wait to be checked. `logs` is given
+    for a cluster that serves more than this run.
+    """
 
     def __init__(self, prepared: PreparedRun, root: RunDirectory, logs: NewLogs | None) -> None:
         self.root, self.planned, self.count = root, prepared.epochs, 0
@@ -125,7 +138,7 @@ class Epochs:
         return self.open[-1]
 
     def begin(self, begun: float, continued: bool) -> Epoch:
-        """continued: on the cluster of the one before."""
+        """Starts and returns a new epoch. `continued` says that it runs on the previous epoch's cluster."""
         if self.planned == 1 and not self.count:
             self.open.append(Epoch(self.root, 0, begun))
         else:
@@ -150,7 +163,7 @@ class Epochs:
         return directory
 
     def divide(self) -> None:
-        """Makes a run that began as a whole its own first epoch."""
+        """Turns a run that began without epochs into its own first epoch, by moving its files."""
         if not (epoch := self.current).number:
             root, epoch.directory, epoch.number = self.root, self._new_directory(False), 1
             for path in (root.history_file, root.faults_file, root.leaders_file, root.sharp_phases_file):
@@ -159,7 +172,9 @@ class Epochs:
             root.checkpoint_file.unlink(missing_ok=True)
 
     def end(self, members: Members, load_seconds: float) -> None:
-        """The history of the current one ends here. load_seconds: of the run so far."""
+        """Ends the current epoch, and saves its member records and logs. `load_seconds` is the run's total so
+        far.
+        """
         epoch = self.current
         epoch.directory.write_members(members.to_json())
         if epoch.number or self._standing:
@@ -170,7 +185,9 @@ class Epochs:
                 epoch.directory.update_plan(delayed_at=delayed_sites(self.logs.target.options.directory))
 
     def seal(self, state: str = COMPLETE) -> None:
-        """The oldest that is open."""
+        """Finalizes the oldest open epoch and queues it for its check. An undivided run's files are only
+        closed.
+        """
         if (epoch := self.open.popleft()).number:
             epoch.seal(state)
             self.sealed.put_nowait(epoch)
@@ -178,7 +195,7 @@ class Epochs:
             epoch.close()
 
     def seal_all(self, state: str) -> None:
-        """state: of the last."""
+        """Finalizes all open epochs. The last one gets `state`, and the others are marked complete."""
         while self.open:
             self.seal(state if len(self.open) == 1 else COMPLETE)
 

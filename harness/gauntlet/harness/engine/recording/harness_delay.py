@@ -22,10 +22,10 @@ class OwnDelay:
 
     @contextmanager
     def measuring(self, calls: Callable[[], int]) -> Iterator[None]:
-        """Takes samples during the block. `calls` returns how many have ended so far.
+        """Samples the event loop's delay during the block. `calls` returns how many calls have ended so far.
 
-        Samples are due at a fixed rate, so a long delay makes several late. They share the calls that have
-        ended since the last ones.
+        Samples are due at a fixed rate, so a long delay makes several late. The calls that have ended since
+        the previous samples are divided evenly among those.
         """
         loop = asyncio.get_running_loop()
         timer: asyncio.TimerHandle

@@ -60,7 +60,10 @@ class Journal:
         self.observer.phase(self.view)
 
     def members_at(self, border: Border, clients: Clients) -> Members:
-        """Returns the record of an epoch that ends here. What the workloads still lack may come later."""
+        """Returns the members.json record of an epoch that ends at `border`.
+
+        It lists no needed RPC as missing, because those may still succeed in a later epoch.
+        """
         seen = {**self.members.machine, "end": self._machine()}
         quorums, self.members.quorums = self.members.quorums, []  # each counts in one epoch
         return replace(
@@ -103,7 +106,9 @@ class Journal:
             self.members.error = redact(in_a_line(error, self.epochs.root.path).partition(TRACEBACK)[0])
 
     def note_sharp_phase(self, record: dict[str, Any]) -> None:
-        """Records a sharp phase in the epoch in which it has ended."""
+        """Records a sharp phase (a pause of the workloads for fast probing) in the epoch in which it
+        ended.
+        """
         with self.epochs.current.directory.sharp_phases_file.open("a", encoding="utf-8") as file:
             file.write(encode(record) + "\n")
 

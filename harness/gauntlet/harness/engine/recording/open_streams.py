@@ -1,4 +1,6 @@
-"""Of a stream that is open at a border, the few lines that the next epoch needs to read the rest of it."""
+"""Keeps, for a stream that is open when an epoch ends, the few lines that the next epoch needs to check
+it.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,10 @@ def without_message(line: Line) -> dict[str, Any]:
 
 
 class OpenStream:
-    """One that lasts a moment, so all of it is kept."""
+    """The history lines of an open stream that are carried over to the next epoch.
+
+    This base class is for short-lived streams, and keeps all lines.
+    """
 
     def __init__(self, first: Line) -> None:
         self.first = first
@@ -31,7 +36,7 @@ class OpenStream:
         self.kept.append(line)
 
     def forget(self, before: int) -> None:
-        """What ended before then."""
+        """Drops the records of anything that ended before the time `before`."""
 
     def lines(self) -> Iterator[Line]:
         yield {**self.first, "opened": True}
@@ -39,7 +44,7 @@ class OpenStream:
 
 
 class Renewals(OpenStream):
-    """The keep-alives that have no response yet. `Carry` takes out the others."""
+    """An open keep-alive stream. It keeps the requests without a response; `Carry` removes answered ones."""
 
     def take(self, line: Line) -> None:
         if "request" in line:
@@ -47,7 +52,7 @@ class Renewals(OpenStream):
 
 
 class _Observer(OpenStream):
-    """The request, and the last response."""
+    """An open Election/Observe stream, of which the request and the last response are kept."""
 
     def take(self, line: Line) -> None:
         if len(self.kept) > 1:
@@ -56,7 +61,7 @@ class _Observer(OpenStream):
 
 
 class _Snapshot(OpenStream):
-    """Too large to keep. Unless it ends at the border, it is not checked."""
+    """An open snapshot stream, which is too large to keep. It is checked only if it ends with the epoch."""
 
     def take(self, line: Line) -> None:
         pass
@@ -67,7 +72,10 @@ class _Snapshot(OpenStream):
 
 @dataclass(slots=True)
 class _Watcher:
-    """`events`: the fragments of its last response with any. `progress`: the last notification since."""
+    """The history lines that describe one watcher's current position.
+
+    `events` has the fragments of its last response with events, and `progress` the last notification since.
+    """
 
     request: Line
     created: Line
@@ -89,7 +97,9 @@ class _Watcher:
             self.events, self.progress = [line], None
 
     def lines(self) -> Iterator[Line]:
-        """As if it had been created from the revision of those events on."""
+        """Yields the watcher's history lines, as if it had been created at the revision of its last
+        events.
+        """
         request = self.request
         if self.events:
             revision = self.events[0]["response"]["events"][0].get("kv", {}).get("mod_revision", 0)
@@ -99,7 +109,7 @@ class _Watcher:
 
 
 class _Watches(OpenStream):
-    """`kept`: the requests for watchers that are not created yet."""
+    """An open watch stream and its watchers. `kept` holds the create requests that have no response yet."""
 
     def __init__(self, first: Line) -> None:
         super().__init__(first)

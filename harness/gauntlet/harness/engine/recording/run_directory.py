@@ -1,4 +1,4 @@
-"""The life of a run's directory."""
+"""Creates a run's directory, records in it how the run ended, and removes it if the run never began."""
 
 from __future__ import annotations
 
@@ -95,7 +95,9 @@ def schedule_fields(prepared: PreparedRun) -> dict[str, object]:
 
 
 def disk_is_full(error: BaseException | None) -> bool:
-    """Did that cause the error, or one that was met while it was handled?"""
+    """Returns whether the error, or any exception in its chain of causes and contexts, is from a full
+    disk.
+    """
     while error is not None:
         if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EFBIG):
             return True

@@ -58,13 +58,16 @@ from msgspec.structs import replace
 
 
 class MembersDiffer(Exception):
-    """The run has sent nothing, and its directory is ready for the verdict."""
+    """Raised if an external cluster's members already disagree before the load.
+
+    The run has sent nothing, and its directory is ready for the verdict.
+    """
 
 
 async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncExitStack) -> LiveRun:
-    """Returns the run, ready for its load. The stack undoes all of it.
+    """Connects the run's clients and observers to the cluster, and returns the run, ready for its load.
 
-    Raises Stopped, MembersDiffer and TargetError.
+    Closing `stack` undoes all of it. Raises Stopped, MembersDiffer and TargetError.
     """
     plan, target = run.plan, run.target
     claim = await _claim(run, journal, stop, stack)
@@ -194,7 +197,9 @@ async def _claim(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncExi
 
 @asynccontextmanager
 async def _counting_resources(run: PreparedRun, journal: Journal) -> AsyncIterator[None]:
-    """Records what the members still hold afterwards, where the run's clients are the only ones."""
+    """Records the resources that the members still hold after the block, if the run's clients are the only
+    ones.
+    """
     plan, target, features = run.plan, run.target, run.plan.spec.features
     other_clients = features.behind_proxy or plan.shared or plan.relayed
     alone = features.local_processes and target.whole and not other_clients
@@ -260,7 +265,10 @@ def _checkpoint(journal: Journal, recorder: Recorder, load: Load, faults: list[d
 async def _probe_compactions(
     run: PreparedRun, connections: Connections, load: Load, stop: Stop, stack: AsyncExitStack
 ) -> Callable[[], Coroutine[Any, Any, None]]:
-    """Starts the probe for other clients' compactions. Returns what ends it with a last look."""
+    """Starts the probe that detects other clients' compactions.
+
+    Returns a function that stops the probe and probes one last time.
+    """
     readers = list(connections.new_clients().values())
     load.probes += (reader.number for reader in readers)
     probe = CompactionProbe(readers, probe_key(run.prefix))
@@ -278,7 +286,10 @@ async def _probe_compactions(
 async def _start_application(
     application: Application, run: PreparedRun, journal: Journal, stop: Stop
 ) -> None:
-    """Starts the command, or announces a standing cluster. A test asks for the addresses by itself."""
+    """Starts the user's command, or announces that a standing cluster is ready.
+
+    It does neither for a test, which asks for the addresses itself.
+    """
     if run.plan.application:
         journal.phase(f"waiting until the command is ready ({run.plan.ready})")
         await stop.unless(application.start())

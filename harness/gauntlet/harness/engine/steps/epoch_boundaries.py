@@ -51,7 +51,10 @@ class Borders:
         self._unsealed: deque[tuple[float, Phase | None]] = deque()  # when each ended, and during what
 
     async def run(self, patience: float) -> None:
-        """Until cancelled, or until no member has served for so many seconds without a fault."""
+        """Starts a new epoch whenever one is due, until it is cancelled.
+
+        Returns early if no member has served for `patience` seconds while no fault was active.
+        """
         while True:
             await wait_until(self._is_due)
             self._schedule.may_begin.clear()
@@ -77,7 +80,10 @@ class Borders:
         return view.elapsed >= due
 
     def _faults_allow(self) -> bool:
-        """The calls and logs of some faults make sense only as a whole."""
+        """Returns whether the active faults allow the epoch to end now.
+
+        The calls and logs of some faults can be checked only as a whole, within one epoch.
+        """
         if (phase := self._schedule.phase) is None:
             return True
         whole = self._live.clients.lent_in_phase or any(each.fault.changes for each in phase.faults)
@@ -105,7 +111,10 @@ class Borders:
         return True
 
     async def _read_and_switch(self) -> tuple[Client, pb.RangeResponse] | None:
-        """Who read the store first, and what it held. None if no member responds."""
+        """Reads the whole store at every member, and starts the next epoch at the first response.
+
+        Returns the client that got that response, and the response. Returns None if no member responds.
+        """
         recorder, live = self._recorder, self._live
         begin = recorder.now()
         horizon = self._carry.forget(begin, self._calm_until(begin), self._knows_elections())
@@ -141,12 +150,16 @@ class Borders:
         return bool(self._live.members.term) and not (examined and examined.partly)
 
     def _calm_until(self, now: int) -> int:
-        """When the earliest fault began that has been in force lately."""
+        """Returns the start time of the earliest fault that was active recently, or `now` if there is
+        none.
+        """
         faults = (*self._live.journal.faults.kept, *self._schedule.unwritten(now))
         return min([now, *(each["start_ns"] for each in faults if _served(each) + LINGER > now)])
 
     def _switch(self, border: Border, carried: Sequence[Line], horizon: int) -> None:
-        """In one step, so that no line falls between the two."""
+        """Ends the current epoch and begins the next without yielding, so that no history line falls between
+        them.
+        """
         live, epochs, recorder = self._live, self._epochs, self._recorder
         now, elapsed = recorder.now(), live.journal.view.elapsed
         epochs.divide()
@@ -164,7 +177,9 @@ class Borders:
         recorder.now_and_then()
 
     async def seal(self) -> None:
-        """Each epoch in its time, until cancelled."""
+        """Finalizes each ended epoch once its faults and elections have been recorded. Runs until
+        cancelled.
+        """
         now = asyncio.get_running_loop().time
 
         def is_on_record() -> bool:
@@ -191,14 +206,18 @@ def _served(fault: Record) -> int:
 
 
 def _recent_faults(faults: Sequence[Record], horizon: int) -> list[Record]:
-    """With the last of each kind at each member, however old: what it did may show only now."""
+    """Returns the faults whose recovery ended at or after `horizon`, and the last of each kind at each
+    member.
+
+    The latter are kept however old they are, because their damage may show only later.
+    """
     last = {(each["name"], *each["targets"]): each for each in faults if each["evidence"]["applied"]}
     kept = {each["id"] for each in last.values()}
     return [each for each in faults if _served(each) >= horizon or each["id"] in kept]
 
 
 def _recent_leaders(records: Sequence[Record], horizon: int) -> list[Record]:
-    """From the leader of that time on."""
+    """Returns the leader records from that of the member that led at the time `horizon` onward."""
     before = [each["at_ns"] for each in records if each["at_ns"] < horizon and each.get("member")]
     since = max(before, default=0)
     return [each for each in records if each["at_ns"] >= since]

@@ -1,4 +1,4 @@
-"""Everything that follows the load, in order. If a member is down, the rest is done with the others."""
+"""The steps that follow the load, in order. If a member is down, they continue with the other members."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ EXPIRY_SECONDS: Final = 14.0  # a short TTL, and the delays that the lease check
 
 
 class FinalChecks:
-    """Use it once."""
+    """The steps after the load: recovery, liveness trials, final reads and comparing members. Single use."""
 
     def __init__(self, live: LiveRun, nemesis: Nemesis) -> None:
         self._live, self._nemesis = live, nemesis
@@ -47,7 +47,7 @@ class FinalChecks:
         self._connections, self._unless_stopped = live.connections, live.stop.unless
 
     async def run(self) -> None:
-        """Raises Stopped."""
+        """Runs all steps that follow the load, in order. Raises Stopped if the run is asked to stop."""
         try:
             await self._recover()
             await self._stop_application()
@@ -102,8 +102,11 @@ class FinalChecks:
 
     @asynccontextmanager
     async def _survey_with_all_voters(self, seconds: float) -> AsyncIterator[Survey]:
-        """Examines an external cluster until no voter is missing. After `seconds` it records that one has not
-        recovered, and gives the last survey. It does not wait if that is known already."""
+        """Examines an external cluster repeatedly until no voter is missing, and yields the last survey.
+
+        After `seconds` it gives up and records that a voter has not recovered. It does not wait if a member
+        is already known to be down.
+        """
         clock, before = self._live.clock, self._members.examination
         deadline = clock.seconds() + seconds
         while True:
@@ -119,7 +122,10 @@ class FinalChecks:
             await asyncio.sleep(_LOOK_AGAIN)
 
     async def _stop_application(self) -> None:
-        """This follows the recovery, so that the application can shut down on a healthy cluster."""
+        """Runs the application's final checks and stops it.
+
+        This follows the recovery, so that the application can shut down on a healthy cluster.
+        """
         if (application := self._live.application) is None:
             return
         if self._plan.application and not self._journal.found_down:
@@ -142,9 +148,12 @@ class FinalChecks:
         self._members.trials.extend(await self._live.trials.make(services, services.owed()))
 
     async def _let_leases_expire(self) -> None:
-        """Every election extends a lease, so only a quiet time shows one that never ends. A simulated run
-        waits it out, which costs little. A real one that had faults waits while a short lease is left; where
-        it may not list them, only if it is about leases."""
+        """Waits for short leases to expire, so that the history shows any lease that never does.
+
+        Every election extends a lease, so only a quiet period shows that. A simulated run waits the full
+        time, which costs little. A real run that had faults waits while a short lease is left; if it may not
+        list leases, it waits only with the workload `lease`.
+        """
         if self._nemesis.ends_briefly or self._journal.found_down:
             return
         of_leases = any(workload.checks[:1] == ("lease",) for workload in self._load.workloads)
@@ -206,7 +215,9 @@ class FinalChecks:
             )
 
     async def _examine_again(self, survey: Survey) -> None:
-        """The owner may have changed the members, and their releases."""
+        """Updates the record of an external cluster's members and releases, which its owner may have
+        changed.
+        """
         found, facts, examined = survey.found, self._live.facts, self._members.examined
         await survey.compare(with_keys=False)
         self._members.last_examination = found
@@ -218,7 +229,11 @@ class FinalChecks:
             save_facts(self._journal.epochs.root, replace(facts, etcd_versions=versions), self._target)
 
     async def _try_to_free_space(self) -> None:
-        """Only where the administrator has compacted, and nobody will need the history of the store."""
+        """Runs the trial that checks that a compaction frees space.
+
+        It runs only if the maintenance client has compacted before, and nobody will need the store's old
+        revisions.
+        """
         live, hashes = self._live, self._members.hashes
         if live.run.nemesis.has_outside_calls or live.facts.any_program or self._nemesis.ends_briefly:
             return
@@ -232,7 +247,9 @@ class FinalChecks:
             self._members.trials.extend(await live.trials.make(services, [space.service()]))
 
     async def _tidy(self) -> None:
-        """Takes the run's keys out of a disposable cluster, if one member allows it."""
+        """Deletes the run's keys from a disposable external cluster, through the first member that accepts
+        it.
+        """
         if self._live.claim or self._target.can(PROCESS):
             return
         begin, end = f"{self._plan.prefix}/", f"{self._plan.prefix}0"

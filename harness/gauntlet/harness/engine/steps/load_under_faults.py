@@ -1,7 +1,7 @@
-"""Runs the load beside a nemesis: for the plan's duration, and until the nemesis is through.
+"""Runs the load beside a nemesis, for the plan's duration and until the nemesis has finished.
 
-A member that ends by itself is a finding, and ends both early. A nemesis that breaks off leaves everything
-healed, and the run cannot pass. If a client, an observer or Toxiproxy fails, so does the harness.
+A member that exits by itself is a finding, and ends both early. A nemesis that aborts leaves everything
+healed, and the run cannot pass. A failure of a client, an observer or Toxiproxy is an error of the harness.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ _LOOK_AGAIN: Final = 0.2
 
 
 class LoadUnderFaults:
-    """Use it once. `enough` ends the load and the faults of a long run before their time."""
+    """Runs the workloads' clients and the nemesis together. Each instance is used once.
+
+    Setting `enough` ends the load and the faults of a long run early.
+    """
 
     def __init__(self, live: LiveRun, nemesis: Nemesis, enough: asyncio.Event) -> None:
         self._live, self._nemesis = live, nemesis
@@ -43,7 +46,10 @@ class LoadUnderFaults:
         schedule.load_goes_on = lambda: self._load.goes_on and self._journal.view.left > 0
 
     async def run(self) -> None:
-        """Returns when the clients have ended and the faults are healed. Raises Stopped."""
+        """Runs the load and the faults, until the clients have ended and the faults are healed.
+
+        Raises Stopped if the run is asked to stop.
+        """
         target, view = self._live.run.target, self._journal.view
         view.clock, view.active = self._clock, lambda: self._schedule.active
         target.delay_locks(self._plan.delays_locks)
@@ -98,7 +104,7 @@ class LoadUnderFaults:
         return claim is not None and claim.is_ahead(view.elapsed / view.plan.duration)
 
     def _measuring_own_delay(self) -> AbstractContextManager[None]:
-        """In simulated time the harness delays nothing."""
+        """Returns a context manager that measures the harness's own delay, or a no-op in simulated time."""
         if self._live.facts.virtual_time:
             return nullcontext()
         return self._journal.own_delay.measuring(lambda: self._load.usage.responses)
@@ -132,7 +138,11 @@ class LoadUnderFaults:
                 self._live.stack.push_async_callback(self._stop_undoing, undoing)
 
     async def _stop_undoing(self, undoing: asyncio.Task[None]) -> None:
-        """What is not undone by now is left to the watchdog, and to whoever reads the verdict."""
+        """Gives the task that retries failed `undo` commands a last few seconds, and records what is not
+        undone.
+
+        The rest is left to the watchdog, and to the user, who sees it in the verdict.
+        """
         try:
             await asyncio.wait([undoing], timeout=UNDO_SECONDS)
         finally:
@@ -167,8 +177,11 @@ class LoadUnderFaults:
             await self._nemesis.notice_removals()
 
     def _only_waits_for_members(self) -> bool:
-        """Returns whether the members of another store are late in serving again, and no fault is owed.
-        Their recovery may take its whole deadline, and more load would add nothing to that."""
+        """Returns whether the run is overdue only because members of a non-etcd store do not serve again yet.
+
+        No fault may be active or still required. The members' recovery may take its whole deadline, and more
+        load would add nothing.
+        """
         run, schedule = self._live.run, self._schedule
         if not (schedule.punctual and is_another_store(run.target)) or self._live.application:
             return False
