@@ -1,5 +1,4 @@
-"""What a fault is: one class, which says in one place what it does, to whom, and how it is known to have
-taken effect.
+"""The base class of faults. One class says what a fault does, to which members, and how its effect shows.
 
     class Kill(ProcessFault):
         "Members are killed (SIGKILL) and started again on their data."
@@ -7,12 +6,14 @@ taken effect.
 Rules:
 1. The first sentence of the docstring says what the fault does: the command line, the page and the record of
    a run show it. The name is that of the class: ClientCut is `client-cut`.
-2. `draw` is pure: a seeded random and the names of the members in, JSON values out. Their units stand in
-   their names. `leader` and `follower` stand for a member that has this role when the fault starts.
+2. `draw` is pure: it takes a seeded random source and the members' names, and returns JSON values, whose
+   names include their units. `leader` and `follower` stand for a member that has this role when the fault
+   starts.
 3. start -> took_effect -> heal, each once; heal may come any time after start began, also when start failed
    halfway, and leaves nothing of the fault behind. It may be called again after it raised.
-4. That a fault was applied is one thing, that it took effect another: took_effect compares what can be seen
-   from outside with how it was before. A limit that nobody felt took no effect. `proof` says it in words.
+4. A fault that was applied has not necessarily taken effect: took_effect compares what can be seen from
+   outside with how it was before. A limit that was never reached took no effect. `proof` describes the
+   evidence.
 5. A fault that the target or the moment does not allow raises Refused from start and has changed nothing.
 """
 
@@ -57,9 +58,11 @@ T = TypeVar("T")
 Causes = tuple[Effect, ...] | None
 Params = Mapping[str, Any]  # JSON values only; drawn by the plan, recorded as they are
 AwaitQuorum = Callable[["Fault", Collection["Fault"], bool], Coroutine[Any, Any, None]]
-"""Takes a fault, a live view of all that are active, and whether the fault lasts until this returns. Returns
-once the members that the faults have left alone serve. Raises TargetError if they are a quorum, and do
-not."""
+"""A function that waits until the members that the faults have left alone serve requests.
+
+It takes a fault, a live view of all active faults, and whether the fault lasts until the function returns. It
+raises TargetError if those members are a quorum and do not serve.
+"""
 
 
 class Refused(Exception):
@@ -67,7 +70,10 @@ class Refused(Exception):
 
 
 def as_meant(fault: T) -> T:
-    """Returns the view of a fault or its class that `porcupine.subclasses` describes."""
+    """Returns a view of a fault or its class that hides users' attributes whose names clash with Gauntlet's.
+
+    See `porcupine.subclasses`.
+    """
     from porcupine import subclasses  # loads the whole checker, which help and Tab must not wait for
 
     return subclasses.as_meant(fault)
@@ -86,7 +92,7 @@ async def _no_look(_member: str) -> None:
 
 
 def _no_clients(_root: bool) -> None:
-    """Nobody is there to log in."""
+    """Does nothing. It is the default of `FaultContext.as_root`, for when there are no clients to log in."""
 
 
 def _going_on() -> asyncio.Event:
@@ -102,39 +108,48 @@ class FaultContext:
     target: Target
     leader: Callable[[], str | None] = _nobody
     connect: Callable[[str], Client] = _no_client
-    """Gives a client of a member, which writes down what it asks."""
+    """Returns a client of the named member, whose calls are recorded in the history."""
     load: asyncio.Event = field(default_factory=_going_on)
-    """The run's clients rest while it is not set."""
+    """An event that is set while the load may run. Clearing it pauses the run's clients."""
     down: set[str] = field(default_factory=set)
-    """Members that a fault of processes holds now."""
+    """The members that a process fault currently keeps down or paused."""
     reserved: dict[str, str] = field(default_factory=dict)
-    """Who alone changes the cluster's `members` or `users` now: the id of a fault, or `the workload`."""
+    """Maps `members` or `users` to who alone may change them at present: a fault's ID, or `the workload`."""
     as_root: Callable[[bool], None] = _no_clients
-    """Tells all clients of the run to be root from their next call on, or nobody again."""
+    """Makes all clients of the run log in as root from their next call on (True), or be anonymous again
+    (False).
+    """
     copies: list[Copy] = field(default_factory=list)
-    """Of the run's command; the one that has gone longest without a fault comes first."""
+    """The processes of the application under test. The one that has gone longest without a fault comes
+    first.
+    """
     copy_links: Links | None = None
-    """The links of each copy to each member."""
+    """The network links from each process of the application under test to each member."""
     moments: Moments | None = None
-    """For faults that the command's traffic triggers."""
+    """Follows the application's traffic, for the faults that this traffic triggers."""
     scripted: bool = False
-    """Whether a scenario injects the faults. Then each has to show its effect, also under another."""
+    """Whether a scenario injects the faults. Then each fault has to show its effect, even while another is
+    active.
+    """
     holding: dict[str, list[str]] = field(default_factory=dict)
     """On an external cluster: the members that each fault takes from the quorum, until it is healed."""
     may_lose_quorum: bool = False
     """Whether a fault may take the quorum of an external cluster because another member is missing."""
     look_at: Callable[[str], Awaitable[None]] = _no_look
-    """Reads a member's state into the history. For one that still runs, and that healing will restart."""
+    """Reads a member's state into the history. Use it for a running member that healing will restart."""
 
     def need_all_members(self) -> None:
-        """Raises `Refused` while a fault holds any."""
+        """Raises `Refused` if another fault currently keeps any member down."""
         if self.down:
             raise Refused(f"{', '.join(sorted(self.down))} is held by another fault")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunContext(FaultContext):
-    """What a run adds for the injector. A program that drives a `Schedule` by itself does without."""
+    """A `FaultContext` with the extras that a run gives the injector, such as the observer of members.
+
+    A program that drives a `Schedule` by itself can use a plain `FaultContext`.
+    """
 
     observer: MemberObserver
     await_quorum: AwaitQuorum
@@ -153,72 +168,88 @@ class Fault(ABC):
     toxics."""
 
     kind: ClassVar[str]
-    """Its category, such as `network`, `client`, `process`, `machine` or `admin`."""
+    """The fault's category, such as `network`, `client`, `process`, `machine` or `admin`."""
     needs: ClassVar[str]
     """The capability that the target must have, such as `peer network` or `process`."""
     whom: ClassVar[str] = "one"
-    """How many members it hits: `one`, `minority`, `majority` or `all`. Of several words, one is drawn."""
+    """How many members the fault hits: `one`, `minority`, `majority` or `all`.
+
+    If it lists several words, one is chosen at random.
+    """
     seconds: ClassVar[tuple[float, float]] = (0.5, 4.0)
-    """Its shortest and longest duration."""
+    """The fault's shortest and longest duration."""
     overhead: ClassVar[float] = 0.0
-    """The seconds that it usually takes beyond its duration, as for members to start."""
+    """The seconds that the fault usually takes beyond its duration, for example for members to restart."""
     least_members: ClassVar[int] = 1
-    """The size of the smallest cluster that it applies to."""
+    """The size of the smallest cluster that the fault applies to."""
     takes_down: ClassVar[bool] = False
-    """Whether its members stop serving while it lasts."""
+    """Whether the affected members stop serving while the fault lasts."""
     causes: ClassVar[Causes] = None
-    """All that it can do to its `links`, or without any to its `members`. It excuses nothing else. None: it
-    excuses whatever the next three do not rule out, at any member. A built-in fault's is not inherited."""
+    """All effects that the fault can have on its `links`, or on its `members` if it has no links.
+
+    The checks excuse nothing else. With None, they excuse, at any member, whatever `only_holds`,
+    `keeps_leader` and `noticeable` do not rule out. A user's subclass does not inherit a built-in fault's
+    value.
+    """
     only_holds: ClassVar[bool] = False
-    """Whether it leaves its members their processes and files. Then it excuses nothing that they forget."""
+    """Whether the fault leaves the members' processes and files intact. Then it excuses no loss of state."""
     keeps_leader: ClassVar[bool] = False
-    """Whether members hear each other all along. Then it excuses nothing that a deposed leader would say."""
+    """Whether members stay connected during the fault. Then it excuses no response of a deposed leader."""
     noticeable: ClassVar[bool] = False
-    """Whether a member can tell what it did to its files. Then it excuses no corrupt store."""
+    """Whether a member can detect the fault's damage to its files. Then the fault excuses no corrupt
+    store.
+    """
     heals_after: ClassVar[tuple[str, ...]] = ()
-    """The kinds of faults that it outlasts within a phase, because it cannot heal under them."""
+    """The kinds of faults that must end first within a phase, because this fault cannot heal during them."""
     first: ClassVar[bool] = False
-    """Whether a plan begins with it, because it finds the most."""
+    """Whether a schedule begins with this fault, because it finds the most bugs."""
     alone: ClassVar[bool] = False
-    """Whether it needs a phase of its own."""
+    """Whether the fault must not overlap others, and so needs its own phase of the schedule."""
     in_groups: ClassVar[bool] = True
-    """Whether the groups of its kind include it. Otherwise it has to be named."""
+    """Whether the fault groups of its kind include the fault. Otherwise it has to be named."""
     joins: ClassVar[bool] = False
-    """Whether it is added to the phases of the others, which then are the same where it cannot be done."""
+    """Whether the fault is added to the phases of other faults instead of getting its own.
+
+    The rest of the schedule is then the same on a target that does not support this fault.
+    """
     flags: ClassVar[tuple[str, ...]] = ()
-    """What members are started with, when a plan has it."""
+    """The flags that members are started with if the run's plan includes this fault."""
     checks: ClassVar[tuple[str, ...]] = ()
-    """Checks that judge its calls, beside those of the workload."""
+    """The checks that judge the fault's own calls, in addition to the workload's checks."""
     spares: ClassVar[int] = 0
-    """Members that then stand by in `target.spares`: so many, or enough for a cluster of five."""
+    """How many spare members the fault needs in `target.spares`. It gets at least enough for a cluster of
+    five.
+    """
     changes: ClassVar[str] = ""
-    """`members` or `users`, if it has to be the only one who changes those while it lasts."""
+    """`members` or `users`, if nothing else may change those while the fault lasts."""
 
     spans: dict[str, tuple[float, float | None]]
-    """Where it hits members in turn: from when each had its `causes`, until it served again or (None) the
-    end. In the event loop's time."""
+    """For a fault that hits members in turn: the (start, end) of its effect on each, in event loop time.
+
+    The end is when the member served again, or None for the end of the fault.
+    """
     measured: dict[str, float]
-    """Numbers for the checks, by name."""
+    """Measurements that the fault has made for the checks, by name."""
     files: list[str]
-    """The names of the files that it has damaged."""
+    """The names of the files that the fault has damaged."""
     _gauntlet_in_force_at: float | None = None  # see `came_into_force`
     _gauntlet_failures: Mapping[str, str] = {}  # see `note_failure`
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         self.id = id
         self.params = params
-        """What `draw` chose, or what a written plan says."""
+        """The fault's parameters, as chosen by `draw` or given in a schedule file."""
         self.context = context
         self.target = context.target
         """The cluster, with its `members` and `links`."""
         self.members: list[str] = []
-        """The members that it hits, once it has started."""
+        """The members that the fault hits, once it has started."""
         self.links: list[str] = []
-        """The links that it hits, as `m1>m2` or `client>m1`."""
+        """The links that the fault hits, as `m1>m2` or `client>m1`."""
         self.paused: list[str] = []
-        """The members that it has made stand still. They may not know what happened meanwhile."""
+        """The members that the fault has paused. They may not know what happened meanwhile."""
         self.proof: list[str] = []
-        """Observations that show its effect, for the report."""
+        """Observations that show the fault's effect, for the report."""
         meant = as_meant(self)
         meant.spans, meant.measured, meant.files = {}, {}, []
 
@@ -229,7 +260,7 @@ class Fault(ABC):
 
     @classmethod
     def about(cls) -> str:
-        """What it does, in a sentence: the first of its docstring."""
+        """Returns what the fault does, in a sentence: the first paragraph of its docstring."""
         return " ".join((cls.__doc__ or cls.__name__).split("\n\n")[0].split())
 
     @classmethod
@@ -239,7 +270,7 @@ class Fault(ABC):
 
     @classmethod
     def refusal(cls, capabilities: Iterable[str], members: Sequence[str]) -> str | None:
-        """Why it cannot be done on such a target, or None."""
+        """Returns why the fault is impossible on a target with these capabilities and members, or None."""
         capabilities = Capabilities.of(capabilities)
         if missing := capabilities.missing_for(cls.needs):
             if cls.needs == APPLICATION:  # the run lacks this, and not the target
@@ -253,7 +284,7 @@ class Fault(ABC):
         return None
 
     async def start(self) -> None:
-        """Subclasses begin with this one: it finds out who is meant."""
+        """Injects the fault. Subclasses call this base method first: it resolves the affected `members`."""
         if self.changes and (holder := self.context.reserved.setdefault(self.changes, self.id)) != self.id:
             raise Refused(f"{holder} changes the {self.changes}")
         self.members = await self._meant()
@@ -268,10 +299,13 @@ class Fault(ABC):
 
     @abstractmethod
     def words(self) -> str:
-        """What it does to whom, for people, once it has started: `m2 isolated`."""
+        """Returns a short description of the started fault and its members, such as `m2 isolated`."""
 
     def declared(self) -> Causes:
-        """Its `causes`. A user's subclass of a built-in fault may do more than that one."""
+        """Returns the effects that the fault declares in `causes`, or None if it declares none.
+
+        A user's subclass does not inherit them from a built-in fault, because it may do more.
+        """
         from porcupine.subclasses import is_users_own  # late, as in `as_meant`
 
         declaring = next(kind for kind in type(self).__mro__ if "causes" in vars(kind))
@@ -292,13 +326,17 @@ class Fault(ABC):
         return "all members" if everybody else ", ".join(self.members)
 
     async def pause(self, name: str) -> None:
-        """Makes a member stand still, and says so in the record: the checks have to know."""
+        """Pauses a member, and lists it in the fault's record, because the checks have to know."""
         self.paused.append(name)
         await self.target.members[name].pause()
 
     async def _meant(self) -> list[str]:
-        """Returns the members for its roles. A leader that is named beside its role counts as a follower.
-        In a store that names no leader, any member may take that role."""
+        """Returns the members in the fault's parameters, with the roles `leader` and `follower` resolved to
+        names.
+
+        If the leader is given both by name and by role, the name counts as `follower`. In a store that names
+        no leader, any member may take that role.
+        """
         named = list(self.params.get("members", ()))
         if not any(name in ROLES for name in named):
             return named
@@ -336,11 +374,11 @@ def held_peer_links(target: Target) -> list[tuple[str, str]]:
 
 
 def came_into_force(fault: Fault) -> float:
-    """Notes that the fault acts on the cluster from now on, unless it did so before. Returns since when, in
-    the event loop's time.
+    """Notes that the fault acts on the cluster from now on, and returns that time, in event loop time.
 
-    Its planned length counts from there. The injector calls this when `start` returns, so only a fault that
-    goes on within `start` has to: a procedure at its first step, or a fault that then waits for its proof.
+    Only the first call counts. The fault's planned duration starts there. The injector calls this when
+    `start` returns, so only a fault that continues within `start` has to call it: a procedure at its first
+    step, or a fault that then waits for its proof.
     """
     if fault._gauntlet_in_force_at is None:
         fault._gauntlet_in_force_at = asyncio.get_running_loop().time()
@@ -370,7 +408,11 @@ async def names_no_leader(context: FaultContext) -> bool:
 async def observed_leader(
     context: FaultContext, seconds: float | None = None, other_than: str | None = None
 ) -> str | None:
-    """Waits as `wait_for_leader` does, for the member that claims to lead in the highest term."""
+    """Waits for a leader other than `other_than`, and returns the member that claims to lead in the highest
+    term.
+
+    After `seconds` it returns None or `other_than`, as `wait_for_leader` does.
+    """
 
     async def claimant() -> str | None:
         return context.leader()
@@ -383,7 +425,7 @@ async def observed_leader(
 
 
 def ignored_causes(fault: Fault | type[Fault]) -> str:
-    """Returns a clause if the fault has a `causes` that declares nothing, as after a typo."""
+    """Returns a warning if the fault's `causes` declares nothing, as after a typo, and otherwise ""."""
     from porcupine.subclasses import is_users_own  # late, as in `as_meant`
 
     if is_users_own(fault, "causes") and (isinstance(fault, type) or as_meant(fault).declared() is None):
@@ -403,7 +445,10 @@ def _why_no_leader(target: Target) -> str:
 
 
 def some_of(random: Random, members: Sequence[str], whom: str) -> list[str]:
-    """Members to be hit. The leader is where it hurts, so it is among them more often than by chance."""
+    """Randomly chooses the members that a fault hits. `whom` says how many, such as `one` or `minority`.
+
+    The leader is chosen more often than by chance, because faults matter most there.
+    """
     size = len(members)
     counts = {"one": 1, "minority": max(1, (size - 1) // 2), "majority": size // 2 + 1, "all": size}
     chosen = random.sample(members, counts[random.choice(whom.split())])

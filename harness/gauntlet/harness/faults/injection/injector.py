@@ -1,13 +1,13 @@
-"""Starts and heals faults, and writes down what happened. Every fault of every kind of run goes through here.
+"""Starts and heals faults, and records what happened. Every fault of every kind of run goes through here.
 
 Rules:
 1. A fault's record spans from before it was started until after it was healed; `served_ns` is when every
    member served again after all faults of its phase.
 2. Whatever happens - an error, a cancelled run, Ctrl-C - every fault that began is healed, and the links are
-   read back to be plain.
+   read back to verify that they are undisturbed.
 3. After each phase the cluster gets a deadline to serve again.
 4. A fault that is refused when its time comes is recorded with the reason and has no span.
-5. Whether a fault was applied and whether it took effect are two things; it is for the verdict to count.
+5. Whether a fault was applied and whether it took effect are recorded separately, for the verdict to count.
 6. A fault that cannot heal under another (`Fault.heals_after`) lasts until that is over.
 7. Once `over` is set no fault begins, and those in force end as if their time were up.
 8. No fault begins while a user's command is being undone. An `undo` that fails is tried again while the
@@ -59,7 +59,7 @@ Inject = Callable[[PlannedFault, FaultContext], "asyncio.Task[None]"]
 
 class Injector:
     def __init__(self, context: FaultContext, writer: Writer, recovery: float) -> None:
-        """recovery: seconds that the cluster has to serve again after each phase."""
+        """Creates an injector. The cluster gets `recovery` seconds to serve again after each phase."""
         self.records: list[dict[str, Any]] = []
         self.recovered_ns: int | None = None  # when every member last served again after a phase
         self.after_phase: Callable[[Sequence[dict[str, Any]]], None] = lambda _records: None
@@ -80,15 +80,17 @@ class Injector:
 
     @property
     def active(self) -> list[str]:
-        """What is in force now, for people: `m1 and m2 cut apart`."""
+        """Short descriptions of the active faults, for display, such as `m1 and m2 cut apart`."""
         return [words_of(fault) for fault in list(self._active.values())]  # displays ask from their thread
 
     def not_undone(self) -> list[str]:
-        """Returns a sentence for each member whose `undo` has not succeeded, with its repair."""
+        """Returns a sentence for each member whose `undo` command has not succeeded, with how to repair
+        it.
+        """
         return [sentence for fault in self._undoing for sentence in not_undone(fault)]
 
     def unwritten(self, now: int) -> list[dict[str, Any]]:
-        """The records that the writer has not got yet, as if the faults in force ended now."""
+        """Returns the fault records that have not been written yet, as if the active faults ended now."""
         self.records += self._replacements.new_records(now)
         return [*self.records[self._written :], *self.in_force(now), *self.from_outside()]
 
@@ -99,7 +101,7 @@ class Injector:
         return [record_of(fault, self._begun[fault.id], now, cut) for fault in faults]
 
     async def _wait(self, seconds: float) -> bool:
-        """False if the schedule is over."""
+        """Sleeps for `seconds` and returns True. Returns False as soon as the schedule is over."""
         if self.over is None:
             return await asyncio.sleep(seconds, True)
         with suppress(TimeoutError):
@@ -112,8 +114,11 @@ class Injector:
 
     @asynccontextmanager
     async def one_phase(self, clock: Clock) -> AsyncIterator[Inject]:
-        """Gives what carries a fault out, with its times counted from then. Faults that are still in force at
-        the end are cut short. The records are written when it is over, however it ends."""
+        """Opens a phase of faults, and yields a function that injects a planned fault.
+
+        A fault's times count from that call. Faults that are still active at the end of the block are cut
+        short. The records are written when the phase is over, however it ends.
+        """
         first = len(self.records)
         running: dict[asyncio.Task[None], PlannedFault] = {}
 
@@ -145,7 +150,9 @@ class Injector:
             self._written = len(self.records)
 
     async def _end(self, tasks: Sequence[asyncio.Task[None]]) -> None:
-        """Every fault that began is healed afterwards, or this raises."""
+        """Cancels the faults' tasks and waits for them to heal. Raises an error if any fault is not
+        healed.
+        """
         await ended(*tasks)
         for task in tasks:
             if not task.cancelled():
@@ -218,7 +225,9 @@ class Injector:
     async def _keep_in_force(
         self, planned: PlannedFault, fault: Fault, cut_short: Callable[[], Awaitable[None]]
     ) -> None:
-        """Returns when the fault has lasted long enough. `cut_short` ends the phase if no quorum serves."""
+        """Waits until the fault has lasted long enough. Calls `cut_short` to end the phase if no quorum
+        serves.
+        """
         now, seconds = asyncio.get_running_loop().time, planned.end - planned.start
         end = came_into_force(fault) + seconds
         context, until_failover = fault.context, isinstance(planned, FailoverFault)
@@ -279,7 +288,10 @@ class Injector:
             self._close_record(fault, clock, start, evidence)
 
     async def _retry(self, fault: Command, may_retry: Callable[[], bool]) -> None:
-        """Cancelling it ends the pause between two tries, but not a try."""
+        """Runs the fault's `undo` command until it succeeds, or raises its error once `may_retry` is False.
+
+        Cancellation interrupts the pause between two tries, but not a try.
+        """
 
         async def undo() -> None:
             await fault.heal()
@@ -314,7 +326,10 @@ class Injector:
 def _outlasted(
     fault: type[Fault], phase: Mapping[asyncio.Task[None], PlannedFault], now: float
 ) -> list[asyncio.Task[None]]:
-    """What keeps it from healing, so many seconds into the phase. No two wait for each other."""
+    """Returns the tasks of the other faults that must end before this one can heal, `now` s into the phase.
+
+    No two faults wait for each other.
+    """
     return [
         task
         for task, other in phase.items()

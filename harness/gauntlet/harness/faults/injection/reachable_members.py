@@ -1,4 +1,4 @@
-"""Which members are up and connected, by all that the faults in force have done."""
+"""Works out which members are up and connected, given all active faults."""
 
 from __future__ import annotations
 

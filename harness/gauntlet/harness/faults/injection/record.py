@@ -15,7 +15,7 @@ from gauntlet.harness.targets.machine.member_pauses import stops_of
 
 def record_of(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> dict[str, Any]:
     def ns(moment: float | None) -> int | None:
-        """`end` is now."""
+        """Converts an event loop time to nanoseconds of the run's clock, taking `end` as the present."""
         return None if moment is None else end - round((asyncio.get_running_loop().time() - moment) * 1e9)
 
     meant = as_meant(fault)
@@ -66,7 +66,7 @@ def record_of(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -
 
 
 def _ignored_members(fault: Fault) -> str:
-    """Returns a clause if the fault takes the leader whatever it is given, and was given another member."""
+    """Returns a warning if a fault that always hits the leader was given another member, and otherwise ""."""
     if not (declaration_of(type(fault)).only_the_leader and fault.members):
         return ""
     others = [name for name in fault.params.get("members", ()) if name not in (LEADER, *fault.members)]
@@ -78,7 +78,7 @@ def processes_of(target: Target) -> dict[str, int | None]:
 
 
 def crashed_by(fault: Fault, before: Mapping[str, int | None], took_effect: bool) -> list[str]:
-    """Returns the members whose processes the fault has ended without warning. `before` has their IDs."""
+    """Returns the members whose processes the fault has killed. `before` has their earlier process IDs."""
     declaration = declaration_of(type(fault))
     if declaration.kills and took_effect:
         return list(fault.members)
@@ -89,6 +89,6 @@ def crashed_by(fault: Fault, before: Mapping[str, int | None], took_effect: bool
 
 
 def words_of(fault: Fault) -> str:
-    """Its name, while it is not known who is meant."""
+    """Returns the fault's short description, or only its name while its members are not known yet."""
     known = fault.members or "members" not in fault.params
     return fault.words() if known else fault.name()

@@ -1,15 +1,15 @@
-"""Carries out a plan: has each fault injected in its time.
+"""Carries out a fault schedule, by injecting each fault at its planned time.
 
 Rules:
 1. A phase begins when the cluster serves again after the one before, and not while `may_begin` is clear.
 2. A `punctual` schedule begins no fault that cannot end within the plan's duration, once one has taken
-   effect. A kind gets as many turns as `owed` lists it, all the same.
+   effect. Even so, a fault is injected as many times as `owed` lists it.
 3. A named fault that has not taken effect yet, and that was refused or overlapped others, gets one more turn
    right after its phase, alone.
-4. The fault that waits for a failover is always owed, and gets a second turn if it was refused.
-5. Sharp phases take place only in a run with probes. They use up to half of the quiet that they begin. What
-   they need beyond that is added, so that they displace no fault. A store with a partial API has them
-   only if its members use their links.
+4. The fault that waits for a failover is never skipped, and gets a second turn if it was refused.
+5. Sharp phases (pauses of the workloads for fast probing) take place only in a run with probes. They use up
+   to half of the quiet period at whose start they come. What they need beyond that is added, so that they
+   displace no fault. A store with a partial API has them only if its members use their links.
 """
 
 from __future__ import annotations
@@ -53,7 +53,9 @@ class Schedule(Injector):
         writer: Writer,
         recovery: float = 30.0,
     ) -> None:
-        """recovery: seconds that the cluster has to serve again after each phase."""
+        """Prepares to carry out `plan`. The cluster gets `recovery` seconds to serve again after each
+        phase.
+        """
         super().__init__(context, writer, recovery)
         self.plan = plan
         self.before_last_heal: Callable[[], None] = lambda: None  # if that fault took effect
@@ -68,8 +70,11 @@ class Schedule(Injector):
         self.may_begin.set()
 
     async def run(self, clock: Clock, extensions: Iterable[FaultPlan] = (), endless: bool = False) -> None:
-        """Returns when all faults are healed and the cluster serves; else TargetError or ToxiproxyError.
-        The extensions follow the plan until a fault has taken effect; if `endless`, after that too."""
+        """Injects the plan's faults, and returns when all are healed and the cluster serves.
+
+        Raises TargetError or ToxiproxyError otherwise. The `extensions` run after the plan until a fault has
+        taken effect; with `endless`, after that too.
+        """
         for plan in chain([self.plan], extensions):
             end = clock.ns() / 1e9 + plan.duration
             for phase in plan.phases:
@@ -118,7 +123,10 @@ class Schedule(Injector):
             await self._quiet_and_faults(Phase(0.0, (held,)), clock)
 
     async def _can_slow_a_follower(self) -> bool:
-        """Otherwise a sharp phase would pause the workloads for seconds, and then have no effect."""
+        """Returns whether a follower can be identified, and slowed down through its peer links.
+
+        Otherwise a sharp phase, which delays one member, would pause the workloads for seconds to no effect.
+        """
         context = self._context
         if not (await names_no_leader(context) or await observed_leader(context, _FIRST_STATUS)):
             return False
@@ -127,7 +135,10 @@ class Schedule(Injector):
         return not use.is_counted or await use.is_shown()
 
     def _second_turns(self, phase: Phase) -> list[PlannedFault]:
-        """Returns the turns that rules 3 and 4 add for those faults of the phase that have ended."""
+        """Returns a retry for each ended fault of the phase that had no effect and deserves another try.
+
+        Those are named faults that were refused or overlapped others, and a refused failover fault.
+        """
         turns: dict[str, PlannedFault] = {}
         for planned in phase.faults:
             if self._has_missed_its_turn(planned, phase):
@@ -153,7 +164,9 @@ class Schedule(Injector):
         return any(record["evidence"]["took_effect"] for record in self.records)
 
     def _in_time(self, phase: Phase, left: float) -> Phase:
-        """What of it can end in so many seconds, and leave some quiet behind it."""
+        """Returns the phase without the faults that cannot end, with a quiet period after them, in `left`
+        seconds.
+        """
         last_quiet = min(self.plan.phases[-1].quiet, _LAST_QUIET)
         if not phase.faults:
             return Phase(min(phase.quiet, max(left, last_quiet)))

@@ -18,8 +18,11 @@ _EFFECTS: Final = {PEER: Effect.PARTITION, CLIENT: Effect.CLIENTS}  # by the kin
 
 
 class Replacements:
-    """Follows the cluster's links and those of a command's copies. What happened before it was made belongs
-    to an earlier run on the same cluster, or to none."""
+    """Reports each replacement of a hung Toxiproxy, on the cluster's links and the application's, as a fault.
+
+    It ignores replacements from before its creation, which belong to an earlier run on the cluster, or to
+    none.
+    """
 
     def __init__(self, context: FaultContext) -> None:
         self._context = context

@@ -46,7 +46,10 @@ class _Block:
 
 
 class Blocks:
-    """An async context manager, at whose end every fault that is still in force is cut short and healed."""
+    """Injects the faults that a test begins and ends itself, in `with` blocks.
+
+    It is an async context manager. On exit, every fault that is still active is cut short and healed.
+    """
 
     def __init__(
         self,
@@ -55,9 +58,11 @@ class Blocks:
         clock: Clock,
         broke_off: Callable[[TargetError], None],
     ) -> None:
-        """`broke_off` is told when a fault has not healed, or the cluster has not recovered."""
+        """Sets up the blocks. `broke_off` is called if a fault does not heal, or the cluster does not
+        recover.
+        """
         self.senders: dict[str, str] = {}
-        """The name of the fault, by the number of each client that one has used."""
+        """Maps the number of each client that a fault has used to that fault's name."""
         self._injector, self._context, self._clock, self._broke_off = injector, context, clock, broke_off
         self._numbers = count(1)
         self._open: dict[str, _Block] = {}  # by the fault's ID

@@ -1,4 +1,4 @@
-"""What administrators do to a cluster that is in use. Their calls are in the history, and are judged."""
+"""Faults that are administrative operations on a live cluster. Their calls are recorded and checked."""
 
 from __future__ import annotations
 
@@ -38,7 +38,10 @@ ASK_SECONDS: Final = 5.0
 
 @declares(assumes=[Assumption.WHOLE_API])
 class AdminFault(Fault):
-    """Is done by calls, on a cluster that is ours and has all of the API."""
+    """The base class of faults that are injected by API calls.
+
+    They need a cluster that Gauntlet starts, and that has all of etcd's API.
+    """
 
     kind = "admin"
     needs = PROCESS
@@ -56,7 +59,10 @@ class AdminFault(Fault):
 
 
 class Repeated(AdminFault):
-    """Is done again and again while it lasts, and at least once. What it did stays: healing ends it."""
+    """The base class of faults that repeat an administrative operation while they last, at least once.
+
+    Healing stops the repetition, and does not undo the operations.
+    """
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
@@ -70,7 +76,10 @@ class Repeated(AdminFault):
 
     @abstractmethod
     async def once(self) -> str:
-        """Does it, and says what has changed by that. RpcError or NotYet if nothing was seen to."""
+        """Performs the operation once, and returns a description of what changed.
+
+        Raises RpcError or NotYet if no change was observed.
+        """
 
     async def start(self) -> None:
         await super().start()
@@ -171,7 +180,7 @@ class MoveLeader(Repeated):
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
-        """Of two, one does not lead."""
+        """Chooses two members or all, so that at least one of them is not the leader."""
         some = random.sample(members, random.choice((min(2, len(members)), len(members))))
         return {**super().draw(random, members), "members": some}
 
@@ -252,8 +261,8 @@ class NoSpace(AdminFault):
 class Grow(AdminFault):
     """New members join one by one as learners, are promoted, and are removed afterwards.
 
-    A single member grows to three or five. It shrinks when the other faults are over: the last of two that
-    forgot the removal of the other would wait for its vote for ever.
+    A single member grows to three or five. The cluster shrinks only when the other faults are over: if the
+    last of two members forgot the other's removal, it would wait for that member's vote for ever.
     """
 
     causes = (Effect.MEMBERSHIP,)
@@ -324,7 +333,7 @@ class Grow(AdminFault):
 class SwitchAuth(AdminFault):
     """Authentication is toggled, then restored; clients log in when required.
 
-    The user root that it makes goes again, so a request to switch on that arrives late is refused.
+    The root user that the fault creates is deleted again, so that a delayed AuthEnable request is refused.
     """
 
     causes = (Effect.REQUESTS,)
@@ -388,7 +397,9 @@ class SwitchAuth(AdminFault):
             self.context.as_root(False)
 
     async def _unless(self, done: RpcError, call: str, **fields: str) -> None:
-        """done: the refusal that an earlier try has earned it."""
+        """Sends an Auth request, and ignores the error `done`, which means that an earlier try has
+        succeeded.
+        """
         try:
             await self.admin.ask(f"Auth/{call}", **fields)
         except RpcError as error:

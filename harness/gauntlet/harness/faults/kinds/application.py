@@ -1,4 +1,6 @@
-"""Faults of the command that a run wraps. They take its copies in turn, so that they reach its leader."""
+"""Faults of the application under test. They hit its processes (copies) in turn, so as to reach its
+leader.
+"""
 
 from __future__ import annotations
 
@@ -139,7 +141,7 @@ class NamedClientCut(Fault):
         gate.cut()
 
     async def took_effect(self) -> bool:
-        """It has none on a client that never used its own addresses."""
+        """Returns whether the client has ever connected through its own addresses, which the fault blocks."""
         assert self._gate is not None
         self.proof = [
             f"{self._broken} of its connections or calls were cut, and {self._gate.refused} refused"

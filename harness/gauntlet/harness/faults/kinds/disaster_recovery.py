@@ -9,10 +9,10 @@ Rules:
    Then it first sends a snapshot, which commits its database whatever the interval (`backend.Snapshot`), and
    `--force-new-cluster` has to keep all that the database has applied (`bootstrapWALFromSnapshot`). A single
    member never crashes, because it can commit more at any moment. Nor does a release without that rule.
-3. If either cannot be had, the old cluster goes on, and the fault took no effect.
+3. If 1 or 2 cannot be achieved, the old cluster continues, and the fault took no effect.
 4. Once data is replaced, the recovery runs to its end even if the run is cancelled.
-5. Whatever the workload, there is a key with a past, a lease, a user and a role to lose. They are read back
-   into the history, where the usual checks judge them.
+5. Whatever the workload, the fault first creates a key with several revisions, a lease, a user and a role.
+   They are read back into the history, where the usual checks judge them.
 """
 
 from __future__ import annotations
@@ -63,12 +63,15 @@ _KEEPS_THE_APPLIED: Final = ("3.5.22", "3.6.1")  # the first releases with that 
 
 
 class NotRebuilt(NotServing):
-    """A member that was started from the source's data runs, but has never served."""
+    """Raised if a member that was started from the recovered data runs, but never serves."""
 
 
 @declares(links=ALL_LINKS)
 class Disaster(Fault):
-    """What both recoveries share. `members` in the params is the source, unless another has more."""
+    """The base class of faults that destroy the quorum and rebuild the cluster from one member's data.
+
+    The member in the parameter `members` is that source, unless another has committed more.
+    """
 
     kind = "disaster"
     needs = LOCAL_FILES
@@ -117,7 +120,10 @@ class Disaster(Fault):
 
     @property
     def _gauntlet_crashes(self) -> bool:
-        """Rule 2."""
+        """Whether the member from which the cluster is rebuilt is killed rather than stopped gracefully.
+
+        That needs the parameter `crash`, several members, and a release that keeps all applied entries.
+        """
         may_crash = all(is_since(member.version, _KEEPS_THE_APPLIED) for member in self._local.values())
         return bool(self.params.get(CRASH)) and len(self._local) > 1 and may_crash
 
@@ -134,11 +140,15 @@ class Disaster(Fault):
         return b"".join(piece.blob for piece in pieces)
 
     async def save(self, source: LocalMember, scratch: Path) -> None:
-        """Takes what is needed from the source while it still runs."""
+        """Saves what the rebuild needs from the `source` member into `scratch`, while that member still
+        runs.
+        """
 
     @abstractmethod
     async def rebuild(self, source: LocalMember, scratch: Path) -> None:
-        """From all members down to all members serving."""
+        """Rebuilds the stopped cluster from the `source` member's data, and returns when all members
+        serve.
+        """
 
     async def took_effect(self) -> bool:
         return self._recovered
@@ -155,7 +165,10 @@ class Disaster(Fault):
                 await member.restart()
 
     async def _lose_quorum(self, preferred: str) -> LocalMember:
-        """Returns the source. A single member keeps its quorum, and has everything anyway."""
+        """Cuts all peer links until no member leads, and returns the member that has committed the most.
+
+        A single member keeps its quorum, and has all data anyway.
+        """
 
         async def ask() -> None:
             self._before = {name: await self._admin.ask("Maintenance/Status", name) for name in self.members}
@@ -187,7 +200,10 @@ class Disaster(Fault):
         await links.release(self.id)
 
     async def _replace_cluster(self, kept: int = 0) -> None:
-        """Tells the checks, while all members are down. kept: the ID of the member that stays, if any."""
+        """Records in the history, while all members are down, that the cluster is being rebuilt.
+
+        `kept` is the ID of the member that stays, if any.
+        """
         from gauntlet.checkers.run import PROCESS, REBUILD  # lists of faults do without
 
         self._replaced = True
@@ -198,7 +214,10 @@ class Disaster(Fault):
         await self.target.links.release(f"{self.id}-{member.name}")
 
     async def _serve(self, member: LocalMember, has_the_data: bool = True) -> None:
-        """`has_the_data`: it was started from the source's, and so waits for no transfer."""
+        """Waits until the member serves, and then lets clients reach it. Raises NotServing after a timeout.
+
+        `has_the_data` says that it was started from the recovered data, and so waits for no transfer.
+        """
         wait = until_it_responds if is_hasty(self.params) else until_it_serves
         seconds = max(SECONDS, deadlines_of(self.target).recovery)
         if not await wait(member, seconds):
@@ -218,7 +237,10 @@ class Disaster(Fault):
         await self._admit_clients(member)
 
     async def _try(self, rpc: str, member: str = "", /, **fields: Any) -> Any:
-        """None after an error, which is for the checks to judge: the store may be full, or compacted."""
+        """Sends a request and returns its response, or None after an error.
+
+        The error is left to the checks, because the store may be full or compacted.
+        """
         with noting_failure(self, rpc):
             return await self._admin.ask(rpc, member, **fields)
         return None
@@ -268,7 +290,10 @@ class Restore(Disaster):
 
     @property
     def _streamed(self) -> bool:
-        """A single member could expire a lease after it has sent the snapshot."""
+        """Whether the restore uses a streamed snapshot rather than the member's database file.
+
+        Never for a single member, which could expire a lease after it has sent the snapshot.
+        """
         return self.params["from"] == "snapshot" and len(self._local) > 1
 
     async def save(self, source: LocalMember, scratch: Path) -> None:

@@ -1,7 +1,7 @@
-"""Faults that arm a failpoint (gofail.py), and then lead the member to it.
+"""Faults that arm a failpoint (gofail.py), and then make the member reach it.
 
-A kill comes at a moment that chance picks, and hardly ever between two writes that belong together. No fault
-here has a list of points: each asks the member which it has, and tells by their names what leads there.
+An ordinary kill comes at a random moment, and hardly ever between two writes that belong together. No fault
+here has a list of points: each asks the member which it has, and infers from their names how to reach them.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ _STIMULI: Final = ("KV/Put", "KV/Compact", "Maintenance/Defragment")
 class CrashAt(Kill):
     """A member crashes at a failpoint, and restarts on its data.
 
-    It passes the point so many times first. If it does not come there within a second, another point is armed
-    as well; in the end it is killed, and the fault took no effect.
+    It first passes the point `passes` times. If it does not reach the point within a second, another point is
+    armed as well; in the end it is killed, and the fault took no effect.
     """
 
     needs = FAILPOINTS
@@ -189,7 +189,11 @@ class SleepAt(Fault):
 
 
 async def _ended(member: Member, survived: str) -> str:
-    """Kills it unless it has ended, since Go's HTTP servers survive a panic. Gives the point that it hit."""
+    """Kills the member unless it has exited, and returns the failpoint at which it crashed, or else
+    `survived`.
+
+    The kill is needed because Go's HTTP servers survive a panic.
+    """
     await member.leave()
     return member.crashed_at() or survived
 
@@ -203,7 +207,10 @@ def _how(reached: str) -> str:
 
 
 async def _points(fault: Fault, member: Member, of_snapshots: bool) -> list[str]:
-    """The one that was asked for; else those of that kind, in an order that the seed draws."""
+    """Returns the failpoints to try: the one in the fault's parameters, or else all matching ones, shuffled.
+
+    `of_snapshots` selects either the points that are passed while receiving a snapshot, or all the others.
+    """
     asked = str(fault.params["point"])
     names = await points_of(member, "" if asked == ANY else asked)
     points = (
@@ -218,7 +225,9 @@ async def _points(fault: Fault, member: Member, of_snapshots: bool) -> list[str]
 
 
 async def _lead_to(point: str, member: str, fault: Fault) -> None:
-    """Asks for what the load seldom does. To other points it leads by itself."""
+    """Requests a compaction or a defragmentation if the failpoint needs one. The load reaches other
+    points.
+    """
     from gauntlet.api.messages import etcdserverpb as pb  # lists of faults do without
 
     context = fault.context

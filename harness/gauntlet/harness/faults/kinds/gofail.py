@@ -1,11 +1,11 @@
-"""Failpoints that are armed with gofail's terms, and the fault that does nothing else.
+"""Failpoints that are armed with gofail's terms, and the fault that only arms one.
 
 Rules:
-1. Arming sends no request to the store. Whoever wants the point reached has to lead there.
+1. Arming sends no request to the store. The caller has to make the member reach the point.
 2. A hit is a pass at which the member panicked, slept, returned or printed. gofail counts them for one
    process, and the log has the panic.
 3. In a scenario the point is armed again when its member restarts, until it has panicked.
-4. Disarming wakes nobody, so the fault lasts until the last sleep that began is over. gofail lets one
+4. Disarming does not end a sleep, so the fault lasts until the last sleep that began is over. gofail lets one
    goroutine sleep at a time. Those that wait behind it cannot be seen, and sleep after the fault has ended.
 """
 
@@ -38,7 +38,7 @@ _TERM: Final = re.compile(
 
 
 class Terms(NamedTuple):
-    """What a point does, after `skipped` passes at which it does nothing."""
+    """Parsed gofail terms: what a failpoint does, after `skipped` passes at which it does nothing."""
 
     text: str
     skipped: int
@@ -47,9 +47,10 @@ class Terms(NamedTuple):
 
     @classmethod
     def parse(cls, written: str, point: str) -> Self:
-        """Raises Refused. gofail itself accepts terms that do nothing, or that crash the member.
+        """Parses gofail terms such as `3*off->panic`. Raises Refused if they are invalid.
 
-        A panic gets the name of its point as its text, so that the log says where it happened.
+        gofail itself accepts terms that do nothing, or that crash the member. A panic gets the name of its
+        point as its text, so that the log says where it happened.
         """
         skipped = _SKIPPED.match(written)
         start = skipped[0] if skipped else ""
@@ -77,10 +78,10 @@ class Terms(NamedTuple):
 
 
 class ArmedPoint:
-    """One point of one member."""
+    """One failpoint of one member, which can be armed and disarmed, and whose hits are counted."""
 
     def __init__(self, member: Member, point: str, terms: str) -> None:
-        """Raises Refused for wrong terms."""
+        """Parses the gofail `terms` without arming the point yet. Raises Refused if they are invalid."""
         assert isinstance(member.process, FailpointProcess)
         self.member, self.process = member, member.process
         self.point, self.terms = point, Terms.parse(terms, point)
@@ -91,7 +92,7 @@ class ArmedPoint:
 
     @property
     def hits(self) -> int:
-        """As far as `count` has seen them."""
+        """How often the failpoint has triggered, as of the last call of `count`."""
         return sum(self._hits.values()) or int(self._has_panicked)
 
     @property
@@ -106,7 +107,7 @@ class ArmedPoint:
         return max(0.0, self._last_hit + self.terms.longest_sleep - asyncio.get_running_loop().time())
 
     async def arm(self) -> None:
-        """Raises Refused, or OSError if the member does not respond."""
+        """Arms the failpoint. Raises Refused if the member rejects it, or OSError if it does not respond."""
         if self.terms.may_panic:
             self.process.expect_panic()
         try:
@@ -115,7 +116,7 @@ class ArmedPoint:
             raise Refused(str(error)) from error
 
     async def count(self) -> int:
-        """Asks the member, and returns `hits`."""
+        """Asks the member how often the failpoint has triggered, and returns the total."""
         pid = self.member.pid
         if pid is None and self.terms.may_panic and not self._has_panicked:
             self._has_panicked = self.member.crashed_at() == self.point
@@ -137,7 +138,7 @@ class ArmedPoint:
         return found[1] if found else ""
 
     async def disarm(self) -> None:
-        """Raises TargetError if the member runs and does not respond."""
+        """Disarms the failpoint. Raises TargetError if the member runs and does not respond."""
         self.process.armed_at_start.pop(self.point, None)
         deadline = asyncio.get_running_loop().time() + WAKE_SECONDS
         while self.member.pid is not None:
@@ -153,7 +154,7 @@ class ArmedPoint:
 
 
 def effects_of(points: Iterable[ArmedPoint]) -> tuple[Effect, ...]:
-    """Returns all that these points can do to their members."""
+    """Returns all effects that these armed failpoints can have on their members."""
     effects = []
     for armed in points:
         if armed.terms.may_panic:
@@ -223,7 +224,7 @@ class Failpoint(Fault):
         self._counting.append(asyncio.create_task(self._keep_counting(), name=self.id))
 
     async def hits(self) -> int:
-        """Returns how often the point has acted, at all its members together."""
+        """Returns how often the failpoint has triggered, summed over the fault's members."""
         if self._counting:
             for armed in self._armed:
                 await armed.count()
@@ -256,7 +257,10 @@ class Failpoint(Fault):
                 await armed.count()
 
     async def heal(self) -> None:
-        """Restarts a member that has panicked, even if it survived that, or that would sleep for too long."""
+        """Disarms the failpoint, and restarts a member that has panicked or would sleep for too long.
+
+        A member that survived its panic is restarted too.
+        """
         await self._disarm()
         for armed in self._armed:
             member = armed.member

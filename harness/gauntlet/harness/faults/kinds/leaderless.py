@@ -1,9 +1,9 @@
-"""A member loses its leader for long enough that it has to tell the clients who asked to know.
+"""A fault that leaves a member without a leader until it has to end the streams that require a leader.
 
 Rules:
-1. The streams are open before the member is isolated. One that it refuses or ends before then is left out.
-2. Only time counts in which the member runs, and says promptly that it has no leader.
-3. The fault looks until the member has ended the streams, or has kept one open for longer than the check
+1. The streams are opened before the member is isolated. One that it refuses or ends before then is left out.
+2. Time counts only while the member runs, and promptly reports that it has no leader.
+3. The fault polls until the member has ended the streams, or has kept one open for longer than the check
    allows. Only then does it record a measurement, and only then has it taken effect.
 """
 
@@ -91,7 +91,7 @@ class Leaderless(Isolate):
         self.measured |= {OPEN: without, ENDED: len(streams)}
 
     async def __has_a_leader(self, call: Call, seconds: float = LOOK_SECONDS / 2) -> bool | None:
-        """Returns None if the member does not say so in time."""
+        """Returns whether the member's status names a leader, or None if it does not respond in time."""
         from gauntlet.api.messages import etcdserverpb as pb  # lists of faults do without
 
         with noting_failure(self, "a request for the status"):
@@ -100,7 +100,7 @@ class Leaderless(Isolate):
 
 
 async def _end_of(stream: Stream[Any, Any]) -> RpcError | None:
-    """Waits for one look, and returns how the stream has ended. Returns None while it is open."""
+    """Waits briefly for the stream to end. Returns the error that ended it, or None if it is still open."""
     try:
         response = await stream.receive(LOOK_SECONDS)
     except RpcError as error:

@@ -53,7 +53,10 @@ SMALL: dict[type[Fault], type[Fault]] = {network.Cut: Cut, network.Split: Split,
 
 
 def for_cluster_of(size: int, kind: type[Fault]) -> type[Fault]:
-    """The fault, or its variant for a cluster so small that it does the same as another fault there."""
+    """Returns the fault class, or its legacy variant if the cluster is too small for the regular one.
+
+    On such a small cluster, the variant does the same as another fault.
+    """
     small = SMALL.get(kind, kind)
     return small if small.least_members <= size < kind.least_members else kind
 

@@ -58,10 +58,11 @@ KNOCKING: Final = 100  # clients of a crowd who come at one moment
 class Power(Kill):
     """Members lose power during a write; unsynced data may be lost.
 
-    It fails as the member syncs its files, after so many more times: then there is most to lose. What was not
-    synced is lost, kept or torn. With `again` it fails once more, so many syncs after the restart.
+    The power fails while the member syncs its files, after `syncs` further syncs, when there is most to lose.
+    What was not synced is lost, kept or torn. With `again`, it fails once more, that many syncs after the
+    restart.
 
-    Several members lose it together, when the first of them has reached that sync.
+    Several members lose power together, when the first of them has reached that sync.
     """
 
     kind = "machine"
@@ -116,7 +117,7 @@ class Power(Kill):
 class FailingDisk(ProcessFault):
     """One member's disk fails every write, or is full.
 
-    A member whose disk fails may end by itself; it must not say that it has kept what it has not.
+    A member whose disk fails may exit by itself, but must not acknowledge data that it has not stored.
     """
 
     causes = (Effect.RESTART,)
@@ -167,7 +168,7 @@ class FailingDisk(ProcessFault):
     assumes=[Assumption.WHOLE_API],
 )
 class Replacing(ProcessFault):
-    """Takes a member for good, who is replaced then."""
+    """The base class of faults that can destroy a member permanently, after which it is replaced."""
 
     kind = "machine"
     needs = FILES
@@ -177,11 +178,11 @@ class Replacing(ProcessFault):
 
 
 class Damaging(Replacing):
-    """Damages a file of one member while that is down.
+    """The base class of faults that damage a file of one member while it is down.
 
-    A member that finds the damage refuses to start; then it gets the file back, as from a disk that reads
-    right the second time. One that starts has to answer as if nothing had happened. One that ends later is
-    replaced.
+    A member that detects the damage refuses to start; then the file is restored, as with a disk that reads
+    correctly the second time. A member that starts has to respond as if nothing had happened. A member that
+    exits later is replaced.
     """
 
     seconds = (2.0, 4.0)
@@ -192,7 +193,9 @@ class Damaging(Replacing):
 
     @abstractmethod
     async def damage(self, member: Member) -> str:
-        """Says what it did; nothing if there is no such file."""
+        """Damages a file of the member, and returns a description of the damage, or "" if there is no such
+        file.
+        """
 
     async def take_down(self, name: str) -> None:
         member = self.target.members[name]
@@ -226,7 +229,10 @@ class Damaging(Replacing):
             await replacement.add()
 
     async def took_effect(self) -> bool:
-        """Waits for the member here, because healing cannot be cancelled."""
+        """Waits until the member serves or exits, and returns whether a file was damaged.
+
+        The wait is here because healing cannot be cancelled.
+        """
         member = self.target.members[self.members[0]]
         if self.__stays_down:
             await member.restart()
@@ -275,7 +281,10 @@ class TornFile(Damaging):
         return await member.tear_file(self.params["file"])
 
     async def take_down(self, name: str) -> None:
-        """Once it serves it has taken the file, which excuses nothing from then on."""
+        """Kills the member, tears its file and restarts it.
+
+        Once the member serves, it has accepted the file, and the damage excuses nothing from then on.
+        """
         await super().take_down(name)
         member = self.target.members[name]
         if await until_it_serves(member, self.seconds[1]):
@@ -352,7 +361,7 @@ class SlowDisk(Fault):
 
 @declares(sends=["KV/Put"], can_do_without=["KV/Put"], assumes=[Assumption.OWN_DATA])
 class Stalling(ProcessFault):
-    """Makes the syncs of one member wait."""
+    """The base class of faults that block or delay one member's disk syncs."""
 
     kind = "machine"
     only_holds = True
@@ -409,8 +418,8 @@ class StalledDisk(Stalling):
 class StalledDatabase(Stalling):
     """One member's database stalls in every sync; its log is unaffected.
 
-    So it is where the two have disks of their own. The member is late in carrying entries out, but it votes
-    and replicates: a leader stays one, and its followers answer for what it knows nothing of yet.
+    That happens when the two are on separate disks. The member applies entries late, but it votes and
+    replicates: a leader stays leader, and its followers respond with entries that it has not applied yet.
     """
 
     causes = (Effect.LAG,)
@@ -453,7 +462,7 @@ class UnreadLog(Fault):
             await self._make_it_print(member.name)
 
     async def _make_it_print(self, name: str) -> None:
-        """Whoever is given the lead, or gives it away, says so."""
+        """Makes the member log a line, by transferring the leadership to or from it."""
         admin, leader = Administrator(self.context), self.context.leader() or name
         own = await admin.id_of(name)
         members = (await admin.ask("Cluster/MemberList", leader)).members
@@ -489,7 +498,10 @@ class Clock(Fault):
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
-        """A clock that runs fast ends leases before their time, and no etcd promises anything else."""
+        """Chooses the member, the clock's jump and its rate, which is never above 1.
+
+        A fast clock expires leases early, which every etcd allows.
+        """
         return {
             **super().draw(random, members),
             "ahead_seconds": random.choice((-86_400.0, -10.0, 10.0, 86_400.0)),
@@ -520,7 +532,10 @@ class Clock(Fault):
             self._moved = False
 
     async def took_effect(self) -> bool:
-        """Another fault may have kept the member from answering at first."""
+        """Returns whether the member's clock was seen to jump.
+
+        It asks again if needed, because another fault may have kept the member from responding at first.
+        """
         return self._felt or await self._look()
 
     async def _look(self) -> bool:
@@ -533,7 +548,7 @@ class Clock(Fault):
         return abs(ahead) > abs(float(self.params["ahead_seconds"])) / 2
 
     async def _ahead(self) -> float:
-        """Of our own clock."""
+        """Returns the seconds by which the member's wall clock is ahead of the event loop's clock."""
         return await self.target.members[self.members[0]].wall_clock() - asyncio.get_running_loop().time()
 
     def words(self) -> str:
@@ -544,8 +559,8 @@ class Clock(Fault):
 class Crowd(Fault):
     """Thousands of idle clients connect to one member.
 
-    They are more than the files that most systems let a process open, until it asks for more. A member may
-    turn them away; it has to keep what it needs for its own files and for the other members.
+    They exceed the default limit of open files on most systems. A member may reject them, but has to keep
+    enough descriptors for its own files and for the other members.
     """
 
     causes = (Effect.LAG, Effect.CLIENTS)
@@ -577,7 +592,10 @@ class Crowd(Fault):
                 await asyncio.sleep(0.01)
 
     async def took_effect(self) -> bool:
-        """It may keep a reserve under its limit."""
+        """Returns whether the member's open files have grown by more than half of the low limit `FEW_FILES`.
+
+        It need not reach its limit, because it may keep a reserve.
+        """
         now = self.target.members[self.members[0]].open_files()
         self.proof.append(f"it held {self._before} files before, and {now} then")
         return now - self._before > FEW_FILES / 2
@@ -591,7 +609,9 @@ class Crowd(Fault):
 
 
 def _allow_files(count: int) -> None:
-    """To this process."""
+    """Raises this process's limit of open files to at least `count`. Raises Refused if the hard limit is
+    lower.
+    """
     import resource  # Windows does not have it
 
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -601,7 +621,7 @@ def _allow_files(count: int) -> None:
 
 
 def _running(fault: Fault) -> Member:
-    """Its one member, which the fault can only do something to while it runs."""
+    """Returns the fault's one member. Raises Refused if it is not running, or another fault keeps it down."""
     member = fault.target.members[fault.members[0]]
     if member.pid is None or member.name in fault.context.down:
         raise Refused(f"{fault.who} is not running, or held by another fault")
