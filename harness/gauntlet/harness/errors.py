@@ -62,7 +62,7 @@ def unknown(
 
 def counted(number: int, noun: str) -> str:
     """Returns the number with the noun in singular or plural: `1 finding`, `2 findings`."""
-    return f"{number:,} {noun}{'s' * (number != 1)}"
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 
 def printable(line: str) -> str:

@@ -116,7 +116,8 @@ class Services:
         if calls["Lease/LeaseGrant"]:
             yield Service("lease", partial(self._lease, calls=calls))
         if calls["Watch/Watch"] and writes:
-            yield from [Service("event on an old watch", self._old_watch)] * self._store.watching
+            if self._store.watching:
+                yield Service("event on an old watch", self._old_watch)
             yield Service("event on a new watch", self._new_watch)
             yield Service("event from the past", partial(self._new_watch, past=True))
         if calls[PROGRESS] and writes and plan.spec.features.forwards_progress:
@@ -302,11 +303,13 @@ class Services:
                 await self.write(member, key)
             while not (await _next(stream)).events:
                 pass
-            for _ in range(IN_A_ROW * progress):
-                await stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
-                await _next(stream)
-            for _ in range(2 * notify):
-                await _next(stream)
+            if progress:
+                for _ in range(IN_A_ROW):
+                    await stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+                    await _next(stream)
+            if notify:
+                for _ in range(2):
+                    await _next(stream)
 
     async def _cancellations(self, member: str) -> None:
         create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=next(self._keys).encode()))

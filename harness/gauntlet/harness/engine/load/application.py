@@ -124,7 +124,7 @@ class Application:
         self._dialers = stack.enter_context(closing(Dialers(self._copies, [*self._helpers.values()])))
         relay = self._relay = Relay(recorder, new_client, store.told)
         stack.push_async_callback(relay.close)
-        fixed = [(next(iter(self._members)), (LOOPBACK, plan.port))] * bool(plan.port)
+        fixed = [(next(iter(self._members)), (LOOPBACK, plan.port))] if plan.port else []
         for name, where in (*self._access.addresses.items(), *fixed):
             route = partial(self._route, name, where)
             await relay.listen(name, where, route, self._access.tls, self._members[name].tls)
@@ -279,7 +279,9 @@ class Application:
         if verifier.exited:
             brief = str(end).replace(VERIFIER, "--verify", 1)
         story = f"{brief}. It said: {said}" if said else f"{brief}."
-        return [Lapse(Code.VERIFY_FAILED.id, brief, story, end.at_ns)] * (end.failed or not verifier.exited)
+        if end.failed or not verifier.exited:
+            return [Lapse(Code.VERIFY_FAILED.id, brief, story, end.at_ns)]
+        return []
 
     async def stop(self) -> None:
         """Stops the application. Raises ApplicationError if a process was ready but never used the

@@ -265,7 +265,8 @@ class Load:
         elif kind is not Maintenance:
             self.adopt(client)
             self.evidence.expect(client.number, self._name(kind))
-            self._prompt += [client.number] * (kind in BUILT_IN)
+            if kind in BUILT_IN:
+                self._prompt.append(client.number)
         return client
 
     def adopt(self, client: Client) -> None:
@@ -336,7 +337,7 @@ def _beside(run: PreparedRun) -> list[type[Workload]]:
     if run.nemesis.gives_steps:
         kinds = (kind for kind in helpers(run.plan, run.target) if kind not in run.workloads)
         return [kind for kind in kinds for _ in range(len(run.target.members) if kind is Sizes else 1)]
-    lasting: list[type[Workload]] = [LongLived] * run.has_long_lived
+    lasting: list[type[Workload]] = [LongLived] if run.has_long_lived else []
     probe = probe_kind(run.plan, run.target, run.profile, run.has_faults)
     probes = [probe for _ in run.target.members] if probe else []
     is_only_for_kubernetes = run.profile.api == "kubernetes" and is_another_store(run.target)

@@ -149,7 +149,7 @@ class Episodes(Nemesis):
         member, context = played.member, self._live.context
         traps = {name: there.trap for name, there in self._members.items() if there.trap}
         for name, trap in traps.items():
-            trap.arm(episode.trap * (name == member), episode.visit)
+            trap.arm(episode.trap if name == member else "", episode.visit)
         started = [self._begin(episode.stimulus, roles[episode.at], inject, context)]
         settled = self._beside(self._until_settled(episode.stimulus, started[0], member))
         if episode.trap and member in traps:

@@ -22,7 +22,9 @@ def helpers(plan: Plan, target: Target) -> list[type[Workload]]:
     """Returns the extra workloads whose steps episodes can use, in addition to the run's own."""
     if plan.profile or not target.whole:
         return []
-    return [Sizes, *[Maintenance] * (target.can(PROCESS) and not plan.unattended)]
+    if target.can(PROCESS) and not plan.unattended:
+        return [Sizes, Maintenance]
+    return [Sizes]
 
 
 def steps(plan: Plan, target: Target) -> list[str]:

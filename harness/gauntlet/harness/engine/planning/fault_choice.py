@@ -59,7 +59,8 @@ def choose(plan: Plan, target: Target) -> tuple[Plan, FaultPlan]:
     needs = _depending_on_the_machine(plan)
     varying = [kind.name() for kind in parse_faults(plan.faults) if kind.needs in needs]
     named = named_faults(plan)
-    for name in () if plan.allow_missing_faults else named + varying * bool(plan.left_out):
+    required = named + varying if plan.left_out else named
+    for name in () if plan.allow_missing_faults else required:
         if name in faults.refused and (faults.phases or name in varying):
             raise FaultUnavailable(f"--faults {plan.faults}: {faults.refused[name]}; {_ALLOW}")
     refused = {

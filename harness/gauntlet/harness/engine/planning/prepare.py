@@ -326,9 +326,8 @@ def _check_application(plan: Plan) -> None:
     for program in plan.application[:1]:
         if not shutil.which(program.replace("{copy}", "1")):
             why = "it is not executable" if "/" in program and Path(program).exists() else "no such program"
-            raise PlanError(
-                f"cannot start {program!r}: {why}" + "; for a shell command use sh -c" * (" " in program)
-            )
+            hint = "; for a shell command use sh -c" if " " in program else ""
+            raise PlanError(f"cannot start {program!r}: {why}{hint}")
 
 
 def why_no_relay(plan: Plan) -> str:

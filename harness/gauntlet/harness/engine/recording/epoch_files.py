@@ -58,7 +58,7 @@ class Epoch:
         self.history, self.faults, self.leaders = (
             self._files.enter_context(closing(LineWriter(path)))
             for path in (
-                Path(f"{directory.history_file}{COMPRESSED * bool(number)}"),
+                Path(f"{directory.history_file}{COMPRESSED if number else ''}"),
                 directory.faults_file,
                 directory.leaders_file,
             )

@@ -69,9 +69,9 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
             raise HarnessError(f"the disk is full: {again}") from error
         raise
     finally:
-        with contextlib.suppress(*[OSError] * full):
+        with contextlib.suppress(OSError) if full else contextlib.nullcontext():
             redact_logs(directory.members.glob("*.log"))
-        with contextlib.suppress(*[RunDirectoryError] * full):
+        with contextlib.suppress(RunDirectoryError) if full else contextlib.nullcontext():
             directory.update_plan(**ended, lines=directory.count_lines())
         if not full:
             directory.checkpoint_file.unlink(missing_ok=True)
