@@ -1,12 +1,16 @@
-"""Tries a finding on another etcd, as often as it takes for a miss to be unlikely.
+"""Tests whether another etcd release or checkout also has the bug that a hunt found.
+
+The failing run is repeated on that etcd until it shows the bug, or until missing the bug by chance is
+unlikely.
 
 Rules:
-1. Each repetition has another interleaving. Those on the finding's own etcd tell how often it shows.
-2. Another etcd lacks it after so many misses that one which showed it half as often would have done so with a
-   probability of 99%.
-3. A repetition counts only if it has reached the traps that the finding needs. A site that is not there any
-   more is replaced by the nearest ones of its function.
-4. Flags are spelled as that etcd knows them, or left out. Known bugs keep the names of the finding's release.
+1. Each repetition has another interleaving. Repetitions on the original etcd measure how often the bug shows.
+2. The other etcd lacks the bug after so many misses that an etcd which shows it half as often as the original
+   would have shown it with a probability of 99%.
+3. A repetition counts only if it has reached the traps (breakpoints in etcd) that the finding needs. A trap's
+   code site that no longer exists is replaced by the nearest sites in the same function.
+4. Flags are spelled as the other etcd knows them, or left out. Known bugs keep the names of the finding's
+   release.
 5. An upgrade begins on the same release as before, and goes to the other etcd.
 """
 
@@ -46,7 +50,7 @@ class Has(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Tried:
-    """On one etcd: a release or a checkout."""
+    """The result of trying to reproduce a finding on one etcd release or checkout."""
 
     etcd: str
     has: Has
@@ -58,7 +62,10 @@ class Tried:
 
 @dataclass(frozen=True, slots=True)
 class Repeatable:
-    """A finding that its plan has shown `showed` times in `runs`. `traps`: the episodes that need theirs."""
+    """A finding and how reliably its plan reproduces it: `showed` times in `runs` runs.
+
+    `traps` has the indexes of the episodes that must reach their trap (a breakpoint) for the finding to show.
+    """
 
     symptom: Symptom
     plan: Plan
@@ -68,17 +75,21 @@ class Repeatable:
 
     @property
     def misses(self) -> int:
-        """That rule it out."""
+        """The number of runs without the finding after which another etcd is taken to lack the bug."""
         return misses_needed(self.showed, self.runs)
 
 
 def misses_needed(showed: int, runs: int) -> int:
-    """Applies rule 2 to a finding that its own etcd has shown so many times in so many runs."""
+    """Returns how many runs must miss a bug before another etcd is taken to lack it, with 99% confidence.
+
+    The original etcd showed the bug `showed` times in `runs` runs. The other is assumed to show it half as
+    often.
+    """
     return math.ceil(math.log(MISS) / math.log(1 - showed / (runs + 1) / 2))
 
 
 class TooRare(HarnessError):
-    """A miss would say nothing."""
+    """Raised when a finding reproduces so rarely that its absence on another etcd would prove nothing."""
 
 
 def _sprung(outcome: Outcome) -> set[int]:
@@ -92,7 +103,10 @@ async def measured(
     shrunk: bool = False,
     more: Callable[[], bool] = lambda: True,
 ) -> Repeatable:
-    """Shrinks episodes first, while `more` allows it, unless that is done. TooRare."""
+    """Repeats a failing run to measure how often it shows the symptom. Raises TooRare if that is too seldom.
+
+    A plan with episodes is first shrunk for as long as `more` returns true, unless it is already `shrunk`.
+    """
     if example.plan.episodes and not shrunk and (again := await workers.run(example.plan)).shows(symptom):
         example = await shrink(again, symptom, workers.run, workers.size, more)
     plan = example.plan
@@ -116,7 +130,10 @@ async def measured(
 
 
 def repetition_of(plan: Plan, number: int) -> Plan:
-    """Returns the plan with another interleaving for each number. Real processes have one anyway."""
+    """Returns the plan for repetition `number`, with a different interleaving for each number.
+
+    A plan for real processes is returned unchanged, since their interleaving varies anyway.
+    """
     return (
         replace(plan, interleaving=plan.interleaving + 1 + number)
         if plan.spec.features.virtual_time
@@ -125,7 +142,9 @@ def repetition_of(plan: Plan, number: int) -> Plan:
 
 
 async def tried_on(etcd: str, finding: Repeatable, workers: Workers, say: Callable[[str], None]) -> Tried:
-    """Builds it first, if need be."""
+    """Tries to reproduce the finding on another etcd release or checkout, which is built first if
+    necessary.
+    """
     try:
         plan = _carried(finding.plan, etcd, say)
     except ToolError as error:
@@ -134,7 +153,10 @@ async def tried_on(etcd: str, finding: Repeatable, workers: Workers, say: Callab
 
 
 async def tried_with(etcd: str, plan: Plan, finding: Repeatable, workers: Workers) -> Tried:
-    """`plan` is that of the finding, with a target of this etcd."""
+    """Repeats `plan` until the finding shows or is ruled out, or too many repetitions have been useless.
+
+    `plan` is the finding's plan with its target changed to `etcd`.
+    """
     episodes = [Episode.parse(text) for text in plan.episodes]
     reached: dict[int, set[str]] = {number: set() for number in finding.traps}
     runs = missed = 0
@@ -166,13 +188,19 @@ async def tried_with(etcd: str, plan: Plan, finding: Repeatable, workers: Worker
 
 
 def _nearest(site: str, reached: Collection[str]) -> list[str]:
-    """The site itself while nothing better is known."""
+    """Returns the code sites among `reached` that can best replace `site` in another etcd version.
+
+    These are the nearest sites in the same function, or `site` itself if it was reached or has no
+    replacement.
+    """
 
     def line(name: str) -> int:
         return int(re.findall(r"\+(-?\d+)", name)[0])
 
     def name(function: str) -> list[str]:
-        """Its kind, and the last word of the function: its type or package may have been renamed."""
+        """Returns the site's kind and the last word of its function's name, since the type or package may
+        have been renamed.
+        """
         kind, innermost, *_ = function.split(":")
         return [kind, *[word for word in innermost.lower().split(".") if not word.startswith("func")][-1:]]
 
@@ -184,13 +212,18 @@ def _nearest(site: str, reached: Collection[str]) -> list[str]:
 
 
 def release_found_on(plan: Plan) -> str:
-    """Returns the release that the plan tests, which in an upgrade is the later one. Nothing for a path."""
+    """Returns the release that the plan tests (the later one in an upgrade), or "" if the target is a
+    path.
+    """
     last = TargetSpec.parse(plan.spec.with_programs(plan.spec.programs[-1:]))
     return next(iter(releases_used(last)), "")
 
 
 def _carried(plan: Plan, etcd: str, say: Callable[[str], None]) -> Plan:
-    """ToolError if that etcd cannot be built."""
+    """Returns the plan with its target and flags adapted to another etcd.
+
+    Raises ToolError if that etcd cannot be built.
+    """
     target = f"{'simulated:' * plan.spec.features.virtual_time}etcd:{etcd}"
     [program] = found_programs(target, say, plan.lock_delays if plan.delays_locks else "")
     help = program.binary.help if program.binary else ask([*program.executable, "--help"])

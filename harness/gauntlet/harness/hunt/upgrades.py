@@ -22,14 +22,19 @@ from gauntlet.workloads.registry import find
 LEAST_SECONDS: Final = 60.0  # of a hunt that is worth the build of another release
 _EVERY: Final = 16  # seeds
 _NOT_WITH: Final = {"faults", "episodes", "application", "duration", "failpoints", "flags", "env"}
-"""With one of these, the user has decided what a run does, or has settings for the target's release."""
+"""The options that turn a hunt's upgrade runs off: with any of them, the user has decided what a run does, or
+has given settings for the target's release.
+"""
 _SIZES: Final = (1, 3, 3, 3)
 _DOWNGRADE_SHARE: Final = 0.5
 _DURATION: Final = 30.0  # seconds; a member takes about seven to stop while clients have streams open
 
 
 def release_to_begin_on(given: Mapping[str, Any], seconds: float, say: Callable[[str], None]) -> str:
-    """Returns the release on which some runs of a new hunt begin, or nothing. It may have to build that."""
+    """Returns the older release on which a new hunt's upgrade runs begin, or "" if it makes no such runs.
+
+    The release is built if necessary.
+    """
     spec = TargetSpec.parse(given["target"])
     if seconds < LEAST_SECONDS or given.keys() & _NOT_WITH or not is_upgradable(spec):
         return ""
@@ -49,7 +54,10 @@ def has_an_upgrade(seed: int) -> bool:
 def with_an_upgrade(
     seed: int, target: str, given: Mapping[str, Any], release: str, settings: Sequence[Sequence[str]]
 ) -> Plan:
-    """Returns the plan of a seed, with members that begin on the release. `settings`: those of both."""
+    """Returns a seed's plan for a run whose members begin on `release` and are upgraded to the target.
+
+    `settings` are the member settings that both releases support.
+    """
     random = Random(f"{seed}:upgrade")
     workloads = [name for name in CARDS if not any(kind.spares or kind.stress for kind in find(name))]
     chosen = {"nodes": random.choice(_SIZES), "workload": random.choice(workloads), **given}

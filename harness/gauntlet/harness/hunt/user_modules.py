@@ -53,8 +53,11 @@ def pack(modules: Iterable[str]) -> bytes:
 
 
 def use(unpacked: Path) -> None:
-    """Makes this process import the modules that were sent. If this machine has the same sources already,
-    it keeps to those, because they may read files that lie beside them."""
+    """Makes this process import the user's modules from the folder `unpacked`.
+
+    If this machine already has identical sources, those are used instead, because they may read files beside
+    them.
+    """
     for sent in unpacked.rglob("*.py"):
         name = sent.relative_to(unpacked)
         copies = (folder / name for folder in _folders_of(name.parts[0]))
@@ -79,7 +82,9 @@ def _folders_of(module: str) -> list[Path]:
 
 
 def _is_own(folder: Path, module: str) -> bool:
-    """Is the module imported from this folder, and not installed there?"""
+    """Returns whether the module is the user's own code in `folder`, as opposed to an installed package,
+    Gauntlet or the standard library.
+    """
     if module.partition(".")[0] in _ON_EVERY_WORKER or not _INSTALLED.isdisjoint(folder.parts):
         return False
     return folder in _folders_of(module)

@@ -1,8 +1,10 @@
-"""A process for each run, so many at a time. One that hangs, is killed or runs out of memory costs its run
-and nothing else.
+"""Executes each run of a hunt in a process of its own, with a limit on how many run at once.
 
-They are forked: what this process has loaded, they have. Threads don't survive that, and grpcio waits for its
-own for ever; where there are any, as in somebody's tests, the processes come from one that has none.
+A process that hangs, is killed or runs out of memory loses only its own run.
+
+The processes are forked, so they inherit the loaded modules. Threads do not survive a fork, and grpcio would
+wait forever for its own. So if this process has threads, as in a user's tests, a fork server without threads
+is used.
 """
 
 from __future__ import annotations
@@ -42,11 +44,14 @@ YOUNG_OBJECTS: Final = 50_000  # between two collections; a run keeps most of wh
 
 
 class WorkersLost(HarnessError):
-    """No further run can be made."""
+    """Raised when no workers are available for further runs."""
 
 
 class Workers:
-    """`size`: how many runs at a time; 0: as many as there are cores. Use it as a context manager."""
+    """A pool that executes each run in a process of its own. Use it as an async context manager.
+
+    `size` is the number of concurrent runs, or 0 for one per core.
+    """
 
     def __init__(self, size: int = 0) -> None:
         self.size = size or cores()
@@ -70,8 +75,11 @@ class Workers:
         self._entered.close()
 
     async def run(self, plan: Plan, path: Path | None = None) -> Outcome:
-        """Waits for its turn. The run stays in `path`, without a report, if it shows something. One that is
-        cancelled leaves nothing, and ends at once unless it has to heal somebody's cluster."""
+        """Runs the plan as soon as a worker is free, and returns the outcome.
+
+        The run directory is kept in `path`, without a report, only if the run shows a symptom. A cancelled
+        run leaves no files, and ends at once unless it has to heal faults on an external cluster.
+        """
         place = path or self._scratch / str(next(self._numbers))
         outcome = Outcome(plan)
         try:
@@ -86,16 +94,16 @@ class Workers:
         return outcome
 
     async def attempt(self, plan: Plan, place: Path) -> Outcome:
-        """The run stays in the place."""
+        """Runs the plan in a new process and returns the outcome. The run's files are left in `place`."""
         outcome: Outcome = await self._do(
             plan.duration + PATIENCE * LONGEST, outcome_of, plan, place, heals=not plan.spec.features.managed
         )
         return outcome
 
     async def call(self, seconds: float, function: Callable[..., T], *arguments: object) -> T:
-        """Waits for its turn, and returns what the function does in a process of its own.
+        """Calls the function in a new process as soon as a worker is free, and returns its result.
 
-        Raises HarnessError if the process gives no result within so many seconds.
+        Raises HarnessError if the process gives no result within `seconds`.
         """
         try:
             async with self._free:
@@ -105,7 +113,9 @@ class Workers:
         return result
 
     async def write_report(self, finding: Finding, folder: Path) -> None:
-        """One that takes too long is done without: the run is there."""
+        """Writes the finding's report in a worker process. If that takes too long, the report is skipped,
+        since the run itself is saved.
+        """
         async with self._free:
             with suppress(_Ended):
                 await self._do(LONGEST, write_report, finding, folder)
@@ -113,8 +123,11 @@ class Workers:
     async def write_script(
         self, finding: Finding, folder: Path, tries: int, left: Callable[[], float]
     ) -> int:
-        """In how many tries it shows the finding; 0: there is none, or none came in the seconds that are
-        left."""
+        """Writes a script that reproduces the finding, and returns in how many of its tries the finding
+        showed.
+
+        Returns 0 if there is no such script, or if none was ready within the seconds that `left` returns.
+        """
         async with self._free:
             seconds = min(left(), 2 * LONGEST)
             if seconds <= 0:
@@ -128,8 +141,10 @@ class Workers:
     async def _do(
         self, seconds: float, function: Callable[..., object], *arguments: object, heals: bool = False
     ) -> Any:
-        """What the function gives in a process of its own. One that `heals` is asked to end before it is
-        killed."""
+        """Calls the function in a new process and returns its result. Raises `_Ended` if none comes in time.
+
+        With `heals`, the process gets SIGTERM and time to heal its faults before it is killed.
+        """
         ours, theirs = self._context.Pipe(duplex=False)
         process = self._context.Process(target=_live, args=(theirs, function, arguments), daemon=True)
         process.start()
@@ -161,11 +176,15 @@ async def _last_word(pipe: Connection) -> None:
 
 
 class _Ended(Exception):
-    """A process gave no result."""
+    """Raised when a worker process exits or times out without a result."""
 
 
 def _live(answer: Connection, function: Callable[..., object], arguments: tuple[object, ...]) -> None:
-    """All that a process does. The terminal's signals are for the one that gives out the work."""
+    """Calls the function, sends its result to `answer` and exits. This is the main function of a worker
+    process.
+
+    SIGINT and SIGHUP from the terminal are ignored, because the parent process handles them.
+    """
     end_with(os.getppid())
     restore_environment()
     for number in (signal.SIGINT, signal.SIGHUP):

@@ -16,11 +16,13 @@ FOR_SHRINKING: Final = 0.25  # of the budget, which the search leaves once it ha
 
 
 class Spent(Exception):
-    """What is left is too little for another run."""
+    """Raised when too little of the write budget is left for another run."""
 
 
 class Budget:
-    """`total` and `used` are MiB."""
+    """The amount of data that a hunt's runs may write, handed out in equal parts. `total` and `used` are
+    MiB.
+    """
 
     def __init__(self, total: float, at_once: int) -> None:
         self.total = total
@@ -33,7 +35,9 @@ class Budget:
         return self.used + self._part <= self.total * (1 - FOR_SHRINKING * has_findings)
 
     async def spend(self, plan: Plan, run: Callable[[Plan], Awaitable[Outcome]]) -> Outcome:
-        """Runs the plan with a part of the budget, and takes back what it is known not to have written."""
+        """Runs the plan with one part of the write budget, and refunds what the run is known not to have
+        written.
+        """
         async with self._returned:
             while self.used + (self._held + 1) * self._part > self.total:
                 if not self._held:

@@ -1,4 +1,4 @@
-"""The references of the known bugs that a fault of the disk triggers. Disks ask for them by these names."""
+"""The names of the known etcd bugs that a disk fault triggers, by which the disk code looks them up."""
 
 from typing import Final
 

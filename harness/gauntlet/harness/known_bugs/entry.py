@@ -1,4 +1,4 @@
-"""What is recorded of a known bug, and what its symptom and its precondition get to see."""
+"""Defines an entry of the table of known bugs, and the data from which an entry recognizes its bug."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ from porcupine.history import Operation
 
 
 class Occasion(NamedTuple):
-    """A finding, the operations that it names, and its run.
+    """A finding with its operations and its run: the data from which a known bug is recognized.
 
-    `cuts`: (member, ns) of each bit flip at which the member cut its write-ahead log. `renames`: of each
-    loss of power after which it started on its database from before a snapshot. `lives`: what members
-    have logged."""
+    `cuts` has (member, ns) for each bit flip at which the member truncated its write-ahead log. `renames` has
+    the same for each power loss after which the member started on its database from before a snapshot.
+    `lives` gives what the members have logged.
+    """
 
     finding: Finding
     operations: Sequence[Operation]
@@ -35,32 +36,40 @@ Asks = Callable[[str, Any], bool]
 
 @dataclass(frozen=True, slots=True)
 class KnownBug:
-    """A bug explains a finding only if the finding has its symptom and the run shows its precondition.
+    """A known bug of etcd: the releases that have it, and how to recognize it in a run.
 
-    A bug that only conformance cases show, or that is only listed, has neither."""
+    A bug explains a finding only if the finding has its symptom and the run shows its precondition. A bug
+    that only conformance cases show, or that is only listed, has neither.
+    """
 
     reference: str
     title: str
     versions: str
-    """Spans from the first release with it to the first without, as `3.4-3.4.25 3.5-3.7.0-rc.0`. `3.5` is
-    before every pre-release of 3.5.0. A span without an end is for a bug that nobody has fixed."""
+    """The affected releases, as ranges from the first release with the bug to the first without it, such as
+    `3.4-3.4.25 3.5-3.7.0-rc.0`. `3.5` is before every pre-release of 3.5.0. A range without an end means that
+    the bug is not fixed.
+    """
     shows: Shows | None = None
-    """Does this finding have the bug's symptom?"""
+    """A predicate for whether a finding has the bug's symptom."""
     precondition: Precondition | None = None
-    """Did the run have what the bug needs? Otherwise the symptom has another cause."""
+    """A predicate for whether the run had the conditions that trigger the bug. If not, the symptom has
+    another cause.
+    """
     _: KW_ONLY
     asks: Asks | None = None
-    """Does this request meet the bug, so that the cluster is lost?"""
+    """A predicate for whether a request triggers the bug and so makes the cluster unusable."""
     cases: tuple[str, ...] = ()
-    """The conformance cases that it fails."""
+    """The conformance cases that fail because of the bug."""
     of_users: bool = False
-    """Do only those meet it who may not do everything?"""
+    """Whether only requests from users with restricted permissions trigger the bug."""
     spoils: bool = False
-    """Does it explain so much of what follows that the run proves nothing?"""
+    """Whether the bug can explain so many later violations that a run which hits it proves nothing."""
     lasts: bool = False
-    """Does it stay with a cluster that looks healthy, so that later runs meet it too?"""
+    """Whether the bug's effect persists in a cluster that looks healthy, so that later runs hit it too."""
     counts: bool = False
-    """Is it too grave to suppress? Then its findings make the run invalid, and a hint names the bug."""
+    """Whether the bug is too grave to suppress. Its findings then make the run invalid, and a hint names the
+    bug.
+    """
 
     def __post_init__(self) -> None:
         if (self.shows is None) != (self.precondition is None):
@@ -90,7 +99,7 @@ class KnownBug:
 
     @property
     def url(self) -> str:
-        """Empty for a bug that has no number."""
+        """The URL of the bug's issue or security advisory, or "" if the bug has no number."""
         if self.reference.startswith("CVE-"):
             return f"https://www.cve.org/CVERecord?id={self.reference}"
         if self.reference.startswith("GHSA-"):

@@ -1,4 +1,4 @@
-"""Known bugs that leave the data intact: what etcd does although its documentation does not support it."""
+"""The known etcd bugs that leave the data intact: behavior that etcd's documentation does not support."""
 
 from __future__ import annotations
 
@@ -34,7 +34,9 @@ def _endless_ttl(finding: Finding, operations: Sequence[Operation]) -> bool:
 
 
 def _leader_was_changing(occasion: Occasion) -> bool:
-    """May the response be from a leader that had stepped down, or had not yet taken over the leases?"""
+    """Returns whether the response may be from a leader that had stepped down, or had not yet taken over the
+    leases.
+    """
     around, settle = environment(occasion.run), bounds_of(occasion.run).settle
     operation = occasion.operations[-1]
     called, returned = operation.call_time_ns, operation.return_time_ns or operation.call_time_ns
@@ -49,7 +51,11 @@ def _leader_was_changing(occasion: Occasion) -> bool:
 
 
 def _ended_token_served(finding: Finding, operations: Sequence[Operation]) -> bool:
-    """The operations are the request that ended the token, at another member, and the one that was served."""
+    """Returns whether the finding is that a member accepted a token which was invalidated through another
+    member.
+
+    The operations are the request that invalidated the token, and the request that was served with it.
+    """
     if not (finding.has(Code.SERVED_WITHOUT_LOGIN) and len(operations) == 2):
         return False
     end, served = operations
@@ -76,7 +82,11 @@ def _refusal_in(occasion: Occasion) -> Failure | None:
 
 
 def _added_without_one_voter(occasion: Occasion) -> bool:
-    """These releases demand a connection to every voter (`isConnectedFullySince`)."""
+    """Returns whether the refused request is a MemberAdd at a member that may have lacked a connection to a
+    voter.
+
+    The affected releases demand a connection to every voter (`isConnectedFullySince`).
+    """
     refusal = _refusal_in(occasion)
     if refusal is None or refusal.rpc != "Cluster/MemberAdd":
         return False
@@ -84,7 +94,11 @@ def _added_without_one_voter(occasion: Occasion) -> bool:
 
 
 def _peer_request_failed(occasion: Occasion) -> bool:
-    """Without the member's log, any fault that breaks connections between members may have done that."""
+    """Returns whether a request from the finding's member to a peer had failed, according to the member's
+    log.
+
+    Without the log, any fault that breaks connections between members counts as such a failure.
+    """
     if occasion.finding.has(Code.ERROR_WITHOUT_CAUSE) and (refusal := _refusal_in(occasion)):
         lives = occasion.lives.of(refusal.member)
         restarts = environment(occasion.run).of({Effect.RESTART}, refusal.member)
@@ -97,8 +111,11 @@ def _peer_request_failed(occasion: Occasion) -> bool:
 
 
 def _had_no_stream_after_a_power_loss(occasion: Occasion) -> bool:
-    """A member has dropped messages for lack of a stream, and the finding's requests came soon after it had
-    lost power. Its peers keep reading their dead streams until a keep-alive probe ends those."""
+    """Returns whether the finding's requests came soon after a power loss of a member that dropped Raft
+    messages for lack of a stream.
+
+    The member's peers keep reading their dead streams until a keep-alive probe closes them.
+    """
     calls = [operation.call_time_ns for operation in occasion.operations]
     return bool(calls) and any(
         any(life.dropped_messages_without_a_stream for life in occasion.lives.of(cause.member))
@@ -108,7 +125,9 @@ def _had_no_stream_after_a_power_loss(occasion: Occasion) -> bool:
 
 
 def _hash_of_the_compacted_revision(occasion: Occasion) -> bool:
-    """The finding is about a HashKV that was refused as compacted, at exactly the compacted revision."""
+    """Returns whether the finding is about a HashKV that was refused as compacted, at exactly the compacted
+    revision.
+    """
     run = occasion.run
     return any(
         0 < failure.request.get("revision", 0) == known_store(run).compactions.at_most(failure.back)

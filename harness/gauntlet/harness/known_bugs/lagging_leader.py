@@ -24,13 +24,19 @@ AFTERMATH: Final = 10 * SECOND  # after a fault or an election, in which another
 
 
 def behind_an_end(occasion: Occasion) -> bool:
-    """For a release whose leader applies all committed entries before it says that a lease is gone."""
+    """Returns whether the leader may have responded about a lease before it applied the lease's end.
+
+    This is for releases whose leader applies all committed entries before it reports a lease as gone.
+    """
     end, question = occasion.operations
     return _may_lag(occasion.run, end, question, _showing_the_end(occasion.run, end, question))
 
 
 def behind_a_grant_or_an_end(occasion: Occasion) -> bool:
-    """For a release whose leader also says that a lease is gone if it has yet to apply the grant."""
+    """Returns whether the leader may have responded about a lease before it applied the lease's grant or end.
+
+    This is for releases whose leader also reports a lease as gone when it has yet to apply the grant.
+    """
     run, (change, question) = occasion.run, occasion.operations
     if isinstance(change.call, c.Grant):
         return _may_lack_the_grant(run, change, question)
@@ -58,7 +64,10 @@ def _showing_the_end(run: Run, end: Operation, question: Operation) -> list[Oper
 
 
 def _may_lag(run: Run, change: Operation, question: Operation, witnesses: list[Operation]) -> bool:
-    """Returns whether the leader may not have applied the change yet. The witnesses show that change."""
+    """Returns whether the leader may not yet have applied `change` when it responded to `question`.
+
+    `witnesses` are the operations whose responses show the change.
+    """
     if question.call_time_ns >= environment(run).leader_delays.after(change.return_time_ns or 0, LAG):
         return False
     earlier = (witness for witness in witnesses if _returned(witness) < question.call_time_ns)

@@ -1,9 +1,9 @@
-"""Which of the grave bugs that hints name is the cause of a run's findings.
+"""Decides which of the grave known bugs that a run's hints name is the cause of its findings.
 
-A hint only says that the run had a bug's symptom and precondition somewhere. A run with many faults has those
-of several bugs. So a store that stays wrong fits a bug only by the harm and by what happened to that very
-member, and that bug then explains all that follows. Any other finding, such as one from before that damage,
-fits a bug if no second one explains it.
+A hint only says that the run had a bug's symptom and precondition somewhere, and a run with many faults has
+those of several bugs. So lasting damage to a member's data is attributed to a bug only by the kind of damage
+and by what happened to that member. That bug then explains all that follows. Any other finding, such as one
+from before the damage, is attributed to a bug if no second bug explains it.
 """
 
 from __future__ import annotations
@@ -23,14 +23,16 @@ from gauntlet.harness.known_bugs.process_lifetimes import Life
 
 
 class _Damaged(NamedTuple):
-    """The member that a diagnosis blames. `lives`: what it has logged."""
+    """The member that a diagnosis blames for damaged data. `lives` has what each of its processes logged."""
 
     diagnosis: Diagnosis
     run: Run
     lives: list[Life]
 
     def restarts(self) -> list[int]:
-        """Returns when each fault began that restarted it before the damage showed, in ns."""
+        """Returns the start times, in ns, of the faults that restarted the member before the damage
+        showed.
+        """
         starts = (fault["start_ns"] for fault in restarts_of(self.run.faults, self.diagnosis.member))
         return [start for start in starts if start <= (self.diagnosis.at_ns or NEVER)]
 
@@ -72,18 +74,20 @@ LEAVES_DAMAGE: Final[Mapping[str, Callable[[_Damaged], bool]]] = {
 
 
 def kind_of(code: str, label: str) -> str:
-    """Returns what tells a finding from those of other bugs: its code, or for a crash its message."""
+    """Returns the key by which findings are matched to bugs: the finding's code, or for a crash its
+    message.
+    """
     return label if code == Code.CRASH_IN_LOG.id else code
 
 
 def fitting_bugs(
     hinted: Mapping[str, Collection[str]], diagnosis: Diagnosis, run: Run, lives: list[Life]
 ) -> dict[str, str]:
-    """Returns the reference of a bug by the code of each finding that fits it.
+    """Maps the code of each finding that exactly one known bug explains to the reference of that bug.
 
-    hinted: the codes that each bug can cause in this run, by its reference. lives: of the diagnosed member.
-    A crash has its message in place of a code (`kind_of`).
-    With a harm, the code of the diagnosis stands for the damage and for all that follows from it.
+    `hinted` has the codes that each bug can cause in this run, by the bug's reference. `lives` has what the
+    diagnosed member logged. A crash has its message in place of a code (`kind_of`). If the diagnosis found
+    damaged data, its code stands for the damage and for all that follows from it.
     """
     causes: dict[str, list[str]] = {}
     for reference, codes in hinted.items():

@@ -1,8 +1,8 @@
-"""Names the known bugs of etcd that findings match, where those findings count all the same.
+"""Gives hints about known etcd bugs that match a finding but do not suppress it.
 
-They count if the bug is too grave to suppress. They also count on a store that only reports one of etcd's
-versions, because other stores report those too: only the user knows whether it is etcd. One that lacks a part
-of etcd's API is not.
+A finding is not suppressed if the bug is too grave. Nor is it on a store that merely reports one of etcd's
+versions, because other stores report those too: only the user knows whether the store is etcd. A store that
+lacks a part of etcd's API is not etcd.
 """
 
 from __future__ import annotations
@@ -21,9 +21,10 @@ from porcupine.history import Operation
 
 
 class Lookalikes:
-    """Stands in for `Run.known`. It excuses what `known` does, and notes what `by_version` would excuse.
+    """A wrapper for `Run.known` that also notes which known bugs match the findings that are not suppressed.
 
-    It also notes which grave bugs of these `versions` explain a finding, given the run and its members' logs.
+    It suppresses the same findings as `known`, and notes those that `by_version` would suppress. It also
+    notes which grave bugs of `versions` explain a finding, given the run and its members' logs.
     """
 
     def __init__(
@@ -61,7 +62,9 @@ class Lookalikes:
         return [*self._on_grave_bugs(codes), *self._on_versions(codes)]
 
     def fitting(self, findings: Iterable[Explanation], diagnosis: Diagnosis) -> dict[str, str]:
-        """Returns the reference of a grave bug by the kind of each reported finding that it has caused."""
+        """Maps the kind of each reported finding that a grave known bug has caused to the reference of that
+        bug.
+        """
         reported = {kind_of(finding.get("code", ""), finding.get("label", "")) for finding in findings}
         hinted = {
             bug.reference: kinds

@@ -15,13 +15,16 @@ from porcupine.history import Operation
 
 
 def affecting(versions: Iterable[str]) -> list[KnownBug]:
-    """Those that at least one of these versions has."""
+    """Returns the known bugs that at least one of the versions has."""
     there = list(versions)
     return [bug for bug in KNOWN_BUGS if any(map(bug.affects, there))]
 
 
 def meets(bugs: Iterable[KnownBug]) -> Callable[[str, Message, str], bool]:
-    """Would this request of that user ("" is nobody) end or spoil a cluster that has these bugs?"""
+    """Returns a predicate for whether a request would crash or corrupt a cluster that has these bugs.
+
+    The predicate takes the RPC, the request and the user, which is "" without a login.
+    """
     every = [bug.asks for bug in bugs if bug.asks is not None and not bug.of_users]
     of_users = [bug.asks for bug in bugs if bug.asks is not None]
 
@@ -32,7 +35,9 @@ def meets(bugs: Iterable[KnownBug]) -> Callable[[str, Message, str], bool]:
 
 
 def avoided(plan: Plan, versions: Iterable[str]) -> list[KnownBug]:
-    """The bugs of these versions whose requests the run does not send."""
+    """Returns the known bugs of these versions that the run avoids by not sending the requests that trigger
+    them.
+    """
     spoiling = (bug for bug in affecting(versions) if bug.asks is not None)
     if plan.confined:  # the user may do everything that the guard admits, and nothing may harm the cluster
         return [bug for bug in spoiling if not bug.of_users]
@@ -47,7 +52,7 @@ def avoided_by_disks(plan: Plan, versions: Iterable[str]) -> list[str]:
 
 
 def failing(case: str, versions: Iterable[str]) -> KnownBug | None:
-    """The bug by which one of these versions fails a conformance case."""
+    """Returns the known bug because of which one of the versions fails the conformance case, or None."""
     return next((bug for bug in affecting(versions) if case in bug.cases), None)
 
 
@@ -58,7 +63,11 @@ def recognise(
     renames: Sequence[tuple[str, int]] = (),
     lives: Lives | None = None,
 ) -> Known:
-    """Names the bug that suppresses a finding, for `Run.known`. cuts, renames, lives: as in `Occasion`."""
+    """Returns a function for `Run.known` that names the bug which suppresses a finding, if any of `bugs`
+    does.
+
+    `cuts`, `renames` and `lives` are as in `Occasion`.
+    """
     history, logged = run or Run(), lives or Lives()
     suppressing = [bug for bug in bugs if not bug.counts]
 

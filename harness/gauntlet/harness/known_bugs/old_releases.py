@@ -19,7 +19,7 @@ from gauntlet.harness.settings.target_spec import Version, release_order
 from porcupine.history import Operation
 
 Span = tuple[int, int]
-"""From when until when, in ns."""
+"""A time interval as (start, end), in ns."""
 
 
 class FaultRecord(Protocol):
@@ -36,9 +36,10 @@ class FaultRecord(Protocol):
 
 
 def while_it_ran(bug: KnownBug, versions: Sequence[str], faults: Iterable[FaultRecord]) -> KnownBug:
-    """Returns the bug with the further precondition that a member with it could have caused the finding.
+    """Returns the bug with an added precondition: a member on an affected release could have caused the
+    finding.
 
-    `versions` are all those of the run. A bug of the newest stays as it is.
+    `versions` are all versions in the run. A bug that the newest version has is returned unchanged.
     """
     precondition = bug.precondition
     if precondition is None or bug.affects(max(filter(Version.find, versions), key=release_order)):

@@ -1,4 +1,4 @@
-"""What a run must have had before a known bug can explain a finding."""
+"""Predicates for the conditions that a run must have had before a known bug can explain a finding."""
 
 from __future__ import annotations
 
@@ -42,15 +42,20 @@ _WAITING: Final = ("Lock/Lock", "Election/Campaign")
 
 
 def in_code(_occasion: Occasion) -> bool:
-    """For a code that names the bug's circumstances. The checks give it only where they have found those, and
-    report the same symptom under a plain code otherwise (`gauntlet.checkers.known_bugs`)."""
+    """Returns True. This is the precondition of a bug whose circumstances the finding's code already implies.
+
+    The checks use such a code only where they have found those circumstances, and otherwise report the same
+    symptom under a plain code (`gauntlet.checkers.known_bugs`).
+    """
     return True
 
 
 def replayed_a_refused_update(occasion: Occasion) -> bool:
-    """A member has restarted since an update was refused after it was logged, and has then applied it.
+    """Returns whether a member has restarted, and so applied a MemberUpdate that was logged but refused.
 
-    The codes for wrong lists say so. A change of members gets a wrong error, or none, under a plain code."""
+    The codes for wrong member lists already imply this. The history is searched only when a membership change
+    got a wrong error, or none, since that has a plain code.
+    """
     if not occasion.finding.has(Code.ERROR_WITHOUT_CAUSE, Code.MISSING_ERROR):
         return True
     run, change = occasion.run, _last_operation(occasion)
@@ -69,12 +74,16 @@ def all_of(*preconditions: Precondition) -> Precondition:
 
 
 def _until(occasion: Occasion) -> int:
-    """When the finding was seen. One from a log, or from the end of the run, has no time."""
+    """Returns when the finding was seen, in ns, or `NEVER` for a finding from a log or from the end of the
+    run.
+    """
     return occasion.finding.at_ns or NEVER
 
 
 def _member(occasion: Occasion) -> str:
-    """The member whose log or watcher the finding is about, or which responded last; else `ANY`."""
+    """Returns the member whose log or watcher the finding is about, or which responded last; otherwise
+    `ANY`.
+    """
     finding = occasion.finding
     if finding.has(Code.CRASH_IN_LOG, Code.DATA_RACE):
         return finding.part or ANY
@@ -98,24 +107,30 @@ def _operations_by_id(run: Run) -> dict[int, Operation]:
 
 
 def names(kind: triggers.Kind) -> Precondition:
-    """One of the finding's own operations is of that kind."""
+    """Returns a precondition that holds if any of the finding's own operations is of the given kind."""
     return lambda occasion: any(map(kind, occasion.operations))
 
 
 def ends_with(kind: triggers.Kind) -> Precondition:
-    """The operation whose response is wrong is of that kind."""
+    """Returns a precondition that holds if the finding's last operation, whose response is wrong, is of this
+    kind.
+    """
     return lambda occasion: any(map(kind, occasion.operations[-1:]))
 
 
 def after(kind: triggers.Kind) -> Precondition:
-    """A request of that kind had been sent to some member."""
+    """Returns a precondition that holds if a request of this kind was sent to any member before the
+    finding.
+    """
     return lambda occasion: any(
         first.call_time_ns <= _until(occasion) for first in triggers.matching(occasion.run, kind)[:1]
     )
 
 
 def sent_to_the_member(kind: triggers.Kind) -> Precondition:
-    """For a crash: the member got a request of that kind itself."""
+    """Returns a precondition for a crash, which holds if the crashed member itself got a request of this
+    kind.
+    """
     return lambda occasion: any(
         _may_be_at(occasion.run, operation.tags.get("member"), _member(occasion))
         for operation in triggers.matching(occasion.run, kind)
@@ -123,13 +138,14 @@ def sent_to_the_member(kind: triggers.Kind) -> Precondition:
 
 
 def _may_be_at(run: Run, one: object, other: object) -> bool:
-    """Can these two names mean the same member?"""
+    """Returns whether the two names can refer to the same member."""
     return one == other or ANY in (one, other) or not run.knows_members
 
 
 def changed_a_key_twice(kind: triggers.Kind) -> Precondition:
-    """The finding is about a txn of this kind, or about events of a key that one has put. A crash only has to
-    follow one."""
+    """Returns a precondition that holds if the finding is about a txn of this kind, or about events of a key
+    that such a txn has put. For a crash, it is enough that such a txn was sent.
+    """
 
     def holds(occasion: Occasion) -> bool:
         if occasion.operations:
@@ -149,14 +165,19 @@ def invalid_sort_option(occasion: Occasion) -> bool:
 
 
 def applied_without_its_caller(occasion: Occasion) -> bool:
-    """etcd leaves out the ranges of a txn where no caller waits for it: on the other members, after a
-    timeout, and when it replays its log."""
+    """Returns whether a member may have applied the txn with no client waiting for its response.
+
+    etcd then skips the txn's ranges. This happens on the other members, after a timeout, and in a replay of
+    the log.
+    """
     gave_up = any(operation.is_unknown for operation in occasion.operations)
     return gave_up or may_lag(occasion)
 
 
 def compacted_after(kind: triggers.Kind) -> Precondition:
-    """A request of that kind had been sent, and a compaction may have followed it."""
+    """Returns a precondition that holds if a request of this kind was sent and a compaction may have
+    followed.
+    """
 
     def holds(occasion: Occasion) -> bool:
         run, until = occasion.run, _until(occasion)
@@ -176,7 +197,7 @@ def compacted_after(kind: triggers.Kind) -> Precondition:
 
 @once
 def _is_single(run: Run) -> bool:
-    """Is the cluster known to have had only one member?"""
+    """Returns whether the cluster is known to have had only one member."""
     if run.facts is not None and len(run.facts.members) > 1:
         return False
     return run.direct and _began_alone(run) and not _members_changed(run)
@@ -194,7 +215,7 @@ def members_changed(occasion: Occasion) -> bool:
 
 
 def single_member(occasion: Occasion) -> bool:
-    """The cluster began with one member, so that it may have been its own quorum."""
+    """Returns whether the cluster began with one member, which may then have been a quorum by itself."""
     return _began_alone(occasion.run)
 
 
@@ -207,12 +228,14 @@ def _began_alone(run: Run) -> bool:
 
 
 def may_lag(occasion: Occasion) -> bool:
-    """A member can be behind what has been acknowledged, unless it is alone and has never restarted."""
+    """Returns whether a member can be behind the acknowledged writes. It can unless it is the only member and
+    has never restarted.
+    """
     return not _is_single(occasion.run) or restarted(occasion)
 
 
 def restarted(occasion: Occasion) -> bool:
-    """Some member had."""
+    """Returns whether any member had restarted before the finding was seen."""
     return environment(occasion.run).windows({Effect.RESTART}).touches(0, _until(occasion))
 
 
@@ -227,7 +250,9 @@ def updated_a_removed_member(occasion: Occasion) -> bool:
 
 
 def promoted_before_the_leader_knew(occasion: Occasion) -> bool:
-    """The promotion came before the leader had had the time to apply the learner's addition."""
+    """Returns whether a learner's promotion came before the leader had time to apply the learner's
+    addition.
+    """
     run = occasion.run
     delays = environment(run).leader_delays
     return any(
@@ -245,7 +270,9 @@ def _may_have_added(addition: Operation, member_id: object) -> bool:
 
 
 def at_a_follower(occasion: Occasion) -> bool:
-    """One of the finding's requests, or its trial, went to a member that is not known to have led then."""
+    """Returns whether one of the finding's requests, or its liveness trial, went to a member that is not
+    known to have been the leader then.
+    """
 
     def leader_at(moment: int) -> str:
         return next((leader for at, leader in reversed(occasion.run.leaders) if at <= moment), ANY)
@@ -257,14 +284,18 @@ def at_a_follower(occasion: Occasion) -> bool:
 
 
 def crashed_before_it_served(occasion: Occasion) -> bool:
-    """With automatic compaction."""
+    """Returns whether the member may have crashed before it served clients, in a run with automatic
+    compaction.
+    """
     lives = occasion.lives.of(_member(occasion))
     early = not lives or any(life.has_crashed and not life.has_served for life in lives)
     return occasion.run.others_compact and early
 
 
 def failed_at(site: str) -> Precondition:
-    """A trap has made a file operation of the member fail, at a site whose name begins like this."""
+    """Returns a precondition that holds if an injected error made a file operation of the finding's member
+    fail, at a place in etcd's code whose name begins with `site`.
+    """
     return lambda occasion: any(
         "error" in fault.get("params", ())
         and str(fault["params"].get("site")).startswith(site)
@@ -278,7 +309,10 @@ def failed_at(site: str) -> Precondition:
 
 
 def _may_have_fallen_behind(occasion: Occasion) -> bool:
-    """What is left to ask where the member's log does not tell whether it got a snapshot."""
+    """Returns whether a fault or a membership change may have left the finding's member behind the others.
+
+    This is the fallback where the member's log does not show whether it received a snapshot.
+    """
     run = occasion.run
     return bool(environment(run).behind(_member(occasion), 0, _until(occasion))) or _members_changed(run)
 
@@ -297,15 +331,20 @@ def crashed_after_a_snapshot(occasion: Occasion) -> bool:
 
 
 def crashed_with_two_snapshots(occasion: Occasion) -> bool:
-    """It had received a snapshot while the one before still waited to be installed."""
+    """Returns whether the member crashed after it received a snapshot while the previous one was not yet
+    installed.
+    """
     return _snapshots(
         occasion, lambda life: life.has_crashed and life.snapshots_received >= life.snapshots_installed + 2
     )
 
 
 def rebuilt_its_index(occasion: Occasion) -> bool:
-    """A member does that when it starts, and when it installs a snapshot. A start counts only after the
-    compaction at the finding's revision."""
+    """Returns whether the finding's member may have rebuilt its key index, by starting or by installing a
+    snapshot.
+
+    A start counts only after the compaction at the finding's revision.
+    """
     run = occasion.run
     compactions = (
         operation.call_time_ns
@@ -318,7 +357,10 @@ def rebuilt_its_index(occasion: Occasion) -> bool:
 
 
 def database_ahead_of_snapshot(occasion: Occasion) -> bool:
-    """The failed assertion gives both indexes. A database that is behind its snapshot has another cause."""
+    """Returns whether the failed assertion in the log gives a consistent index above the snapshot's index.
+
+    A database that is behind its snapshot has another cause.
+    """
     for record in occasion.finding.records:
         if found := _INDEXES.search(record["message"]):
             return int(found[1]) > int(found[2])
@@ -326,7 +368,7 @@ def database_ahead_of_snapshot(occasion: Occasion) -> bool:
 
 
 def defragmented_beside_a_snapshot(occasion: Occasion) -> bool:
-    """One member had both."""
+    """Returns whether the same member both got a defragmentation request and received a Raft snapshot."""
     members = {
         str(operation.tags.get("member"))
         for operation in triggers.matching(occasion.run, triggers.defragmentation)
@@ -340,7 +382,9 @@ def defragmented_beside_a_snapshot(occasion: Occasion) -> bool:
 
 
 def crashed_in_a_defragmentation(occasion: Occasion) -> bool:
-    """Or so soon after it that the member may have committed nothing since."""
+    """Returns whether a member was restarted during its defragmentation, or so soon afterwards that it may
+    have committed nothing since.
+    """
     around = environment(occasion.run)
     return any(
         around.restarts(str(request.tags.get("member"))).touches(
@@ -351,7 +395,9 @@ def crashed_in_a_defragmentation(occasion: Occasion) -> bool:
 
 
 def left_a_defragmentation_unfinished(occasion: Occasion) -> bool:
-    """The member's log has a crash after a defragmentation that began and did not finish."""
+    """Returns whether the member's log shows a crash after a defragmentation that began and did not
+    finish.
+    """
     return any(
         life.has_crashed and life.unfinished_defragmentations > 0
         for life in occasion.lives.of(_member(occasion))
@@ -359,7 +405,7 @@ def left_a_defragmentation_unfinished(occasion: Occasion) -> bool:
 
 
 def crashed_in_a_compaction(occasion: Occasion) -> bool:
-    """The member says so when it starts again."""
+    """Returns whether a member restarted and then logged that it resumed an interrupted compaction."""
     lives = (life for member in _members(occasion.run) for life in occasion.lives.of(member))
     return restarted(occasion) and any(life.resumed_a_compaction for life in lives)
 
@@ -370,7 +416,10 @@ def _members(run: Run) -> set[str]:
 
 
 def read_during_a_pause(occasion: Occasion) -> bool:
-    """The read came while a member stood still, or as it woke. It takes several members."""
+    """Returns whether the finding's read came while a member was paused or stalled, or just as it resumed.
+
+    Always False for a cluster of one member.
+    """
     read = _last_operation(occasion)
     if read is None or triggers.change(read) or _is_single(occasion.run):
         return False
@@ -380,7 +429,11 @@ def read_during_a_pause(occasion: Occasion) -> bool:
 
 
 def leader_had(effect: Effect) -> Precondition:
-    """The finding about a leader lists the faults that it had itself meanwhile, with their effects."""
+    """Returns a precondition that holds if the leader which the finding is about had a fault with this
+    effect.
+
+    Such a finding lists the faults that hit that leader meanwhile, with their effects.
+    """
     return lambda occasion: any(effect in record.get("effects", ()) for record in occasion.finding.records)
 
 
@@ -397,14 +450,17 @@ def _watcher(occasion: Occasion) -> Watcher | None:
 
 
 def was_watched(occasion: Occasion) -> bool:
-    """The member had watchers: a client's, or its own for locks and elections."""
+    """Returns whether the finding's member had watchers: a client's, or its own for locks and elections."""
     run, member = occasion.run, _member(occasion)
     by_clients = any(_may_be_at(run, watcher.member, member) for watcher in run.watches)
     return by_clients or sent_to_the_member(triggers.inner_watch)(occasion)
 
 
 def progress_was_requested(occasion: Occasion) -> bool:
-    """Only the response to a progress request takes another way than events. Periodic ones do not."""
+    """Returns whether the finding is about a watch progress notification that a client requested.
+
+    Only those take a different path through etcd than events do. Periodic notifications do not.
+    """
     lines = _requested_progress(occasion.run)
     return any(record.get("line") in lines for record in occasion.finding.records)
 
@@ -415,14 +471,17 @@ def _requested_progress(run: Run) -> set[int]:
 
 
 def began_in_the_future(occasion: Occasion) -> bool:
-    """The watch asked for a revision that its member had not reached when it created the watch."""
+    """Returns whether the watch asked for a revision that its member had not reached when it created the
+    watch.
+    """
     watcher = _watcher(occasion)
     return watcher is not None and watcher.request.start_revision > watcher.deliveries[0].revision
 
 
 def compacted_past_the_event(occasion: Occasion) -> bool:
-    """A compaction had passed the lost event, or the start of a watcher that had received nothing yet. Such
-    a watcher skips the events after the compaction too."""
+    """Returns whether a compaction had passed the lost event, or the start revision of a watcher that had
+    received nothing yet. Such a watcher skips the events after the compaction too.
+    """
     run, needed, watcher = occasion.run, occasion.finding.revision or 0, _watcher(occasion)
     if watcher and watcher.request.start_revision:
         received = (event.mod_revision for delivery in watcher.deliveries for event in delivery.events)
@@ -448,7 +507,11 @@ def lost_rename(occasion: Occasion) -> bool:
 
 
 def _after_a_loss(finding: Finding, losses: Sequence[tuple[str, int]]) -> bool:
-    """What has no time of its own has to be about the member that had it."""
+    """Returns whether the finding can result from one of the data losses, which are given as (member, ns).
+
+    A finding without a time must be about a member that had a loss, unless it compares members or versions of
+    the data.
+    """
     if finding.has(*_OF_TWO_VERSIONS):  # it uses revisions and terms again, and these may name the first use
         return bool(losses)
     if finding.at_ns:
@@ -463,7 +526,7 @@ def _after_a_loss(finding: Finding, losses: Sequence[tuple[str, int]]) -> bool:
 
 
 def of_a_hash(occasion: Occasion) -> bool:
-    """The revision that went back is in the response to `Hash`."""
+    """Returns whether the finding, a revision that went back, is about the response to a `Hash` request."""
     last = _last_operation(occasion)
     return last is not None and triggers.hash_of_the_database(last)
 
@@ -476,7 +539,9 @@ def waiter_was_logged_in(occasion: Occasion) -> bool:
 
 
 def had_to_wait(occasion: Occasion) -> bool:
-    """Somebody else had contended for the lock, so the caller's key could go while it waited."""
+    """Returns whether another client had contended for the lock, so that the caller's key could be deleted
+    while the caller waited.
+    """
     return any(
         isinstance(waiter.call, Lock) and _has_a_rival(occasion.run, waiter, waiter.call.name)
         for waiter in occasion.operations
@@ -484,7 +549,9 @@ def had_to_wait(occasion: Occasion) -> bool:
 
 
 def _has_a_rival(run: Run, waiter: Operation, name: bytes) -> bool:
-    """By the service, or by a client that writes a key of the lock itself."""
+    """Returns whether another operation contended for the lock `name` before `waiter` returned, either
+    through the lock service or by writing a key of the lock directly.
+    """
 
     def contends(other: Operation) -> bool:
         if isinstance(other.call, c.Put | c.Txn):
@@ -496,7 +563,11 @@ def _has_a_rival(run: Run, waiter: Operation, name: bytes) -> bool:
 
 
 def another_caller_came_first(occasion: Occasion) -> bool:
-    """The member's own watch stream keeps the token of the caller for whom it was opened."""
+    """Returns whether another client may have used the member's lock or election service before the refused
+    one.
+
+    The member's internal watch stream keeps the token of the client for which it was opened.
+    """
     if occasion.finding.has(Code.SERVICE_UNAVAILABLE):
         return True  # Only strict runs and those of earlier releases have made this trial with a login.
     refused = occasion.operations[0]
@@ -533,8 +604,12 @@ def _used_authentication(run: Run) -> bool:
 
 
 def _shows_a_denial(failure: Failure) -> bool:
-    """The caller was logged in, so the watch had the credentials of an earlier one. An observer is not told
-    why its stream ends."""
+    """Returns whether a failed lock or election call shows that authentication denied the member's internal
+    watch.
+
+    The caller must have been logged in, which means that the watch had an earlier caller's credentials. For
+    `Observe`, the stream just ends without an error.
+    """
     if not failure.tags.get("user"):
         return False
     if failure.rpc == "Election/Observe":
@@ -545,9 +620,13 @@ def _shows_a_denial(failure: Failure) -> bool:
 
 
 def _hidden_denials(run: Run, member: str) -> Iterator[int]:
-    """The denial that deadlocks the client reaches no caller. It needs the end of a watch from before
-    authentication was turned on, and a new one. An observer's first leader does both. Or a waiter leaves
-    beside one who is logged in."""
+    """Yields the times, in ns, at which the member's internal watch may have been denied without any caller
+    seeing it.
+
+    Such a denial deadlocks the member's embedded client. It needs the end of a watch from before
+    authentication was turned on, and a new watch. Both happen when an observer sees its first leader, or when
+    a waiter leaves while a logged-in one is waiting.
+    """
 
     def calls(*rpcs: str) -> list[Operation]:
         return [each for each in run.history if isinstance(each.call, c.Other) and each.call.rpc in rpcs]

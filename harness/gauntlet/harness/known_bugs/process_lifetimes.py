@@ -1,4 +1,4 @@
-"""What etcd's log says that a member did between each start and its end."""
+"""Reads from etcd's log what each process of a member did between its start and its end."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _CRASHED: Final = (*LOGGED_CRASHES, *GO_CRASHES)
 
 @dataclass(slots=True)
 class Life:
-    """One process of a member. Nothing that it logs after a crash counts."""
+    """What one process of a member did, according to its log. Lines after a crash are ignored."""
 
     version: str = ""
     has_served: bool = False
@@ -55,14 +55,20 @@ class Life:
 
 
 class Lives:
-    """Reads each member's log once, when a precondition first needs it. folder: has `MEMBER.log`."""
+    """The members' logs, summarized as one `Life` per process.
+
+    Each log is read once, from `MEMBER.log` in `folder`, when it is first needed.
+    """
 
     def __init__(self, folder: Path | None = None) -> None:
         self._folder = folder
         self._by_member: dict[str, list[Life]] = {}
 
     def of(self, member: str) -> list[Life]:
-        """Empty if the log does not tell: there is none, or its level or format hides these lines."""
+        """Returns a summary of each process of the member, oldest first.
+
+        The list is empty if there is no log, or if the log's level or format hides the relevant lines.
+        """
         if member not in self._by_member:
             self._by_member[member] = self._read(member)
         return self._by_member[member]

@@ -10,7 +10,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 
 
 def _inner(txn: Any) -> Iterator[Any]:
-    """All operations of a txn, those of inner ones included."""
+    """Yields all operations of a txn, including those of nested txns."""
     for operation in (*txn.success, *txn.failure):
         if operation.HasField("request_txn"):
             yield from _inner(operation.request_txn)
@@ -19,7 +19,11 @@ def _inner(txn: Any) -> Iterator[Any]:
 
 
 def changes_a_key_twice(rpc: str, request: Any) -> bool:
-    """In the two ways that etcd does not see: a delete from a key on, and a delete in a later inner txn."""
+    """Returns whether the request is a txn that puts and deletes the same key in a way that etcd fails to
+    reject.
+
+    There are two such ways: a delete of all keys from some key on, and a delete in a later nested txn.
+    """
     if rpc != "KV/Txn" or len(operations := list(_inner(request))) < 2:
         return False
     ends = [
@@ -48,7 +52,10 @@ def _deletes_what_was_put(txn: Any) -> bool:
 
 
 def writes_and_reads_the_past(rpc: str, request: Any) -> bool:
-    """Members on which nobody waits leave the reads out, and with them the refusal of their revision."""
+    """Returns whether the request is a txn that both writes and reads at an explicit revision.
+
+    Members on which no client waits skip the reads, and so do not refuse their revision.
+    """
     if rpc != "KV/Txn":
         return False
     operations = list(_inner(request))
@@ -58,7 +65,10 @@ def writes_and_reads_the_past(rpc: str, request: Any) -> bool:
 
 
 def writes_and_reads(rpc: str, request: Any) -> bool:
-    """Members on which nobody waits leave the reads out, and with them the question who may read."""
+    """Returns whether the request is a txn that both writes and reads.
+
+    Members on which no client waits skip the reads, and so do not check the permission to read.
+    """
     operations = list(_inner(request)) if rpc == "KV/Txn" else []
     return len({each.HasField("request_range") for each in operations}) == 2
 
@@ -89,17 +99,26 @@ def unknown_alarm(rpc: str, request: Any) -> bool:
 
 
 def unknown_type_in_the_log(rpc: str, request: Any) -> bool:
-    """etcd's scan of the WAL (`visitMessage`) does not look into lists, so it meets no enum of a txn."""
+    """Returns whether the request would put an unknown permission type or alarm type into the WAL.
+
+    etcd's scan of the WAL (`visitMessage`) does not look into lists, so the enums of a txn do not matter.
+    """
     if rpc == "Auth/RoleGrantPermission":
         return request.perm.permType not in request.perm.Type.values()
     return unknown_alarm(rpc, request)
 
 
 def raises_no_alarm(rpc: str, request: Any) -> bool:
-    """An alarm is stored under its own encoding, which is empty for this one."""
+    """Returns whether the request activates an alarm of type NONE for member 0.
+
+    etcd stores an alarm under its own encoding as the key, and this alarm's encoding is empty.
+    """
     return rpc == "Maintenance/Alarm" and request == pb.AlarmRequest(action=request.ACTIVATE)
 
 
 def raises_corrupt(rpc: str, request: Any) -> bool:
-    """The one of the two alarms that can be done without: members raise NOSPACE by themselves."""
+    """Returns whether the request activates the CORRUPT alarm.
+
+    Of the two alarms, only this one can be avoided: members raise NOSPACE by themselves.
+    """
     return rpc == "Maintenance/Alarm" and (request.action, request.alarm) == (request.ACTIVATE, pb.CORRUPT)
