@@ -1,4 +1,4 @@
-"""What a run is to do: everything that decides it, as one value, as JSON, as the command that repeats it."""
+"""Defines `Plan`, which holds a run's options and seed, and converts it to JSON and to a command line."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class NotPossible(PlanError):
 
 
 class FaultUnavailable(NotPossible):
-    """A fault that was asked for by name cannot be injected."""
+    """Raised when a fault that was requested by name cannot be injected."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,66 +72,69 @@ class Plan(Options):
 
     @property
     def delays_locks(self) -> bool:
-        """Is etcd delayed where it takes locks?"""
+        """Whether delays are injected where etcd takes a mutex."""
         return self.lock_delays not in ("", NONE)
 
     @property
     def relayed(self) -> bool:
-        """Does the run record an application's requests?"""
+        """Whether the run records the requests of the user's application, through the relay proxy."""
         return bool(self.application) or self.standing
 
     @property
     def unlimited(self) -> bool:
-        """Is it the application, and no time limit, that ends the load?"""
+        """Whether the load lasts until the user's application ends, with no time limit."""
         return self.relayed and self.duration >= UNLIMITED
 
     @property
     def awaited_seconds(self) -> float:
-        """How long a command that is no service may run. It is 0 unless the run has the default limit."""
+        """The time limit for the user's command if it turns out not to be a long-running service.
+
+        It is 0 unless the run has the default duration for services.
+        """
         if self.application and self.default_duration and self.duration == SERVICE_SECONDS and not self.until:
             return AWAITED_SECONDS
         return 0.0
 
     @property
     def copy_names(self) -> list[str]:
-        """Those of the command's copies: app1, app2 ..."""
+        """The names of the processes that run the user's command: app1, app2 and so on."""
         return [f"app{number}" for number in range(1, self.copies + 1) if self.application]
 
     @property
     def load(self) -> str:
-        """The program and the workload, for headings."""
+        """A short description of the run's load for headings: the user's program and the workload."""
         return load_of(self.to_json())
 
     def workloads(self) -> list[type[Workload]]:
-        """The classes that `workload` names."""
+        """Returns the workload classes that the option `workload` names."""
         from gauntlet.workloads.registry import find  # --help does without
 
         return [] if self.workload == NO_WORKLOAD else list(find(self.workload))
 
     def client_workloads(self) -> list[type[Workload]]:
-        """The class of each built-in client."""
+        """Returns the workload class of each built-in client."""
         from gauntlet.workloads.registry import taken
 
         return [] if self.workload == NO_WORKLOAD else taken(self.workload, self.clients, self.seed)
 
     @property
     def foreign(self) -> bool:
-        """Is the cluster somebody else's?"""
+        """Whether the cluster is external, that is, not started and managed by Gauntlet."""
         return not self.spec.features.managed
 
     @property
     def confined(self) -> bool:
-        """Must the run keep to its own keys and leases?"""
+        """Whether the run must touch only its own keys and leases."""
         return self.terms.confine(self.target)
 
     @property
     def others_write(self) -> bool:
-        """May keys outside the run's prefix change without a request in its history?"""
+        """Whether keys outside the run's prefix may change without a request in the run's history."""
         return self.foreign or self.shared
 
     @property
     def others_compact(self) -> bool:
-        """May the store be compacted without a request in the run's history?"""
+        """Whether the store may be compacted without a request in the run's history."""
         return self.others_write or self._member_settings.may_compact
 
     @property
@@ -144,21 +147,28 @@ class Plan(Options):
 
     @property
     def election_ms(self) -> int | None:
-        """The longest election time-out that a member may have. None where others decide it: the owner of a
-        cluster, a file, a store that does not take etcd's flags. The simulator draws none above etcd's."""
+        """The longest election timeout that a member may have, or None if that is not known.
+
+        It is unknown for an external cluster, with a configuration file, and for a store that does not take
+        etcd's flags. The simulator never chooses a timeout above etcd's.
+        """
         return self._member_settings.election_ms
 
     def why_unused(self, field: str) -> str:
-        """Why this field makes no difference to the run; empty if it does."""
+        """Returns why this field of the plan has no effect on the run, or "" if it has one."""
         return why_unused(self, field)
 
     def redacted(self) -> Self:
-        """As it may be shown and saved: without the credentials in its commands, flags and variables."""
+        """Returns a copy that is safe to show and save, without the credentials in its commands, flags and
+        variables.
+        """
         return dataclasses.replace(self, **redacted_values(dataclasses.asdict(self)))
 
     @property
     def lacks_secret(self) -> str:
-        """The field in which a saved plan or a repeat command has a stand-in for a secret, or nothing."""
+        """The name of the first field whose secret is redacted, as in a saved plan or a repeat command, or
+        "".
+        """
         return next((name for name in _WITH_SECRETS if REDACTED in str(getattr(self, name))), "")
 
     def to_json(self) -> dict[str, Any]:
@@ -167,7 +177,9 @@ class Plan(Options):
 
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> Self:
-        """The inverse of `to_json`; other fields are passed over. PlanError for nonsense."""
+        """Builds a plan from the output of `to_json`, ignoring unknown fields. Raises PlanError for an
+        invalid value.
+        """
         import msgspec  # --help does without
 
         known: dict[str, Any] = {}
@@ -182,8 +194,11 @@ class Plan(Options):
         return cls(**known)
 
     def changed(self, changes: Mapping[str, Any]) -> Self:
-        """With other values, by the names of the fields; a list does for a tuple, and a class for its
-        `module:Class`. `faults` replaces `phases`. PlanError names everything that is wrong with them."""
+        """Returns a copy of the plan with the given fields changed. Raises a PlanError that lists every
+        invalid value.
+
+        A list is accepted for a tuple, and a class for its `module:Class`. Setting `faults` clears `phases`.
+        """
         wrong = []
         plan = self.to_json() | ({"phases": ""} if "faults" in changes else {})
         if "duration" in changes:
@@ -199,7 +214,10 @@ class Plan(Options):
 
     @classmethod
     def check_value(cls, name: str, value: Any) -> Any:
-        """One value for `changed`, as JSON. PlanError if no plan can have it, whatever its other values."""
+        """Validates the value of one field, and returns it in its JSON form.
+
+        Raises PlanError if no plan can have this value, whatever its other fields are.
+        """
         known = [field.name for field in dataclasses.fields(cls)]
         if name not in known:
             raise PlanError(unknown("argument", name, known))
@@ -213,8 +231,11 @@ class Plan(Options):
         return value
 
     def command(self) -> str:
-        """The command that repeats this run, quoted for a shell. What is left to its default is not in it, so
-        where a pyproject.toml sets others they are ignored."""
+        """Returns the command line that repeats this run, quoted for a shell.
+
+        Options at their defaults are left out, so the command has `--no-config` if a pyproject.toml sets
+        other defaults.
+        """
         if self.spec.features.virtual_time:
             words, defaults = ["gauntlet", "simulate"], dataclasses.asdict(SIMULATED)
             always = {"seed"}
@@ -254,13 +275,19 @@ class Plan(Options):
 
     @staticmethod
     def for_member(setting: str) -> tuple[str | None, str]:
-        """(member, rest) of `MEMBER:REST`, where a member is m1, m2 ...; (None, setting) otherwise."""
+        """Splits `MEMBER:REST` into (member, rest), where a member is m1, m2 and so on. Otherwise returns
+        (None, setting).
+        """
         return validators.for_member(setting)
 
 
 def for_applications(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The defaults of a run with a command or a standing cluster, by its other values. Copies and locks are
-    the marks of a service, which would never end. The run finds out whether the command is one."""
+    """Returns the default options of a run with a user's command or a standing cluster, given its other
+    options.
+
+    Copies or locks suggest a service, which would never exit, so such a run gets a limited duration. The run
+    itself finds out whether the command really is a service.
+    """
     if not given.get("application"):
         return dict(FOR_APPLICATIONS)
     usual = given.get("faults", COMMAND_FAULTS) == COMMAND_FAULTS and not given.get("phases")
@@ -272,7 +299,9 @@ def for_applications(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def load_of(stored: Mapping[str, Any]) -> str:
-    """`Plan.load` of a plan as JSON, which may be incomplete."""
+    """Returns a short description of the load (as `Plan.load`) from a plan's JSON, which may be
+    incomplete.
+    """
     workload, command = str(stored.get("workload", "")), stored.get("application")
     if stored.get("scripted"):
         return "scenario" if workload == NO_WORKLOAD else f"scenario and {workload}"
@@ -295,13 +324,19 @@ def redacted_values(values: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def tested_of(stored: Mapping[str, Any]) -> str:
-    """The target of a saved plan, which may be incomplete, with its members' version and any mutant."""
+    """Describes the target of a saved plan, with its members' version and any mutant. The plan may be
+    incomplete.
+    """
     members = (stored.get("versions") or {}).get("members") or {}
     return describe_target(str(stored.get("target", "")), members.values(), str(stored.get("mutant") or ""))
 
 
 def describe_target(target: str, versions: Iterable[str], mutant: str = "") -> str:
-    """`reference (3.7.4), mutant stale-reads`; `etcd:3.7.4` needs no more words."""
+    """Describes a target with its members' versions and any mutant, such as
+    `reference (3.7.4), mutant stale-reads`.
+
+    Versions that the target already names are not repeated, as with `etcd:3.7.4`.
+    """
     spec, reported = TargetSpec.parse(redact(target)), sorted({str(each) for each in versions if each})
     named = reported and set(reported) == {*spec.programs} and all(each in spec.text for each in reported)
     version = f" ({', '.join(reported)})" if reported and not named else ""

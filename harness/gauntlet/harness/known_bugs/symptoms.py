@@ -1,4 +1,4 @@
-"""Which findings a known bug explains."""
+"""Predicates for whether a finding has the symptom of a known bug."""
 
 from __future__ import annotations
 
@@ -23,7 +23,11 @@ def codes(*codes: Code) -> Shows:
 
 
 def log(pattern: str) -> Shows:
-    """A crash in a member's log. The pattern is searched in its message and then its `callee < caller`s."""
+    """Returns a predicate that matches a crash or data race in a member's log.
+
+    The regular expression is searched in the message followed by the stack frames, written as
+    `callee < caller`.
+    """
     return lambda finding, _operations: (
         finding.has(Code.CRASH_IN_LOG, Code.DATA_RACE)
         and any(
@@ -54,7 +58,10 @@ _OF_LOST_ENTRIES: Final = frozenset(
 
 
 def lost_entries(finding: Finding, _operations: Sequence[Operation]) -> bool:
-    """What a user's own check means is not known, so nothing of it is explained."""
+    """Returns whether a member's loss of log entries can cause a finding with this code.
+
+    Always False for a user's own check, since the meaning of its codes is not known.
+    """
     return finding.code in _OF_LOST_ENTRIES
 
 
@@ -67,7 +74,9 @@ def invalid_request_served(finding: Finding, _operations: Sequence[Operation]) -
 
 
 def refused_txn_applied(*errors: str) -> Shows:
-    """A txn was refused with one of these errors, or timed out where one was due, and was applied."""
+    """Returns a predicate that matches a txn which was applied although it was refused with one of these
+    errors, or although it timed out where such an error was expected.
+    """
 
     def shows(finding: Finding, operations: Sequence[Operation]) -> bool:
         def failed(txn: Operation) -> bool:
@@ -93,7 +102,9 @@ def renewed_too_late(finding: Finding, operations: Sequence[Operation]) -> bool:
 
 
 def before_the_leader_knew(finding: Finding, operations: Sequence[Operation]) -> bool:
-    """It answered of a lease without the grant or the end that another member had told of."""
+    """Returns whether a response about a lease ignored a grant or an end that another member had already
+    reported.
+    """
     early = finding.has(Code.LEASE_ENDED_EARLY, Code.LEASE_ENDED_EARLY_WITH_REUSED_ID)
     first = (object,) if finding.has(Code.LEASE_CAME_BACK) else (c.Grant,) if early else ()
     return _follows(operations, first, (c.KeepAlive, c.TimeToLive))
@@ -114,7 +125,10 @@ STREAM_ENDED: Final = "the stream was ended"
 
 
 def inner_watch_hangs(finding: Finding, _operations: Sequence[Operation]) -> bool:
-    """Ordinary watches are tried before these, so they worked. No write gets the member going again."""
+    """Returns whether the finding shows that the member's internal watch for locks and elections hangs.
+
+    Ordinary watches are tried earlier, so they worked. A hang that a write ended does not count.
+    """
     if finding.has(Code.OBSERVER_STALLED):
         return True
     return finding.has(Code.SERVICE_UNAVAILABLE) and any(
@@ -126,7 +140,11 @@ def inner_watch_hangs(finding: Finding, _operations: Sequence[Operation]) -> boo
 
 
 def inner_watch_refused(finding: Finding, operations: Sequence[Operation]) -> bool:
-    """Only the reason for a cancelled watch has the status inside the message."""
+    """Returns whether a lock or election call failed because the member's internal watch was refused.
+
+    This is recognized by a gRPC status inside the error message, which only the reason for a cancelled watch
+    has.
+    """
     if finding.has(Code.SERVICE_UNAVAILABLE):
         return any(map(_is_refused_inside, finding.records))
     if not (finding.has(Code.TOKEN_REFUSED_THEN_ACCEPTED) and operations):

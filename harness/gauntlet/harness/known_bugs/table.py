@@ -1,9 +1,9 @@
-"""Bugs that released versions of etcd are known to have: what shows them, and which requests meet them.
+"""The table of known bugs in etcd's releases, with their symptoms and the requests that trigger them.
 
-A run says which of them it met. They do not make a verdict invalid, unless everything counts (`--strict`), so
-that a suite goes red for what is new. A request or a damage to the disk that ends or spoils a cluster is kept
-out of such a run, so that the bug does not hide the next one. Bugs that lose data or skip checks in old
-releases do make it invalid, and a hint names the release that fixes them.
+A run reports which of these bugs it hit. They do not make its verdict invalid, except with `--strict`, so
+that a suite fails only for new bugs. Without `--strict`, a run also avoids requests and disk damage that
+would crash or corrupt the cluster, so that one bug does not hide the next. Bugs that lose data or skip checks
+in old releases do make the verdict invalid, and a hint names the release that fixes them.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ LOST_BESIDE_KEYS: Final = (
 
 LISTED_ON: Final = "2027-01-04"
 LISTED_UP_TO: Final = ("3.4.45", "3.5.37", "3.6.18", "3.7.5")
-"""The newest release of each series that this table was checked against on that day."""
+"""The newest release of each series that this table was checked against, as of the date `LISTED_ON`."""
 
 KEEPS_ABANDONED_KEY: Final = KnownBug(
     "etcd#13330",
@@ -727,6 +727,6 @@ GRAVE: Final = (
 """The bugs that `examine` lists. They lose or corrupt data, bypass permissions, or crash a member."""
 BY_REFERENCE: Final = {bug.reference: bug for bug in KNOWN_BUGS}
 SPOILING: Final = tuple(bug.reference for bug in KNOWN_BUGS if bug.asks is not None)
-"""Those that end or spoil a cluster, by requests that can be left out."""
+"""The references of the bugs that crash or corrupt a cluster through requests which a run can avoid."""
 LASTING: Final = frozenset({*SPOILING, *(bug.reference for bug in KNOWN_BUGS if bug.lasts or bug.spoils)})
 SPOILS_THE_RUN: Final = frozenset(bug.reference for bug in KNOWN_BUGS if bug.spoils)

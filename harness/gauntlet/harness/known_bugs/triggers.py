@@ -1,4 +1,7 @@
-"""The requests in a history that set off a known bug, for preconditions. `asks` has those yet to be sent."""
+"""Predicates that find the requests in a history that trigger a known bug, for use in preconditions.
+
+`requests_to_avoid` has the predicates for requests that are yet to be sent.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,9 @@ Kind = Callable[[Operation], bool]
 
 
 def matching(run: Run, kind: Kind) -> list[Operation]:
-    """The run's operations of that kind, in the order of their calls. The history is searched once."""
+    """Returns the run's operations for which `kind` is true, in the order of their calls. The result is
+    cached.
+    """
     if kind not in run.derived:
         run.derived[kind] = list(filter(kind, run.history))
     operations: list[Operation] = run.derived[kind]
@@ -27,19 +32,27 @@ def matching(run: Run, kind: Kind) -> list[Operation]:
 
 
 def request_of(operation: Operation) -> Fields:
-    """Empty for a call that has a type of its own."""
+    """Returns the request's fields if the call is recorded as a generic RPC, or {} if it has a class of its
+    own.
+    """
     return operation.call.request if isinstance(operation.call, c.Other) else {}
 
 
 def rpc(*names: str, where: Callable[[Fields], bool] = lambda _request: True) -> Kind:
-    """Calls of these RPCs, as "Cluster/MemberAdd". where: is given the request as the history has it."""
+    """Returns a predicate that matches calls of these RPCs, such as "Cluster/MemberAdd".
+
+    `where` must also hold for the request, in the form that the history records.
+    """
     return lambda operation: (
         isinstance(operation.call, c.Other) and operation.call.rpc in names and where(operation.call.request)
     )
 
 
 def _is_unknown(value: Any, names: list[str]) -> bool:
-    """The history leaves an enum out if it is 0, and has the number of one that has no name."""
+    """Returns whether a recorded enum value is none of the enum's `names`.
+
+    The history omits an enum that is 0, and records the number of a value that has no name.
+    """
     return value is not None and value not in names
 
 
@@ -82,7 +95,10 @@ def unknown_type_in_the_log(operation: Operation) -> bool:
 
 
 def read_of_alarms_or_auth_status(operation: Operation) -> bool:
-    """It is an entry of the Raft log that never touches the database."""
+    """Returns whether the operation lists alarms or is an AuthStatus.
+
+    Both make an entry in the Raft log that never touches the database.
+    """
     return _listing_alarms(operation) or _auth_status(operation)
 
 
@@ -93,17 +109,19 @@ def name_too_long(operation: Operation) -> bool:
 
 
 def with_authentication(operation: Operation) -> bool:
-    """It shows that authentication was on at some time."""
+    """Returns whether the operation shows that authentication was on at some time."""
     return bool(operation.tags.get("user")) or auth_enable(operation)
 
 
 def raising_no_space(operation: Operation) -> bool:
-    """It raises the alarm NOSPACE, or meets it."""
+    """Returns whether the operation raises the NOSPACE alarm, or failed because of that alarm."""
     return _no_space(operation) or "database space exceeded" in str(operation.tags.get("error"))
 
 
 def change(operation: Operation) -> bool:
-    """It may go through the log, as a write of keys or a request to the service Auth."""
+    """Returns whether the operation may go through the Raft log, as a write of keys or a request to the Auth
+    service.
+    """
     call: Any = operation.call
     return call.rpc.startswith("Auth/") if isinstance(call, c.Other) else c.writes(call)
 
@@ -117,7 +135,9 @@ def listing_keys_of_a_lease(operation: Operation) -> bool:
 
 
 def unfinished_read_only_txn(operation: Operation) -> bool:
-    """It has a range, and may have been cancelled."""
+    """Returns whether the operation is a read-only txn with a range that did not succeed, and so may have
+    been cancelled.
+    """
     reads_only = isinstance(operation.call, c.Txn) and not c.writes(operation.call)
     return reads_only and not operation.is_ok and txn_with_a_range(operation)
 
@@ -132,7 +152,9 @@ def txn_without_operations(operation: Operation) -> bool:
 
 
 def _overlooked(operation: Operation) -> Iterator[Collision]:
-    """The ways in which a txn can change a key twice, if etcd overlooks them all."""
+    """Yields each way in which the txn can change a key twice, but only if etcd's validation misses all of
+    them.
+    """
     found = list(collisions(operation.call)) if isinstance(operation.call, c.Txn) else []
     if all(map(txns.overlooked, found)):
         yield from found

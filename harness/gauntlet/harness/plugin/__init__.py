@@ -1,1 +1,4 @@
-"""What the pytest plugin loads once a test uses Gauntlet. pytest_plugin.py has its fixtures and hooks."""
+"""The parts of the pytest plugin that are loaded only when a test uses Gauntlet.
+
+The fixtures and hooks are in pytest_plugin.py.
+"""

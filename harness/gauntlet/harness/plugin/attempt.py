@@ -1,7 +1,7 @@
-"""One attempt at a test that has a cluster: its settings, seeds, runs and outcome, and its folder.
+"""Tracks one execution of a pytest test that has a cluster: its settings, seeds, runs, outcome and folder.
 
-The folder is that of its cluster, or else of its first run. It gets the test's record and page when the test
-fails, and again when the test has ended.
+The folder is that of the test's cluster, or else of its first run. The test's record and HTML page are
+written there when the test fails, and again when it has ended.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ _LONGEST_NAME: Final = 200  # characters of a folder's name
 
 
 class Attempt:
-    """It is the `Owner` of the test's runs."""
+    """One execution of a pytest test that uses Gauntlet. It is the `Owner` of the test's runs."""
 
     def __init__(self, item: pytest.Item, seeds: Seeds | None = None) -> None:
         self.item, self.name = item, item.nodeid
@@ -78,7 +78,7 @@ class Attempt:
         self._steps: list[Step] = []
 
     def __reduce__(self) -> tuple[type[None], tuple[()]]:
-        """A test may copy or pickle its cluster's settings. The copy has no owner."""
+        """Makes a copy or pickle of the attempt None, so that a copy of a cluster's settings has no owner."""
         return type(None), ()
 
     # What its runs ask.
@@ -122,13 +122,15 @@ class Attempt:
         return replace(settings, owner=self)
 
     def parent(self, tmp_path: Path) -> Path:
-        """Returns the folder in which this test's attempts have theirs."""
+        """Sets and returns the folder that contains the folders of this test's attempts."""
         self._parent = folder_of(self.item, tmp_path)
         self._removable = None if out_folder(self.item.config) else tmp_path
         return self._parent
 
     def use(self, cluster: ClusterUnderTest, is_shared: bool = False) -> None:
-        """Makes the cluster's runs this test's. With a shared cluster, the test gets a folder of its own."""
+        """Assigns the cluster's runs to this test. With a shared cluster, the test gets a folder of its
+        own.
+        """
         assert self._parent is not None
         self.cluster = cluster
         self._folder = cluster_directory(self._plan, self._parent) if is_shared else cluster.directory
@@ -137,12 +139,14 @@ class Attempt:
         cluster.runs, cluster.on_result = self._folder / "runs", self.note
 
     def follow(self, earlier: Attempt) -> None:
-        """Notes that the test gets the cluster that an earlier one has left. A crash is reported once."""
+        """Notes that the test reuses the cluster of an earlier test, so that a member's crash is reported
+        only once.
+        """
         self._follows_other_tests = True
         self._is_crash_reported = earlier._is_crash_reported or bool(earlier.crash)
 
     def note(self, result: RunResult) -> None:
-        """Takes a checked run, and adds it to the test's JUnit properties."""
+        """Records the result of a checked run, and adds it to the test's JUnit properties."""
         self.results.append(result)
         plan, results, guard = result.directory.read_plan(), result.record, members_of(result.directory).guard
         warning = "; ".join(filter(None, [guard.warning if guard else "", *results.caveats]))
@@ -180,7 +184,9 @@ class Attempt:
     # What the hooks ask.
 
     def look_for_crash(self) -> str:
-        """Sets and returns `crash`: how a member has ended by itself, with the end of its log."""
+        """Sets and returns `crash`: a description of a member's unexpected exit with the end of its log, or
+        "".
+        """
         if self.cluster is None or self._has_looked_for_crash:
             return self.crash
         self._has_looked_for_crash = True
@@ -191,8 +197,11 @@ class Attempt:
         return self.crash
 
     def note_unapplied(self) -> list[str]:
-        """Notes the settings that a test with a running cluster has left unused. Returns the sentences about
-        those that it was written for: the values of its own mark, authentication, and its scenarios."""
+        """Notes the settings that a test with a running cluster has left unused.
+
+        Returns a message for each unused item that the test depends on: a value of its own mark,
+        authentication, or a scenario that it never entered.
+        """
         if self.cluster is None:
             return []
         own = {name for mark in self.item.own_markers if mark.name == "gauntlet" for name in mark.kwargs}
@@ -214,11 +223,15 @@ class Attempt:
 
     @property
     def notes(self) -> list[str]:
-        """The sentences about settings and needs that did not apply."""
+        """The messages about settings that had no effect and about requirements that were not met."""
         return [*self.resolved.notes(), *self._unmet_needs]
 
     def take_report(self, report: pytest.TestReport, error: BaseException | None) -> None:
-        """Notes how a phase of the test has ended. A failure gets a section that says where to go on."""
+        """Records the outcome of a phase of the test (setup, call or teardown).
+
+        The report of a failure gets a section with the path of the HTML report and the command that repeats
+        the test.
+        """
         self.has_report = True
         if report.skipped and self._outcome == PASSED:
             self._outcome = "xfailed" if hasattr(report, "wasxfail") else "skipped"
@@ -245,7 +258,9 @@ class Attempt:
             report.sections.append(("gauntlet", "\n".join(lines)))
 
     def _failed_run(self) -> RunDirectory | None:
-        """Returns the run whose verdict has failed the test, or else its last, even if that has not ended."""
+        """Returns the run whose verdict failed the test, or else the test's last run, even if that has not
+        ended.
+        """
         for result in reversed(self.results) if self._is_for_verdict else ():
             if result.record.verdict is not Verdict.VALID:
                 return result.directory
@@ -266,7 +281,10 @@ class Attempt:
         return str(path.relative_to(start) if path.is_relative_to(start) else path)
 
     def add_properties(self) -> None:
-        """Adds what JUnit's file says of the test as a whole. A test without a run gets a run's too."""
+        """Adds the JUnit properties of the test as a whole: its report and its repeat command.
+
+        A test without a run also gets the seed, directory and target, which a run would have added.
+        """
         if self._parent is None:
             return
         home, properties = self._home(), self.item.user_properties
@@ -282,7 +300,7 @@ class Attempt:
         self._write()
 
     def finish(self) -> Listed:
-        """Writes the test's record, and returns what the summary says of it."""
+        """Writes the test's record, and returns the test's entry for the terminal summary."""
         self.seeds.remember(self.item.config, self.name, self._outcome == FAILED)
         record = self._write()
         if record is not None and self.results and self._outcome == FAILED and not self._is_for_verdict:
@@ -324,7 +342,10 @@ class Attempt:
         return self._folder
 
     def _write(self) -> RecordedTest | None:
-        """Returns None if the test never got a folder, or pytest's retention policy has removed it."""
+        """Writes the test's record and HTML page, and returns the record.
+
+        Returns None if the test never got a folder, or pytest's retention policy has removed the folder.
+        """
         if self._parent is None or (self._removable is not None and not self._removable.exists()):
             return None
         home = self._home()
@@ -347,7 +368,7 @@ class Attempt:
 
 
 def _panics(target: Target) -> list[str]:
-    """Returns the first panic or fatal error of each member's log, in a line."""
+    """Returns the first panic or fatal error in each member's log, one line for each."""
     target.write_logs()
     found = []
     for log in sorted(target.options.directory.glob("*.log")):
@@ -357,7 +378,9 @@ def _panics(target: Target) -> list[str]:
 
 
 def settings_of(resolved: Resolved, seeds: Seeds, keep_data: bool = True) -> Settings:
-    """Returns these settings, with the first of the seeds for the cluster unless they fix one."""
+    """Builds a cluster's `Settings` from the resolved values. The seed is `seeds.first` unless the values fix
+    one.
+    """
     settings = Settings.of({"keep_data": keep_data, **resolved.values})
     if not settings.draws_seed:
         return settings
@@ -365,7 +388,7 @@ def settings_of(resolved: Resolved, seeds: Seeds, keep_data: bool = True) -> Set
 
 
 def folder_of(node: pytest.Item | pytest.Collector, tmp_path: Path) -> Path:
-    """Returns where the runs of a test, or the cluster of a module, go."""
+    """Returns the output folder for the runs of a test, or for the cluster of a module."""
     out = out_folder(node.config)
     if out is None:
         return tmp_path / "gauntlet"

@@ -1,4 +1,4 @@
-"""The marks: what is wrong with one, and which of its values a test has left unused."""
+"""Validates Gauntlet's pytest marks, and explains why a value of a mark had no effect on a test."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def mistakes(mark: pytest.Mark) -> Iterator[str]:
 
 
 def _check(name: str, value: Any) -> None:
-    """HarnessError or ValueError unless a run can have it."""
+    """Raises HarnessError or ValueError unless `value` is valid for the run option `name`."""
     value = Plan.check_value(name, plan_values({name: value})[name])
     if name == "faults":
         parse_faults(value)

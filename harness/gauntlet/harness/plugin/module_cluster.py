@@ -16,7 +16,7 @@ from gauntlet.harness.testing import ClusterUnderTest
 
 
 class ModuleCluster:
-    """All its tests begin with the same seed, which is the cluster's too."""
+    """The cluster that the tests of one pytest module share. All of them begin with the cluster's seed."""
 
     def __init__(self, module: pytest.Collector) -> None:
         self.resolved = Resolved()
@@ -28,14 +28,16 @@ class ModuleCluster:
         self._scratch = Path()
 
     def next_attempt(self, item: pytest.Item) -> Attempt:
-        """Returns the attempt that owns the cluster's runs from now on, those of fixtures too."""
+        """Creates and returns the `Attempt` of the next test. It owns the cluster's further runs, including
+        those of fixtures.
+        """
         earlier, self._attempt = self._attempt, Attempt(item, replace(self._seeds))
         if self._cluster is not None and earlier is not None:
             self._attempt.follow(earlier)
         return self._attempt
 
     def hand_over(self) -> None:
-        """Gives the cluster, if it runs already, to the latest attempt."""
+        """Assigns the cluster, if it is already running, to the current test's `Attempt`."""
         attempt, cluster = self._attempt, self._cluster
         if attempt is not None and cluster is not None:
             attempt.parent(self._scratch)

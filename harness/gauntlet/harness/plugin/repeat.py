@@ -1,4 +1,6 @@
-"""How a test is repeated: its seeds, the command, and what `--lf` remembers."""
+"""Makes a pytest test repeatable: chooses its seeds, builds its repeat command, and saves its seeds for
+`--lf`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What pytest shows of a scenario whose test has failed: its last steps, and the debugger."""
+"""Shows the last steps of a scenario whose pytest test has failed, and opens the debugger for `--pdb`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _NO_FAILURES: Final = (  # they end a test that has not failed, so the debugger 
 
 
 def last_steps(directory: RunDirectory, is_for_verdict: bool) -> list[Step]:
-    """Returns the steps before the failure, or none if the run is no scenario or cannot be read."""
+    """Returns a scenario's steps before the failure, or [] if the run is not a scenario or cannot be read."""
     try:
         if members_of(directory).scenario is None:
             return []
@@ -41,7 +41,7 @@ def last_steps(directory: RunDirectory, is_for_verdict: bool) -> list[Step]:
 
 
 def for_the_terminal(steps: Sequence[Step], config: pytest.Config) -> list[str]:
-    """Returns the last steps, or all with -v."""
+    """Formats a scenario's last few steps as lines for the terminal, or all of its steps with -v."""
     if not steps:
         return []
     return as_lines(steps if config.getoption("verbose") > 0 else steps[-STEPS:])
@@ -55,7 +55,9 @@ def mark_as_failed(directory: RunDirectory, failure: str) -> None:
 
 
 def debug(item: pytest.Item, error: BaseException) -> None:
-    """Does now what --pdb does after the test."""
+    """Opens pytest's post-mortem debugger on the error at once if `--pdb` is given, rather than after the
+    test.
+    """
     if not item.config.getoption("usepdb", False) or isinstance(error, _NO_FAILURES):
         return
     call = CallInfo.from_call(lambda: None, "call")
