@@ -103,7 +103,10 @@ def pytest_sessionstart(session: pytest.Session) -> None:
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
-    """What will be done to an external cluster. Each run says it too, but pytest captures that."""
+    """Returns lines for pytest's header that say what the tests will do to an external cluster.
+
+    Each run prints this too, but pytest captures that output.
+    """
     conformance = [path for path in config.args if "gauntlet.harness.conformance" in path.replace("/", ".")]
     only_conformance = conformance and conformance == config.args
     lines = []
@@ -276,7 +279,9 @@ def _module_cluster(module: pytest.Collector) -> ModuleCluster:
 
 
 def _tidy(request: pytest.FixtureRequest, settings: dict[str, Any], members: Path) -> None:
-    """The members' data stays where pytest would keep a tmp_path, or where the test asks for it."""
+    """Deletes the members' data, unless `keep_data` is set or pytest's retention policy would keep a
+    tmp_path.
+    """
     from gauntlet.harness.targets.machine.data_files import remove_data
 
     if settings.get("keep_data"):
@@ -296,7 +301,7 @@ def _tidy(request: pytest.FixtureRequest, settings: dict[str, Any], members: Pat
 def pytest_make_collect_report(
     collector: pytest.Collector,
 ) -> Generator[None, Any, None]:
-    """Everything that is wrong with marks is an error of the module that has them."""
+    """Reports invalid Gauntlet marks as a collection error of the module that has them."""
     outcome = yield
     if outcome.excinfo:
         return
@@ -321,7 +326,9 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 def _treat_sigterm_as_ctrl_c(config: pytest.Config) -> None:
-    """A cancelled job then stops its clusters, and still has the results of the tests that have finished."""
+    """Makes SIGTERM act like Ctrl-C, so that a cancelled CI job stops its clusters and keeps the results of
+    the tests that have finished.
+    """
     if (
         threading.current_thread() is threading.main_thread()
         and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL
@@ -349,7 +356,10 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, None]:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Comes after the marks that skip a test, and before its fixtures."""
+    """Hands the module's shared cluster to a test that uses it.
+
+    This hook runs after the marks that skip a test, and before the test's fixtures.
+    """
     module = item.getparent(pytest.Module)
     if module is not None and _MODULE_FIXTURE in getattr(item, "fixturenames", ()):
         shared = _module_cluster(module)
@@ -358,15 +368,22 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 def _ledger(owner: object) -> Ledger:
-    """Returns the ledger of verdicts that are not valid. An item's ledger has those of its current attempt.
-    The session's has those of the fixtures of wider scope that have just ended."""
+    """Returns the ledger in which a pytest item or the session collects verdicts that are not valid.
+
+    An item's ledger has the verdicts of its current attempt. The session's has those of the fixtures of wider
+    scope that have just ended.
+    """
     ledger: Ledger = vars(owner).setdefault(_LEDGER, Ledger())
     return ledger
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any, None]:
-    """Any of the tests that share a fixture may read its results."""
+    """Collects the verdicts of the runs that a fixture makes while it is set up.
+
+    A fixture of wider scope gets a ledger of its own, since any of the tests that share it may read its
+    results.
+    """
     ledger = _ledger(request.node) if request.scope == "function" else Ledger()
     with ledger.open():
         yield
@@ -389,20 +406,25 @@ def pytest_fixture_setup(request: pytest.FixtureRequest) -> Generator[None, Any,
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, None]:
-    """For runs that the test makes without a fixture."""
+    """Collects the verdicts of the runs that the test makes itself, without a fixture."""
     with _ledger(item).open():
         yield
 
 
 class _AfterTheTest:
-    """Hooks whose names this module uses for wrappers, or that need the configuration."""
+    """A second plugin object, for the hooks that need pytest's configuration or whose names this module
+    already uses for hook wrappers.
+    """
 
     def __init__(self, config: pytest.Config) -> None:
         self._config = config
 
     @pytest.hookimpl(trylast=True)
     def pytest_runtest_call(self, item: pytest.Item) -> None:
-        """Is called only if the test's own code has passed."""
+        """Fails the test, or warns, for undeclared verdicts, crashes and unused settings.
+
+        This hook runs only if the test's own code has passed.
+        """
         attempt: Attempt | None = vars(item).get(_ATTEMPT)
         shared = vars(item.session).get(_SHARED_LEDGERS, {})
         ledgers = [
@@ -425,19 +447,26 @@ class _AfterTheTest:
     def pytest_runtest_makereport(
         self, item: pytest.Item, call: pytest.CallInfo[None]
     ) -> Generator[None, Any, None]:
-        """Outermost, so that it sees what `xfail` has made of the report."""
+        """Records the final report of a test phase. This is the outermost wrapper, so it sees the changes by
+        `xfail`.
+        """
         outcome = yield
         if not outcome.excinfo:
             _take_report(item, call, outcome.get_result())
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        """The controller of pytest-xdist collects nothing, and learns only here that tests use clusters."""
+        """Installs the SIGTERM handler once a report shows that the tests use clusters.
+
+        The controller of pytest-xdist collects no tests, so it can learn this only here.
+        """
         if hasattr(report, _LISTED) or hasattr(report, _CAMPAIGN):
             _treat_sigterm_as_ctrl_c(self._config)
 
 
 def _unused(item: pytest.Item, attempt: Attempt | None) -> list[str]:
-    """Returns a sentence for everything that the test was given for Gauntlet, and that did nothing."""
+    """Returns a message for each Gauntlet mark, setting or fixture parameter of the test that had no
+    effect.
+    """
     unused = [*vars(item).pop(_UNUSED, ()), *(attempt.note_unapplied() if attempt else ())]
     if _MODULE_FIXTURE in getattr(item, "fixturenames", ()):
         unused += vars(item.getparent(pytest.Module)).get(_UNUSED, ())
@@ -452,7 +481,11 @@ def _unused(item: pytest.Item, attempt: Attempt | None) -> list[str]:
 
 @pytest.hookimpl(trylast=True)
 def pytest_runtest_teardown(item: pytest.Item) -> None:
-    """After the fixtures, which may check the result too. A rerun uses the same item again."""
+    """Fails the test, or warns, for verdicts other than valid that it has not declared or never read.
+
+    This hook runs after the fixtures' teardown, which may check a result too. A rerun uses the same item
+    again.
+    """
     entries = [entry for each in (item, item.session) for entry in vars(each).pop(_LEDGER, Ledger()).entries]
     replaced = vars(item).setdefault(_REPLACED, [])
     has_failed, is_xfailed = vars(item).pop(_FAILED, False), vars(item).pop(_XFAILED, False)
@@ -464,9 +497,10 @@ def pytest_runtest_teardown(item: pytest.Item) -> None:
 
 @pytest.hookimpl(hookwrapper=True, trylast=True)
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
-    """Reports of failed runs, and of what the harness cannot do, are what they say, without a traceback.
+    """Makes pytest report a failed run or a harness error by its message alone, without a traceback.
 
-    Innermost, and only while the report is made: debuggers and `xfail(raises=RunFailed)` see what was raised.
+    This is the innermost wrapper, and it replaces the exception only while the report is made, so debuggers
+    and `xfail(raises=RunFailed)` see the original.
     """
     attempt: Attempt | None = vars(item).get(_ATTEMPT)
     raised = call.excinfo
@@ -509,7 +543,10 @@ def _take_report(item: pytest.Item, call: pytest.CallInfo[None], report: pytest.
 
 
 def _note_ignored(item: pytest.Item, sentences: list[str]) -> None:
-    """Adds to what the summary says of this test, which may have several fixtures and attempts."""
+    """Adds messages about ignored settings to the test's part of the terminal summary.
+
+    Duplicates are dropped, since a test may have several fixtures and attempts.
+    """
     vars(item)[_IGNORED] = list(dict.fromkeys([*vars(item).get(_IGNORED, ()), *sentences]))
 
 
@@ -531,7 +568,7 @@ def _attempts_in(reports: list[pytest.TestReport]) -> list[tuple[str, Listed]]:
 def pytest_terminal_summary(
     terminalreporter: pytest.TerminalReporter, config: pytest.Config
 ) -> Iterator[None]:
-    """A line for every run; and a page that links the reports, where they are kept together."""
+    """Prints a line for every run, and writes an index page of the reports if they share an output folder."""
     reports = [report for found in terminalreporter.stats.values() for report in found]
     attempts = _attempts_in(reports)
     campaigns = [
@@ -552,7 +589,9 @@ def pytest_terminal_summary(
 
 
 def profile_workload(config: pytest.Config) -> str:
-    """The only workload that the store's profile has; empty if it has all. The suites ask for it."""
+    """Returns the only workload that the store's profile supports, or "" if it supports all. The ready-made
+    test suites use this.
+    """
     from gauntlet.harness.settings.pytest_layers import for_test
     from gauntlet.harness.settings.store_profile import read_profile
 

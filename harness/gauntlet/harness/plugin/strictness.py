@@ -1,4 +1,4 @@
-"""What becomes of a test whose own code has passed, although something was wrong.
+"""Decides whether a test fails or gets a warning when its own code has passed but something was wrong.
 
 | what                                              | with `strict-tests` | without it             |
 |---------------------------------------------------|---------------------|------------------------|
@@ -29,9 +29,10 @@ from gauntlet.harness.settings.pytest_options import expected_verdicts
 def after_call(
     item: pytest.Item, entries: Sequence[Entry], crash: str, unused: Sequence[str], gaps: Sequence[str]
 ) -> None:
-    """Raises if the test has to fail.
+    """Fails the test, or warns, if something was wrong although the test's own code has passed.
 
-    `entries` are its verdicts that are not valid. `gaps` has a clause for each run with an unjudged gap.
+    `entries` are the test's verdicts that are not valid. `gaps` has a message for each run with a watch gap
+    that could not be judged.
     """
     expected, is_strict_project = expected_verdicts(item), is_strict(item.config)
     is_exact = is_strict_project or bool(expected)
@@ -65,8 +66,10 @@ def _fail_for(entry: Entry) -> None:
 def after_teardown(
     item: pytest.Item, entries: Sequence[Entry], replaced: list[str], has_failed: bool, is_xfailed: bool
 ) -> None:
-    """Raises or warns for the verdicts that are left. `replaced` has those of the test's earlier attempts,
-    and gets this one's."""
+    """Fails the test, or warns, for the undeclared verdicts other than valid that remain after its teardown.
+
+    `replaced` has such verdicts from the test's earlier attempts, and is extended with those of this attempt.
+    """
     entries = _undeclared(item, entries)
     hidden = [f"{entry.summary}: the test never read this verdict" for entry in entries if not entry.seen]
     hidden += [f"{summary}: a rerun replaced this verdict, but it is not flakiness" for summary in replaced]
@@ -84,7 +87,10 @@ def after_teardown(
 
 
 def _undeclared(item: pytest.Item, entries: Sequence[Entry]) -> list[Entry]:
-    """A verdict of a fixture that tests share stays declared once one of them has declared it."""
+    """Returns the entries whose verdict no test has declared as expected with the mark `gauntlet_expect`.
+
+    The verdict of a shared fixture stays declared once one of its tests has declared it.
+    """
     for entry in entries:
         if entry.verdict in expected_verdicts(item):
             entry.declared = True
@@ -96,7 +102,9 @@ def _how_to_declare(entry: Entry) -> str:
 
 
 def _warn(item: pytest.Item, sentence: str) -> None:
-    """Shows a warning also where a filter would make it an error."""
+    """Emits a `SilentPassWarning` for the test, and keeps it a warning even if a filter would make it an
+    error.
+    """
     warning = SilentPassWarning(sentence)
     try:
         item.warn(warning)

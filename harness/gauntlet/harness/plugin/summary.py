@@ -1,7 +1,7 @@
-"""What the plugin writes to the terminal.
+"""Writes the pytest plugin's summary to the terminal.
 
-The list of runs comes before pytest's failures. So the end of the output has the last failure, with its
-report and its command.
+The list of runs comes before pytest's failures, so that the output ends with the last failure, its report and
+its repeat command.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _MARGIN: Final = " " * 8
 
 
 class Line(TypedDict):
-    """One run, or the outcome of a whole test."""
+    """A line of the terminal summary, for one run or for the outcome of a whole test."""
 
     verdict: str
     seed: int
@@ -31,7 +31,7 @@ class Line(TypedDict):
 
 
 class Listed(TypedDict):
-    """One attempt at a test, in plain values, which pytest-xdist can send."""
+    """The terminal summary's entry for one attempt at a test, in plain values that pytest-xdist can send."""
 
     lines: list[Line]
     has_runs: bool
@@ -54,7 +54,10 @@ def write_runs(
     attempts: Sequence[tuple[str, Listed]],
     campaigns: Sequence[tuple[str, str, str]],
 ) -> None:
-    """Lists every run in a line, by target. `campaigns` has the test, the verdict and the seeds of each."""
+    """Prints a line for every run, grouped by target.
+
+    `campaigns` has (test, verdict, seeds) for each test that searched through many seeds.
+    """
     by_target: dict[str, list[tuple[str, Listed, Line]]] = {}
     for test, listed in attempts:
         has_only_failed = [line["verdict"] for line in listed["lines"]] == ["failed"]
@@ -76,7 +79,9 @@ def write_runs(
 
 
 def write_index_of(config: pytest.Config) -> Path | None:
-    """Writes the page of all tests and returns its path, if their runs are kept together."""
+    """Writes the index page of all tests and returns its path, or None if their runs have no common output
+    folder.
+    """
     out = out_folder(config)
     if out is None or not out.is_dir():
         return None

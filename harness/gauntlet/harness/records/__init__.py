@@ -1,1 +1,1 @@
-"""What a run keeps on disk, and how it is read back."""
+"""The files that a run saves on disk, and the code that reads them back."""

@@ -1,6 +1,7 @@
-"""Converts the records of earlier releases as they are read. Some facts stand there only in a sentence.
+"""Converts the run records that earlier Gauntlet releases wrote to the current format as they are read.
 
-Names in capitals are of format 1, whose history has a reader of its own, `gauntlet.checkers.compat.format1`.
+Some facts have to be parsed out of a message. The constants describe format 1, whose history has a reader of
+its own, `gauntlet.checkers.compat.format1`.
 """
 
 from __future__ import annotations
@@ -36,13 +37,19 @@ MAY_CRASH = (
 
 
 def is_plan(stored: Mapping[str, Any]) -> bool:
-    """Without a version it is recognised by a schedule without phases."""
+    """Returns whether the contents of a plan.json are in format 1.
+
+    A file without a version is recognized by a schedule that has no phases.
+    """
     schedule = stored.get("schedule")
     return bool(stored.get(FIELD, 1) == 1 and isinstance(schedule, dict) and "faults" in schedule)
 
 
 def plan(stored: Mapping[str, Any]) -> dict[str, Any]:
-    """Format 1 kept the members' data, and listed refused faults as sentences that begin with their name."""
+    """Converts a plan.json of format 1 to the current form.
+
+    Format 1 always kept the members' data, and listed refused faults as sentences that begin with their name.
+    """
     refused = stored["schedule"].get("refused") or {}
     if isinstance(refused, list):
         refused = {str(why).partition(" ")[0].rstrip(":"): str(why) for why in refused}
@@ -71,7 +78,9 @@ def members(record: dict[str, Any]) -> dict[str, Any]:
 
 
 def facts(stored: Mapping[str, Any]) -> Facts:
-    """Returns the facts of a run whose plan.json has none, as far as its other fields show them."""
+    """Reconstructs the facts about the cluster's versions and settings from an older plan.json that has no
+    `facts`, as far as its other fields show them.
+    """
     spec = TargetSpec.parse(stored.get("target", Kind.REFERENCE))
     reported = (stored.get("versions") or {}).get("members") or {}
     versions = stored.get("etcd_versions", etcd_versions(spec, reported))
@@ -117,12 +126,15 @@ def facts(stored: Mapping[str, Any]) -> Facts:
 
 
 def etcd_versions(spec: TargetSpec, reported: Mapping[str, str]) -> list[str]:
-    """Of a plan that does not have them. A program that was named by its path counts as etcd."""
+    """Returns the etcd versions of a run whose saved plan does not list them.
+
+    A program that was named by its path counts as etcd.
+    """
     programs = dict(zip(reported, spec.programs * len(reported), strict=False))
     of_etcd = [version for name, version in reported.items() if programs.get(name) != Kind.REFERENCE]
     return [*of_etcd, *spec.releases] if spec.kind in (Kind.ETCD, Kind.DOCKER, Kind.ENDPOINTS) else []
 
 
 def fault_fields(summary: Mapping[str, Any]) -> dict[str, Any]:
-    """The names under which readers of format 1 look for the summary of faults in results.json."""
+    """Returns the summary of faults under the field names that readers of format 1 expect in results.json."""
     return {"bit": summary["took_effect"], "not_seen_to_bite": summary["without_effect"]}

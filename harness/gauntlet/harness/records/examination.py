@@ -1,4 +1,6 @@
-"""What is behind the addresses of an external cluster. A run saves it in members.json, as `examination`.
+"""The result of examining an external cluster: its endpoints, members, alarms and problems.
+
+A run saves it in members.json, as `examination`.
 
 An *endpoint* is an address that the user gave, and is named m1, m2 and so on. A *member* is what the cluster
 itself lists, with its own name and ID. An endpoint may lead to one member or to several.
@@ -33,7 +35,9 @@ class Problem(Struct, frozen=True):
 
 
 def in_a_line(problems: Iterable[object]) -> str:
-    """Joins their sentences, with any control characters of the cluster's texts escaped."""
+    """Joins the problems' messages into one line, and escapes any control characters that came from the
+    cluster.
+    """
     return printable("; ".join(map(str, problems)))
 
 
@@ -53,8 +57,11 @@ class State(StrEnum):
 
 
 class Difference(Struct, frozen=True):
-    """`members` are those that differ from the majority, or all if there is none. `cause` has no key, value
-    or name of a user."""
+    """A kind of replicated state on which the members disagree.
+
+    `members` are those that differ from the majority, or all if there is no majority. `cause` describes the
+    difference without any key, value or user name.
+    """
 
     state: State
     members: tuple[str, ...]
@@ -62,7 +69,10 @@ class Difference(Struct, frozen=True):
 
 
 class Comparison(Struct):
-    """`members` has the IDs of those that took part. `unread` says why some state was not compared."""
+    """The result of comparing the replicated state of a cluster's members.
+
+    `members` has the IDs of the members that were compared. `unread` says why some state was not compared.
+    """
 
     members: list[int] = []
     differences: list[Difference] = []
@@ -86,7 +96,7 @@ class Comparison(Struct):
 
     @property
     def gaps(self) -> list[str]:
-        """A clause for each reason why something was not compared."""
+        """Messages that name the state which was not compared, one for each reason."""
         by_reason: dict[str, list[str]] = {}
         for state, reason in self.unread.items():
             by_reason.setdefault(reason, []).append(state)
@@ -112,7 +122,7 @@ class ListedMember(Struct):
 
     @property
     def has_never_started(self) -> bool:
-        """A member publishes its name and its client URLs when it first joins."""
+        """Whether the member has neither a name nor client URLs, which it publishes when it first joins."""
         return not (self.name or self.client_urls)
 
     def advertises(self, address: str) -> bool:
@@ -121,7 +131,9 @@ class ListedMember(Struct):
 
 
 class Responder(Struct):
-    """A member as it has responded at one endpoint. IDs are 0 where it does not tell them."""
+    """A member that responded at an endpoint, with the status that it reported. IDs that it did not report
+    are 0.
+    """
 
     id: int
     cluster_id: int
@@ -136,7 +148,10 @@ class Responder(Struct):
 
 
 class Endpoint(Struct):
-    """`round_trip_ms` is the time of a local read. `latency_ms` is that of one which the leader confirms."""
+    """An address that the user gave for an external cluster, with the members that responded there.
+
+    `round_trip_ms` is the time of a local read, and `latency_ms` that of a read which the leader confirms.
+    """
 
     name: str
     address: str
@@ -157,7 +172,10 @@ class Endpoint(Struct):
 
 
 class Examination(Struct):
-    """`members` is empty if the cluster does not list them. `alarms` has their names by the member's ID."""
+    """The result of examining an external cluster: its endpoints, members, alarms and problems.
+
+    `members` is empty if the cluster does not list them. `alarms` has the names of the alarms by member ID.
+    """
 
     endpoints: list[Endpoint] = []
     members: list[ListedMember] = []
@@ -178,7 +196,10 @@ class Examination(Struct):
         return any(responder.hides_status for endpoint in self.endpoints for responder in endpoint.responders)
 
     def state_of(self, voter_id: int) -> VoterState:
-        """Earlier releases recorded no states, only which endpoints served."""
+        """Returns whether the voter serves requests, does not serve them, or was not seen.
+
+        For records of earlier releases, which have no states, this is derived from the endpoints that served.
+        """
         if voter_id in self.voter_states:
             return self.voter_states[voter_id]
         responders = (
@@ -209,15 +230,18 @@ class Examination(Struct):
         return len(self.voters) - len(self.voters_that(VoterState.SERVES)) >= self.quorum
 
     def member_at(self, endpoint: Endpoint) -> int:
-        """Returns the ID of the one member that has responded there. If none has, it is that of the one
-        member that advertises the address. Otherwise it is 0."""
+        """Returns the ID of the single member that responded at the endpoint.
+
+        If none responded, returns the ID of the single member that advertises the address. Otherwise returns
+        0.
+        """
         if endpoint.responders:
             return endpoint.member_id
         owners = [member.id for member in self.members if member.advertises(endpoint.address)]
         return owners[0] if len(owners) == 1 else 0
 
     def endpoint(self, name: str) -> Endpoint:
-        """Returns the endpoint of that name, or one of which nothing is known."""
+        """Returns the endpoint with this name, or an empty `Endpoint` if there is none."""
         return next((known for known in self.endpoints if known.name == name), Endpoint(name, ""))
 
     def name_of(self, member_id: int) -> str:
@@ -226,7 +250,10 @@ class Examination(Struct):
         return printable(next(names, "")[:80]) or f"{member_id:x}"
 
     def label(self, endpoint: str) -> str:
-        """Returns `m2 (cp2)`, or `m2` if the endpoint is not one member with another name."""
+        """Returns the endpoint's name with its member's own name, such as `m2 (cp2)`.
+
+        Returns only `m2` unless the endpoint leads to a single member that has another name.
+        """
         member_id = self.endpoint(endpoint).member_id
         if not member_id or self.name_of(member_id) == endpoint:
             return endpoint

@@ -1,7 +1,8 @@
-"""The versions of the formats that the harness writes. Histories and certificates have theirs in porcupine.
+"""The version numbers of the file formats that the harness writes.
 
-A version is one more field of an object that is written anyway, so a reader that does not know it passes it
-over. It grows only when an earlier release would misread the file.
+Those of histories and certificates are in porcupine. A version is an extra field of a JSON object that is
+written anyway, so a reader that does not know the field ignores it. It is raised only when an earlier release
+would misread the file.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ FIELD: Final = "format_version"
 
 
 class FormatError(HarnessError):
-    """A file states a version that this release cannot read."""
+    """Raised when a file has a format version that this release cannot read."""
 
 
 class Format(NamedTuple):

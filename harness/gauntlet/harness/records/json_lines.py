@@ -33,7 +33,7 @@ class LineWriter:
         self.write_encoded(encode(value).encode())
 
     def write_encoded(self, line: bytes) -> None:
-        """line: JSON, without its end."""
+        """Appends a line that is already encoded as JSON. `line` must not include the newline."""
         self.lines += 1
         self._buffer += line
         self._buffer += b"\n"
@@ -48,7 +48,7 @@ class LineWriter:
             self._file.flush()
 
     def close(self) -> None:
-        """Safe to call twice."""
+        """Flushes, syncs and closes the file. It is safe to call twice."""
         if not self._file.closed:
             with self._file:
                 self.flush()
@@ -56,7 +56,9 @@ class LineWriter:
 
 
 def first_lines(path: Path, size: int) -> Iterator[str]:
-    """Those in the first `size` bytes of a file. ValueError if it is shorter or damaged."""
+    """Yields the lines in the first `size` bytes of a file. Raises ValueError if the file is shorter or
+    damaged.
+    """
     with path.open("rb") as file:
         data = file.read(size)
     if len(data) < size:

@@ -1,4 +1,4 @@
-"""What takes part in a run beside the cluster: programs and their versions."""
+"""Finds the versions of Gauntlet, Python and the platform, for a run's records."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def gauntlet_version() -> str:
 
 
 def commit() -> str:
-    """Of the checkout that this runs from; "" where it is none."""
+    """Returns the git commit of the checkout that Gauntlet runs from, or "" if it is not a checkout."""
     command = ["git", "-C", str(Path(__file__).parent), "describe", "--always", "--dirty"]
     try:
         return subprocess.run(command, capture_output=True, text=True, timeout=10, check=True).stdout.strip()

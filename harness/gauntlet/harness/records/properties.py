@@ -1,4 +1,4 @@
-"""The result for one property, as results.json has it."""
+"""The result for each correctness property that a run tests, as results.json stores it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ UNREQUIRED: Final = "violated, but not required: "  # begins a caveat, which the
 
 
 class State(StrEnum):
-    """What became of a property. The gravest comes first."""
+    """The outcome of testing a correctness property in a run, listed from the most to the least severe."""
 
     VIOLATED = "violated"
     ACCEPTED = "accepted"
@@ -22,8 +22,10 @@ class State(StrEnum):
 
 
 class MetBug(Struct):
-    """A known bug that has broken a property so many `times`. `example` is its first finding in words, and
-    `responses` has the IDs in the history of the first wrong responses."""
+    """A known bug that violated a property in a run, and how many `times` it did.
+
+    `example` describes its first violation, and `responses` has the history IDs of the first wrong responses.
+    """
 
     reference: str
     title: str
@@ -34,11 +36,11 @@ class MetBug(Struct):
 
 
 class PropertyResult(Struct):
-    """`summary` says in a clause what held, what broke the property, or what the run lacked to test it.
+    """The result of testing one correctness property in a run.
 
-    `violations` counts by code those that nothing explains, and `accepted` those that `--known` names.
-    `qualified` is set if the property held only as far as `summary` says. `decides` is whether a violation
-    fails the run.
+    `summary` says briefly what held, what broke the property, or what the run lacked to test it. `violations`
+    counts the unexplained violations by code, and `accepted` those that `--known` names. `qualified` is set
+    if the property held only as far as `summary` says. `decides` is whether a violation fails the run.
     """
 
     state: State
@@ -51,7 +53,7 @@ class PropertyResult(Struct):
 
     @property
     def held(self) -> bool:
-        """Whether it was tested and held, without any qualification."""
+        """Whether the property was tested and held, without any qualification."""
         return self.state is State.HELD and not self.qualified
 
 

@@ -1,4 +1,6 @@
-"""The record of one attempt at a pytest test, which stands in its folder beside or above its runs."""
+"""The record of one attempt at a pytest test (pytest.json), which is stored in the test's folder beside or
+above its runs.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,9 @@ _BY_GRAVITY: Final = ("invalid", FAILED, "unknown")
 
 
 class Step(msgspec.Struct, omit_defaults=True):
-    """Something that a scenario did, at a time of its run. `faults` are those in force then."""
+    """A step that a scenario test took, with its time in the run. `faults` are the faults that were active
+    then.
+    """
 
     at_ns: int
     text: str
@@ -45,7 +49,7 @@ class Step(msgspec.Struct, omit_defaults=True):
 
 
 class RecordedTest(msgspec.Struct):
-    """Paths are relative to the test's folder."""
+    """The saved record of one attempt at a pytest test. Paths are relative to the test's folder."""
 
     test: str
     outcome: str  # passed, failed, skipped, xfailed or interrupted
@@ -63,12 +67,15 @@ class RecordedTest(msgspec.Struct):
     steps: list[Step] = msgspec.field(default_factory=list)  # the last of its scenario, if it failed
 
     def write(self, folder: Path) -> None:
-        """Raises RunDirectoryError."""
+        """Writes the record to pytest.json in the folder. Raises RunDirectoryError if that fails."""
         stamped = TEST_FORMAT.stamped(msgspec.to_builtins(self))
         write_lines(folder / FILE, [msgspec.json.format(msgspec.json.encode(stamped)).decode(), "\n"])
 
     def state(self, runs: Sequence[RunSummary]) -> str:
-        """Returns one word for the test. A test that has failed is never `valid`."""
+        """Returns the test's overall result as one word, from its outcome and its runs' verdicts.
+
+        A test that has failed is never `valid`.
+        """
         states = {run.state for run in runs}
         if self.crash:
             states.add("invalid")
@@ -78,7 +85,7 @@ class RecordedTest(msgspec.Struct):
         return grave or ("valid" if states == {"valid"} and self.outcome == PASSED else self.outcome)
 
     def headline(self, runs: Sequence[RunSummary]) -> str:
-        """Returns a sentence that goes with `state`, or an empty text."""
+        """Returns a one-line explanation of the test's overall result (`state`), or "" if there is none."""
         state = self.state(runs)
         of_runs = next((run.about for run in runs if run.state == state and run.about), "")
         text = self.crash or (self.failure if state == FAILED else of_runs or self.failure)
@@ -86,18 +93,21 @@ class RecordedTest(msgspec.Struct):
 
 
 class Listing(NamedTuple):
-    """`current` has the newest attempt at each test, and every run that belongs to no test. `earlier` has the
-    attempts that a newer one has superseded. In both, the oldest comes first."""
+    """The runs and test attempts below a folder, split into current and superseded ones, each oldest first.
+
+    `current` has the newest attempt at each test, and every run that belongs to no test. `earlier` has the
+    attempts that a newer one has superseded.
+    """
 
     current: list[RunSummary]
     earlier: list[RunSummary]
 
 
 def by_test(folder: Path, runs: Sequence[RunSummary]) -> Listing:
-    """Returns the runs below the folder, with one summary in place of all those of an attempt at a test.
+    """Groups the runs below the folder by pytest test, so that each attempt at a test has a single summary.
 
-    An attempt without any run gets a summary too. It supersedes only attempts in the same folder, so the
-    results of several CI jobs can stand side by side.
+    An attempt without any run gets a summary too. An attempt supersedes only those in the same folder, so the
+    results of several CI jobs can be listed side by side.
     """
     others = {run.path.resolve(): run for run in runs}
     attempts: dict[tuple[Path, str], list[RunSummary]] = defaultdict(list)

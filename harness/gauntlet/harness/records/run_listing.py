@@ -1,7 +1,7 @@
-"""The runs below a folder, each with what one wants to know before its report is opened.
+"""Finds the runs below a folder, and makes a short summary of each.
 
-A run is a directory with a plan.json, at any depth: pytest and clusters under test keep theirs in folders of
-their own. One that has no verdict is told as what it is: running (or killed), failed, not judged, broken.
+A run is a directory with a plan.json, at any depth, since pytest and clusters under test keep their runs in
+subfolders. A run without a verdict is listed as running (or killed), failed, not judged or broken.
 """
 
 from __future__ import annotations
@@ -33,8 +33,10 @@ UNSUPPORTED = "unsupported"  # of a format that this release cannot read
 
 @dataclass(frozen=True, slots=True)
 class RunSummary:
-    """`state` is the verdict, or what became of a run without one; `about` says more in a sentence. Numbers
-    that a run does not tell are None."""
+    """A short summary of one run, for lists of runs. Numbers that the run did not record are None.
+
+    `state` is the verdict, or the status of a run that has none. `about` explains it in a sentence.
+    """
 
     path: Path
     state: str
@@ -59,7 +61,9 @@ class RunSummary:
 
 
 def find_runs(folder: Path) -> list[RunSummary]:
-    """The oldest first. HarnessError for a folder that is not there."""
+    """Returns a summary of each run below the folder, oldest first. Raises HarnessError if there is no such
+    folder.
+    """
     if not folder.is_dir():
         raise HarnessError(f"{folder} is not a folder; `gauntlet run` makes gauntlet-runs")
     return oldest_first(map(summary, _directories(folder)))
@@ -70,7 +74,9 @@ def oldest_first(runs: Iterable[RunSummary]) -> list[RunSummary]:
 
 
 def _directories(folder: Path) -> Iterator[Path]:
-    """Directories of runs; and right in the folder, hunts and runs that have lost their plan."""
+    """Yields the run directories at or below the folder, and its direct subfolders that hold a hunt or a run
+    without a plan.json.
+    """
     if RunDirectory(folder).plan_file.exists():
         yield folder
         return
@@ -91,7 +97,9 @@ def _runs_below(folder: Path) -> Iterator[Path]:
 
 
 def summary(path: Path) -> RunSummary:
-    """Of a directory that may be anything."""
+    """Returns the summary of a run directory. For a hunt or an unreadable directory, the summary's state says
+    that.
+    """
     run = RunDirectory(path)
     if (path / HUNT_FILE).exists():
         return RunSummary(path, A_HUNT, "its own index.html has its findings and all its runs")

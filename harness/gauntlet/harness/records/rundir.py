@@ -1,12 +1,12 @@
 """The run directory: everything about one run, complete enough to be judged again elsewhere.
 
     plan.json       what was to happen, and the command that repeats it; `state` tells how far it got
-    history.jsonl   what clients asked and were told, a line for each call and each message of a stream, in
+    history.jsonl   the requests and their responses, a line for each call and each message of a stream, in
                     the order in which they ended (`gauntlet.checkers.history`)
-    faults.jsonl    one fault a line: when, on whom, and the evidence that it bit
+    faults.jsonl    one fault a line: when, on which members, and the evidence that it took effect
     sharp.jsonl     one sharp phase a line, with the fields of a fault; only if the run had any
-    leaders.jsonl   who led when, and when several said that they lead
-    members.json    what became of the members: versions, who ended by itself, their hashes at the end; and
+    leaders.jsonl   which member was the leader when, and when several claimed to be
+    members.json    the members' versions, which of them exited by themselves, their final hashes; and
                     the machine: cores, load, and the wall-clock time of second 0
     members/        logs of the members, where we ran them; their data too, where the run was not valid; of
                     simulated ones also what the seed chose and the digest of all that happened
@@ -23,8 +23,8 @@ join those of the epochs.
     interrupted     stopped early, the history is whole up to that moment
     failed          the harness could not go on; `error` says why. Such a run is judged, as far as it goes,
                     only if members.json has an `error` too: an exception that left the history whole
-A run that was killed, or met a full disk, keeps its checkpoint, and is read as if interrupted there.
-plan.json, members.json and results.json are replaced in one step, so none of them is ever half there.
+A run that was killed, or hit a full disk, keeps its checkpoint, and is read as if interrupted there.
+plan.json, members.json and results.json are replaced atomically, so none of them is ever partly written.
 Each has a `format_version`; that of plan.json is the directory's.
 """
 
@@ -62,11 +62,11 @@ RUNNING, COMPLETE, INTERRUPTED, FAILED = "running", "complete", "interrupted", "
 
 
 class RunDirectoryError(HarnessError):
-    """A directory that is not a whole run, said in one line."""
+    """Raised, with a one-line message, when a run directory is incomplete or cannot be read or written."""
 
 
 class RunFormatError(RunDirectoryError, FormatError):
-    """A run that a later release wrote."""
+    """Raised for a run that a later Gauntlet release wrote in a format that this one cannot read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +86,9 @@ class _MaybeCompressed(_Entry):
 
 @dataclass(frozen=True, slots=True)
 class RunDirectory:
-    """Reads and writes plain JSON values; `schema` gives them types."""
+    """The directory with the files of one run. It reads and writes plain JSON values, which `schema` gives
+    types.
+    """
 
     path: Path
 
@@ -107,7 +109,9 @@ class RunDirectory:
 
     @classmethod
     def create(cls, path: Path) -> RunDirectory:
-        """A new directory; RunDirectoryError where there is something already."""
+        """Creates a run directory. Raises RunDirectoryError if the path exists and is not an empty
+        directory.
+        """
         try:
             if path.is_symlink() or path.exists():
                 if not path.is_dir():
@@ -123,7 +127,9 @@ class RunDirectory:
 
     @classmethod
     def open(cls, path: Path) -> RunDirectory:
-        """A run that can be checked; RunDirectoryError says what is missing."""
+        """Opens an existing run directory. Raises RunDirectoryError with the reason if the run cannot be
+        checked.
+        """
         run = cls(path.resolve())
         try:
             if not S_ISDIR(path.stat().st_mode):  # since Python 3.14, is_dir hides every error
@@ -155,7 +161,9 @@ class RunDirectory:
 
     @contextmanager
     def held(self) -> Iterator[None]:
-        """While a run writes here. The system lets go when the process is killed."""
+        """Locks the directory while a run writes to it. The operating system releases the lock if the process
+        is killed.
+        """
         import fcntl  # Windows lacks it, and must be able to import this module.
 
         folder = os.open(self.path, os.O_RDONLY)
@@ -180,7 +188,7 @@ class RunDirectory:
 
     @property
     def has_begun(self) -> bool:
-        """Has anything been recorded?"""
+        """Whether the run has begun to record its history."""
         return self.history_file.exists() or self.epoch(1).history_file.exists()
 
     @property
@@ -191,7 +199,9 @@ class RunDirectory:
         return RunDirectory(self.path / EPOCHS / f"{number:04}")
 
     def epochs(self) -> list[RunDirectory]:
-        """Those of a long run, without a last one that broke off before it could be checked."""
+        """Returns the directories of a long run's epochs, without the last if it broke off before it could be
+        checked.
+        """
         plan = self.read_plan()
         if type(count := plan.get(EPOCHS, 0)) is not int or not 0 <= count <= _MOST_EPOCHS:
             raise RunDirectoryError(f"{self.plan_file}: {EPOCHS} is {count!r}, not a count")
@@ -206,7 +216,9 @@ class RunDirectory:
         return self.read_plan().get("state") in (COMPLETE, INTERRUPTED) or self.checkpoint_file.exists()
 
     def checkpoint(self) -> dict[str, Any]:
-        """The last one of a run that did not end in good order; else empty."""
+        """Returns the last checkpoint of a run that did not end cleanly, or {} if it did or has no
+        checkpoint.
+        """
         if not self.checkpoint_file.exists() or self.read_plan().get("state") not in (RUNNING, FAILED):
             return {}
         found = _read(self.checkpoint_file)
@@ -222,7 +234,10 @@ class RunDirectory:
         return found
 
     def write_checkpoint(self, members: Mapping[str, Any], unwritten: Mapping[Path, Sequence[Any]]) -> None:
-        """unwritten: for each growing file, which has been flushed, the lines that it still lacks."""
+        """Saves a checkpoint up to which the run can be checked if it is killed.
+
+        `unwritten` maps each growing file, which must have been flushed, to the lines that it still lacks.
+        """
         checkpoint = {
             "members": members,
             "bytes": {path.name: path.stat().st_size for path in unwritten if path.exists()},
@@ -233,7 +248,11 @@ class RunDirectory:
         partial.replace(self.checkpoint_file)
 
     def text_of(self, path: Path) -> Iterator[str]:
-        """The lines of one of the growing files, as far as they can be checked. Use it within `reading`."""
+        """Yields the lines of one of the run's JSON-lines files, up to the checkpoint if the run did not end
+        cleanly.
+
+        Call it within `reading`, which converts its errors.
+        """
         from porcupine import files  # too slow to load for --help
 
         if path == self.history_file and self.epoch(1).plan_file.exists():
@@ -247,11 +266,15 @@ class RunDirectory:
         yield from map(encode, checkpoint["unwritten"].get(path.name, ()))
 
     def has_whole_history(self) -> bool:
-        """Not if its epochs had several clusters, or each a clock of its own, as release 820defb wrote."""
+        """Returns whether the epochs of a long run can be joined into one history.
+
+        They cannot if they had several clusters, or each a clock of its own, as in runs that release 820defb
+        wrote.
+        """
         return all("border" in epoch.read_members() for epoch in self.epochs()[:-1])
 
     def _whole_history(self) -> Iterator[str]:
-        """Of a long run, as if it had been recorded without epochs."""
+        """Yields the lines of a long run's history, as if it had been recorded without epochs."""
         epochs, carried = self.epochs(), f',"{CARRIED}":true'
         if not self.has_whole_history():
             raise RunDirectoryError(f"{self.path} has no single history: name an epoch, as {epochs[0].path}")
@@ -267,8 +290,11 @@ class RunDirectory:
             return [dict(record) for _, record in read_records(self.text_of(path))]
 
     def _whole(self, path: Path) -> list[dict[str, Any]]:
-        """The records of a file. Of a long run, those of all epochs, with times that count from the
-        beginning of the first."""
+        """Returns the records of a JSON-lines file.
+
+        For a long run, these are the records of all epochs, with times that count from the start of the
+        first.
+        """
         if not (self.epoch(1).plan_file.exists() and self.is_long):
             return self._records(path)
         records: list[dict[str, Any]] = []
@@ -296,7 +322,10 @@ class RunDirectory:
         self.write_plan({**self.read_plan(), **changes})
 
     def count_lines(self, of_history: int | None = None) -> dict[str, int]:
-        """Of the files that grow during a run, by their relative paths. The plan has them as `lines`."""
+        """Returns the number of lines in each file that grows during a run, by relative path.
+
+        plan.json stores these counts as `lines`.
+        """
         counts = {}
         for path in (
             self.history_file,
@@ -316,7 +345,7 @@ class RunDirectory:
         return counts
 
     def missing_lines(self) -> str:
-        """Which file has lost lines since the run ended, in a sentence; empty if none has."""
+        """Returns a message that names a file which has lost lines since the run ended, or "" if none has."""
         if self.checkpoint():  # which says how long its files are
             return ""
         plan, now = self.read_plan(), self.count_lines()
@@ -329,7 +358,7 @@ class RunDirectory:
         return f"{self.faults_file.name} is missing" if planned and not self.faults_file.exists() else ""
 
     def read_members(self) -> dict[str, Any]:
-        """What became of the members; empty for a run that never came so far."""
+        """Returns the contents of members.json, or {} if the run ended before it recorded any."""
         if checkpoint := self.checkpoint():
             return dict(checkpoint["members"])
         return _read(self.members_file) if self.members_file.exists() else {}
@@ -341,7 +370,10 @@ class RunDirectory:
         return _read(self.results_file)
 
     def write_results(self, results: Mapping[str, Any]) -> None:
-        """Results of format 1 are kept beside the new ones. RunFormatError for those of a later release."""
+        """Writes results.json. Existing results of format 1 are kept in a file beside it.
+
+        Raises RunFormatError if a later release wrote the existing results.
+        """
         try:
             before = self.read_results()
         except RunFormatError:
@@ -355,7 +387,10 @@ class RunDirectory:
         _replace(self.results_file, results)
 
     def check_certificate(self, known: Format) -> None:
-        """RunFormatError for one of a later release. One that is missing or broken may be replaced."""
+        """Raises RunFormatError if a later release wrote the run's certificate file.
+
+        A missing or broken certificate is no error, since it may be replaced.
+        """
         try:
             first = next(read_lines(self.certificate_file), {})
         except RunDirectoryError:
@@ -366,7 +401,7 @@ class RunDirectory:
         write_lines(self.certificate_file, (encode(line) + "\n" for line in lines))
 
     def faults(self) -> list[dict[str, Any]]:
-        """Each with its ``words`` for people."""
+        """Returns the records of the run's faults, each with a readable description in `words`."""
         records = self._whole(self.faults_file)
         return [
             earlier_releases.fault(record)
@@ -382,11 +417,14 @@ class RunDirectory:
         return [record for record in among_faults if CARRIED not in record]
 
     def leaders(self, type: str = "leader") -> list[dict[str, Any]]:
-        """The records of one type, `leader`, `rivals` or `stall`; none where nobody looked."""
+        """Returns the records in leaders.jsonl of one type: `leader`, `rivals` or `stall`.
+
+        The list is empty if the run did not monitor the leader.
+        """
         return [each for each in self._whole(self.leaders_file) if each.get("type", "leader") == type]
 
     def rivals(self) -> list[dict[str, Any]]:
-        """Each time that several members said they lead."""
+        """Returns a record for each time that several members claimed to be the leader."""
         found = self.leaders("rivals")
         for each in found:
             terms = each.get("terms")
@@ -396,7 +434,9 @@ class RunDirectory:
         return found
 
     def leader_changes(self) -> list[int] | None:
-        """When a leader was first seen, in ns; None where nobody looked."""
+        """Returns when each new leader or term was first seen, in ns, or None if the run did not monitor the
+        leader.
+        """
         if not (self.leaders_file.exists() or self.epoch(1).leaders_file.exists()):
             return None
         led = [each for each in self.leaders() if each.get("member") and isinstance(each.get("at_ns"), int)]
@@ -417,7 +457,9 @@ def _later(record: Mapping[str, Any], ns: int) -> dict[str, Any]:
 
 
 def read_lines(path: Path) -> Iterator[dict[str, Any]]:
-    """The objects of a JSON-lines file; RunDirectoryError names the first broken line by its number."""
+    """Yields the objects of a JSON-lines file. Raises RunDirectoryError with the number of the first broken
+    line.
+    """
     from porcupine import files, jsonl  # too slow to load for --help
 
     with reading(path):
@@ -430,7 +472,7 @@ def read_lines(path: Path) -> Iterator[dict[str, Any]]:
 
 @contextmanager
 def reading(path: Path) -> Iterator[None]:
-    """What is wrong with the file becomes a RunDirectoryError that names it."""
+    """Converts errors in reading or parsing the file into a RunDirectoryError that names the file."""
     try:
         yield
     except OSError as error:
@@ -459,7 +501,7 @@ def _replace(path: Path, value: Mapping[str, Any]) -> None:
 
 
 def write_lines(path: Path, lines: Iterable[str]) -> None:
-    """In one step: the file is never half there."""
+    """Writes the lines to the file atomically, so that a reader never sees a partial file."""
     partial = path.with_name(path.name + ".partial")
     try:
         with partial.open("w", encoding="utf-8") as file:

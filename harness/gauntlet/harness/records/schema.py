@@ -33,7 +33,7 @@ class Evidence(Struct):
 
 
 class MemberStop(Struct):
-    """The harness made a member stand still, in order to inject a fault."""
+    """An interval in which the harness paused a member in order to inject a fault."""
 
     member: str
     start_ns: int
@@ -94,9 +94,10 @@ class FaultOutcome(StrEnum):
 
 
 class RequestedFault(Struct, omit_defaults=True):
-    """A fault that the user asked for. One of a schedule file has an `id`; any turn does for a named one.
+    """A fault that the user asked for. plan.json lists these, and results.json adds the outcome and its
+    reason.
 
-    plan.json lists these, and results.json adds the outcome and its reason.
+    A fault from a schedule file has an `id`. For a fault requested by name, any injection of it counts.
     """
 
     name: str
@@ -112,7 +113,9 @@ class Incident(Struct):
 
 
 class Hashes(Struct):
-    """Of every member at one revision. `equal` is None while that is not known."""
+    """The hash of each member's store at one revision. `equal` is None until it is known whether they
+    agree.
+    """
 
     revision: int = 0
     members: dict[str, dict[str, Any]] = {}
@@ -130,7 +133,10 @@ class Hashes(Struct):
 
 
 class Examined(Struct):
-    """How many `members` the endpoints of an external cluster are, `of` how many voters; 0: unknown."""
+    """How much of an external cluster was examined: its endpoints lead to `members` out of `of` voters.
+
+    0 means that the number is unknown.
+    """
 
     members: int
     of: int
@@ -144,7 +150,10 @@ class Examined(Struct):
 
 
 class Account(Struct):
-    """What a confined run did. `written` and `budget` are bytes."""
+    """How much a run that was confined to a key prefix wrote, and which requests its guard refused.
+
+    `written` and `budget` are bytes.
+    """
 
     prefix: str
     written: int
@@ -175,7 +184,11 @@ EARLIER_SPEED = "requests at its earlier speed"
 
 
 class Trial(Struct):
-    """One service at one member after the faults. `seconds`: of the last request, with its retries."""
+    """The result of testing, after the faults, whether one member still serves one kind of request
+    (`service`).
+
+    `seconds` is the duration of the last request, with its retries.
+    """
 
     service: str
     member: str
@@ -197,10 +210,10 @@ class Trial(Struct):
 
 
 class QuorumTrial(Struct):
-    """A fault left these `members` up and connected. They were asked to serve for `seconds` until `at_ns`.
+    """The result of testing whether the `members` that a fault left up and connected still served requests.
 
-    `doubt` says why a failure may not be the store's fault. `refusal` says why no write was judged: then a
-    read has `served`, or nothing was judged at all.
+    They were tried for `seconds`, until `at_ns`. `doubt` says why a failure may not be the store's fault.
+    `refusal` says why no write was judged: then a read has `served`, or nothing was judged at all.
     """
 
     fault: str
@@ -228,9 +241,10 @@ class QuorumTrial(Struct):
 
 
 class WentThrough(Struct):
-    """What happened to the cluster in a run. A count is None where it cannot be seen.
+    """Counts of the failovers, crashes and installed snapshots in a run. A count is None if it cannot be
+    observed.
 
-    A failover is a change of the leader while a fault or a stall held the old one, or as that restarted.
+    A failover is a change of leader while a fault or a stall affected the old leader, or while it restarted.
     """
 
     failovers: int = 0
@@ -263,7 +277,7 @@ class WentThrough(Struct):
 
 
 class Resolution(Struct):
-    """How short a race the run could show.
+    """Timings that show how short a race between a write and a read at another member the run could detect.
 
     `read_after_ms` is the median time from the response to one of the `writes` until the next linearizable
     read began at another member, and a tenth of these times were at most `soonest_tenth_ms`. If the run had
@@ -313,7 +327,7 @@ class Ending(StrEnum):
 
 
 class Exit(Struct):
-    """Of a copy of the command. A negative `code` is a signal."""
+    """How one process of the user's command ended. A negative `code` is a signal."""
 
     process: str
     at_ns: int
@@ -332,7 +346,10 @@ class Exit(Struct):
 
 
 class Lapse(Struct):
-    """Something that a copy no longer did, with the `code` of its finding. `by_choice`: it may be correct."""
+    """A regular activity that a process of the user's service stopped doing, with the `code` of the finding.
+
+    `by_choice` means that stopping may be correct behavior.
+    """
 
     code: str
     brief: str
@@ -342,8 +359,12 @@ class Lapse(Struct):
 
 
 class Recovered(Struct):
-    """After a phase with these faults, or without any at the end of the run. `habits`: how many were owed.
-    `seconds`: from when the cluster served again until they were back; None if they were not."""
+    """How the user's service recovered after a phase with these `faults`, which are empty for the end of the
+    run.
+
+    `habits` is the number of its regular activities that had to resume. `seconds` is the time from when the
+    cluster served again until they had resumed, or None if they did not.
+    """
 
     faults: list[str]
     habits: int
@@ -352,15 +373,21 @@ class Recovered(Struct):
 
 
 class Border(Struct):
-    """The read of the whole store with which the next epoch begins: when it was sent, and its revision."""
+    """The point between two epochs of a long run: the send time and the revision of the read of the whole
+    store with which the next epoch begins.
+    """
 
     at_ns: int
     revision: int
 
 
 class Played(Struct):
-    """An episode. `member`: the one that its actions hit. `visits`: by role and site, until the first action;
-    `complete` if that was after the stimulus. `cost`: its CPU, in seconds of an idle cluster."""
+    """The record of one episode, an experiment in which an action such as a kill interrupts a member's work.
+
+    `member` is the member that the actions hit. `visits` counts, by role and code site, how often each site
+    was reached until the first action. `complete` is set if that action came after the stimulus had ended.
+    `cost` is the episode's CPU time, in seconds of an idle cluster.
+    """
 
     episode: str
     start_ns: int
@@ -374,7 +401,7 @@ class Played(Struct):
 
 
 class ScenarioRecord(Struct):
-    """Who made the calls of a scenario, by the numbers of clients, and how it ended."""
+    """The record of a scenario test: which clients, by number, made its calls, and how it ended."""
 
     clients: list[int] = []  # those of `client()`
     background: list[int] = []  # that call on the test's behalf, as to renew a lease
@@ -389,7 +416,9 @@ class ScenarioRecord(Struct):
 
 
 class Members(Struct):
-    """members.json."""
+    """The contents of members.json: the members' versions, crashes and final hashes, and the run's other
+    observations besides its history.
+    """
 
     versions: dict[str, str] = {}
     machine: dict[str, Machine] = {}  # at the `begin`, which is second 0, and at the `end`
@@ -426,7 +455,9 @@ class Members(Struct):
         return self.examination is not None and bool(self.examination.differences)
 
     def to_json(self) -> dict[str, Any]:
-        """Earlier releases expect an optional part to be absent, not null."""
+        """Returns the record as JSON. Empty optional fields are omitted, since earlier releases expect them
+        to be absent rather than null.
+        """
         optional: tuple[str, ...] = (
             "workload",
             "own_delay_ms",
@@ -443,7 +474,10 @@ class Members(Struct):
 
 
 class Undecided(Struct):
-    """`reason`: a sentence without its end. `advice`: what to try, the most likely first."""
+    """The reason why a run's verdict is unknown, with advice on what to try, the most promising first.
+
+    `reason` is a sentence without its final period.
+    """
 
     reason: str
     advice: list[str] = []
@@ -467,7 +501,11 @@ class Part(Struct):
 
 
 class Parts(Struct):
-    """Of the verdict on a run with an application. A standing cluster has no `command`."""
+    """The separate verdicts on the store, the user's application and its command, in a run with an
+    application.
+
+    A standing cluster has no `command`.
+    """
 
     store: Part
     application: Part
@@ -475,11 +513,13 @@ class Parts(Struct):
 
     @property
     def blamed(self) -> str:
-        """The first invalid part, which may have caused the others to be; empty if there is none."""
+        """The name of the first invalid part (store, application or command), which may have made the others
+        invalid too. It is "" if none is invalid.
+        """
         return next((name for name, _, part in self.listed() if part.verdict is Verdict.INVALID), "")
 
     def listed(self) -> list[tuple[str, str, Part]]:
-        """Each with its name and its verdict as a word."""
+        """Returns (name, verdict as a word, part) for the store, the application and any command."""
         checked = {"store": self.store, "application": self.application}
         found = [(name, str(part.verdict), part) for name, part in checked.items()]
         if self.command:
@@ -490,7 +530,10 @@ class Parts(Struct):
 
 
 class EpochSummary(Struct):
-    """Of one epoch of a long run. `about`: why it is not valid. `service`: as in the check `stats`."""
+    """The summary of one epoch of a long run.
+
+    `about` says why the epoch is not valid. `service` has the performance figures of the check `stats`.
+    """
 
     number: int
     verdict: Verdict
@@ -505,7 +548,10 @@ class EpochSummary(Struct):
 
 
 class Results(Struct):
-    """results.json. `stats` and `faults` repeat the details of those checks."""
+    """The contents of results.json: a run's verdict and the results of its checks.
+
+    `stats` and `faults` repeat the details of the checks with those names.
+    """
 
     verdict: Verdict = Verdict.UNKNOWN
     exit_code: int = 2
@@ -544,13 +590,15 @@ class Results(Struct):
 
     @property
     def failed_command(self) -> str:
-        """How the command ended, if only that makes the run invalid."""
+        """How the user's command ended, if only its failure makes the run invalid; otherwise ""."""
         parts = self.parts
         return parts.command.summary if parts and parts.command and parts.blamed == "command" else ""
 
     @property
     def notes(self) -> list[str]:
-        """What the application did that may or may not be a mistake."""
+        """The first few notes about questionable things that the user's application did, which may or may not
+        be mistakes.
+        """
         details = next((each.details for each in self.checks if each.name == "application"), {})
         of_each_code = list(self.notes_by_code.values())
         others = [note["text"] for note in details.get("remarks", ()) if note["text"] not in of_each_code]
@@ -560,7 +608,7 @@ class Results(Struct):
 
     @property
     def notes_by_code(self) -> dict[str, str]:
-        """The first of the application's notes with each code."""
+        """The text of the first note about the user's application for each code."""
         first: dict[str, str] = {}
         for check in self.checks:
             for note in check.details.get("remarks", ()) if check.name == "application" else ():
@@ -569,14 +617,16 @@ class Results(Struct):
 
     @property
     def suppressed(self) -> str:
-        """How much the known bugs explain, for the line of the verdict; empty for nothing."""
+        """A phrase for the verdict line that says how many violations known bugs suppressed, or "" if
+        none.
+        """
         met = [each for check in self.checks for each in check.details.get("known_bugs", {}).items()]
         times, bugs = sum(found["times"] for _, found in met), len(dict(met))
         return f"{counted(times, 'violation')} suppressed as {counted(bugs, 'known bug')}" if met else ""
 
     @property
     def caveats(self) -> list[str]:
-        """What the line of the verdict has to say, whatever the verdict is."""
+        """The warnings that the verdict line must include, whatever the verdict is."""
         caveats = []
         if unrequired := unrequired_violations(self.properties):
             caveats.append(unrequired)
@@ -603,13 +653,19 @@ class Results(Struct):
 
     @property
     def unjudged_gap(self) -> str:
-        """A clause if a test's own clients have missed a change between two watches, and have no names."""
+        """A warning that a test's own clients missed a change between two watches, which could not be judged
+        because the clients have no names; otherwise "".
+        """
         details = next((check.details for check in self.checks if check.name == "application"), {})
         return printable(details.get("unjudged_gap", ""))
 
     @property
     def never_injected(self) -> list[str]:
-        """A clause for each requested fault that a valid run has not had. Other verdicts promise nothing."""
+        """A warning for each requested fault that was never injected.
+
+        The list is empty unless the run is valid, since other verdicts make no claim that the store withstood
+        the faults.
+        """
         if self.verdict is not Verdict.VALID:
             return []
         clauses = []
@@ -649,7 +705,10 @@ def stalls_of(run: RunDirectory) -> list[Stall]:
 
 
 def requested_faults_of(run: RunDirectory) -> list[RequestedFault]:
-    """Returns none for one epoch of a long run, because the faults were asked of the whole."""
+    """Returns the faults that the user requested for the run.
+
+    Returns [] for an epoch of a long run, because they were requested for the run as a whole.
+    """
     stored = run.read_plan()
     if EPOCH_OF in stored:
         return []
@@ -657,7 +716,7 @@ def requested_faults_of(run: RunDirectory) -> list[RequestedFault]:
 
 
 def results_of(run: RunDirectory) -> Results | None:
-    """None for a run that has not been checked."""
+    """Returns the run's parsed results.json, or None if the run has not been checked."""
     return _typed(run.read_results(), Results, run.results_file) if run.results_file.exists() else None
 
 

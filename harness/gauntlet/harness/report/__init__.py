@@ -1,4 +1,4 @@
-"""report.html: one file that shows a run to people, offline, without anything beside it."""
+"""Writes report.html, a single self-contained file that presents a run and works offline."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ TOP: Final = 40
 BELOW: Final = 56
 GAP: Final = 26
 COLOURS: Final = ("#2f7ed8", "#d9662b", "#2a9d6f", "#a35fc0", "#b8860b", "#c0394b", "#5b7083")
-"""Readable on white and on black."""
+"""The colours of the curves, chosen to be readable on white and on black."""
 
 
 class Panel(NamedTuple):
@@ -27,7 +27,10 @@ class Panel(NamedTuple):
 
 
 def draw(panels: Sequence[Panel], *, alone: bool = False) -> str:
-    """Side by side. In a page they take its colours; `alone` is for a file of its own."""
+    """Returns an SVG image with the panels side by side.
+
+    It inherits the colours of the page that embeds it. With `alone` it has its own, for a standalone file.
+    """
     width = len(panels) * (LEFT + WIDTH + GAP)
     colours = ' style="background:#fff;color:#1b2430"' if alone else ""
     parts = [
@@ -42,7 +45,9 @@ def draw(panels: Sequence[Panel], *, alone: bool = False) -> str:
 
 
 def _panel(panel: Panel) -> list[str]:
-    """Points of 0 are left out: a logarithmic axis has no place for them."""
+    """Returns the SVG elements of one panel. Points at 0 are left out, since a logarithmic axis cannot show
+    them.
+    """
     given = panel.curves.items()
     panel = panel._replace(
         curves={name: [point for point in curve if min(point) > 0] for name, curve in given}
@@ -96,13 +101,17 @@ def _panel(panel: Panel) -> list[str]:
 
 
 def _ends(values: Sequence[float]) -> tuple[float, float]:
-    """A little more than there is, and never nothing."""
+    """Returns the limits of a logarithmic axis: the range of the values plus a margin, so that it is never
+    empty.
+    """
     low, high = min(values) / 1.15, max(values) * 1.15
     return (low, high) if high > 3 * low else (low / 1.6, high * 1.6)
 
 
 def _ticks(low: float, high: float) -> list[float]:
-    """1, 2 and 5 of each decade, or its beginning alone where there are many."""
+    """Returns the ticks of a logarithmic axis: 1, 2 and 5 times each power of ten, or only the powers for a
+    wide range.
+    """
     decades = range(math.floor(math.log10(low)), math.ceil(math.log10(high)) + 1)
     steps = (1, 2, 5) if high < low * 2000 else (1,)
     every = [step * 10.0**decade for decade in decades for step in steps]

@@ -1,11 +1,13 @@
-"""From a history to what the charts draw: a run directory's files, or operations of any other format.
+"""Turns a history into the data for the report's charts.
 
-Rules for size: a page has at most `MOST_BYTES` and opens at once. Where there are more ok operations than
-`OK_POINTS` they are counted in cells of time and latency, all of them, and only the slowest and the
-contradicting ones are points too. Operations that were not plainly ok are points, up to a bound above what a
-run has. Rates, counts and quantiles are taken over all operations, and what was left out is said. A history
-is held in columns of numbers, the whole record of an operation is fetched again where one is drawn: a million
-operations need some 80 MB.
+The history comes from a run directory, or from operations of any other format.
+
+A page has at most `MOST_BYTES`, so that it opens at once. If there are more ok operations than `OK_POINTS`,
+all of them are counted in a grid of time and latency, and only the slowest and the contradicting ones are
+also drawn as points. Operations that were not plainly ok are points, up to a limit that a normal run does not
+reach. Rates, counts and quantiles cover all operations, and the page says what was left out. A history is
+held in columns of numbers, and an operation's full record is fetched again when it is drawn, so a million
+operations need about 80 MB.
 """
 
 from __future__ import annotations
@@ -55,7 +57,7 @@ LONGEST_NAME = 60  # characters of a key in the charts
 
 
 class Names:
-    """Numbers for repeated texts."""
+    """Assigns a small integer to each distinct text, so that repeated texts are stored only once."""
 
     def __init__(self) -> None:
         self.known: dict[Any, int] = {}
@@ -68,10 +70,15 @@ class Names:
 
 
 class Log:
-    """All operations in columns, in the order of their calls; times in ns. `record(i)` has everything."""
+    """The operations of a history, stored compactly in columns in the order of their calls. Times are ns.
+
+    `record(i)` returns the details of one operation.
+    """
 
     def __init__(self, operations: Sequence[Operation], counted: bool = False, begin_ns: int = 0) -> None:
-        """counted: their times are lines or events, not ns."""
+        """Builds the columns. `counted` means that the operations' times are line or event numbers rather
+        than ns.
+        """
         self.begin_ns = begin_ns
         every = self._operations = sorted(operations, key=lambda each: each.call_time_ns)
         scale = COUNTED_NS if counted else 1
@@ -112,7 +119,7 @@ class Log:
         }
 
     def until(self, index: int, end_ns: int) -> int:
-        """When it was over: at the end of everything for one that never returned."""
+        """Returns when the operation at `index` returned, or `end_ns` if it never did."""
         return self.end[index] if self.returned[index] else end_ns
 
     def has_duration(self, index: int) -> bool:
@@ -133,8 +140,10 @@ def _column(values: Iterable[object]) -> tuple[Sequence[int], Names]:
 
 @dataclass(slots=True)
 class RunFiles:
-    """What is to be shown. Missing optional files are empty. `unit`: what times count, seconds if nothing
-    else."""
+    """The data of a run or a saved history that a report shows. Missing optional files give empty values.
+
+    `unit` names what the times count, or is empty if they are clock times.
+    """
 
     path: Path
     plan: Record
@@ -144,13 +153,15 @@ class RunFiles:
     history: Log
     unit: str = ""
     source: Record = field(default_factory=dict)
-    """Of a saved history: file, format, model."""
+    """The file, format and model, if the report is of a saved history rather than a run."""
     members: Members = field(default_factory=Members)
     logs: Logs = field(default_factory=Logs)
     end_ns: int = 0
-    """The last moment that anything happened at."""
+    """The time at which the last operation or fault ended."""
     begin_ns: int = 0
-    """Where the charts begin: an epoch has the times of its run."""
+    """The time at which the charts begin. It is above 0 for a later epoch, which uses the clock of its long
+    run.
+    """
     diagnosis: Diagnosis | None = None
     sharp_phases: list[FaultRecord] = field(default_factory=list)
 
@@ -174,12 +185,14 @@ class RunFiles:
         return self.end_ns - self.begin_ns
 
     def explanation(self) -> Explanation | None:
-        """Why the run is invalid."""
+        """Returns the explanation of why the run is invalid, or None if there is none."""
         return self.results.explanation or first_explanation(self.results.deciding_checks)
 
 
 def load_run(path: Path, history: Log | None = None) -> RunFiles:
-    """Read a run directory. RunDirectoryError in one line for one that cannot be read."""
+    """Reads a run directory for its report. Raises RunDirectoryError, with a one-line message, if it is
+    unreadable.
+    """
     run = RunDirectory(path)
     records = run.read_plan(), results_of(run) or Results(), faults_of(run), run.leaders()
     members = members_of(run)
@@ -201,9 +214,11 @@ def load_run(path: Path, history: Log | None = None) -> RunFiles:
 
 
 def points(run: RunFiles, marked: Iterable[int], share: int = 1) -> Record:
-    """The scatter's points in columns; times in microseconds, the first column and the ids as differences.
-    share: one of how many of the usual number of points. `cells` counts the ok operations where not all of
-    them are points. Records without a duration are left out."""
+    """Returns the points of the latency scatter plot, in columns. Operations without a duration are left out.
+
+    Times are microseconds. The first column and the IDs are stored as differences. `share` divides the usual
+    number of points. `cells` counts the ok operations in a grid if not all of them are points.
+    """
     log = run.history
     kept, whole = _sample(log, set(log.indices(marked)), share)
     names = {name: Names() for name in ("ops", "members", "clients", "keys", "errors")}
@@ -249,7 +264,9 @@ def _error_text(error: object) -> str:
 
 
 def _sample(log: Log, marked: set[int], share: int) -> tuple[list[int], bool]:
-    """(indices of the points, whether every ok operation is among them)."""
+    """Chooses the operations to draw as points. Returns their indices, and whether all ok operations are
+    among them.
+    """
     ok = [index for index, outcome in enumerate(log.outcome) if outcome == 0 and log.has_duration(index)]
     other = [index for index, outcome in enumerate(log.outcome) if outcome != 0 and log.has_duration(index)]
     whole = len(ok) <= OK_POINTS // share
@@ -259,7 +276,9 @@ def _sample(log: Log, marked: set[int], share: int) -> tuple[list[int], bool]:
 
 
 def _cells(run: RunFiles) -> Record:
-    """All ok operations, counted by the time of their call and, in steps of equal ratio, their latency."""
+    """Counts all ok operations in a grid of call time and latency, for a heat map. The latency steps are
+    logarithmic.
+    """
     log, width = run.history, run.span_ns // CELL_COLUMNS + 1
     counts: dict[tuple[int, int], int] = {}
     for index, (outcome, call, end) in enumerate(zip(log.outcome, log.call, log.end, strict=True)):
@@ -281,7 +300,9 @@ def _even(indices: Sequence[int], bound: int) -> Sequence[int]:
 
 
 def rates(run: RunFiles) -> Record:
-    """Answers per second by outcome, counted at their return, in bins of at least half a second."""
+    """Returns the responses per second for each outcome, by time of return, in bins of at least half a
+    second.
+    """
     log, begin = run.history, run.begin_ns
     width = max(LEAST_BIN_NS, -(-run.span_ns // RATE_BINS))
     bins = [[0] * (run.span_ns // width + 1) for _ in OUTCOMES]
@@ -299,7 +320,7 @@ def rates(run: RunFiles) -> Record:
 
 
 def density(run: RunFiles) -> Record:
-    """How many operations were called in each of many equal pieces of the time, from the beginning on."""
+    """Returns a histogram of the operations' call times, in equal bins from the start of the charts."""
     width = max(1000, -(-(run.span_ns + 1) // DENSITY_BINS))
     counts = [0] * (run.span_ns // width + 1)
     for at in run.history.call:
@@ -309,7 +330,9 @@ def density(run: RunFiles) -> Record:
 
 
 def leader_spans(run: RunFiles) -> list[Record]:
-    """Who led from when to when. A sample holds until the next one that differs."""
+    """Returns the intervals in which each member was the leader. A sample holds until the next one that
+    differs.
+    """
     spans: list[Record] = []
     samples = sorted(
         (sample for sample in run.leaders if isinstance(sample.get("at_ns"), int)),
@@ -326,7 +349,9 @@ def leader_spans(run: RunFiles) -> list[Record]:
 
 
 def fault_spans(run: RunFiles) -> list[Record]:
-    """Faults for the bands; one that never ended lasts to the end."""
+    """Returns the faults' intervals for the charts' bands. A fault that never ended lasts to the end of the
+    run.
+    """
     return [
         {
             "id": fault.id,

@@ -1,4 +1,6 @@
-"""The figures of a checked run that its summary leaves to `-v`, and to the lower part of the page."""
+"""Formats the detailed figures of a checked run, which the summary shows only with `-v`, and the HTML report
+in its lower part.
+"""
 
 from __future__ import annotations
 
@@ -112,7 +114,9 @@ def downtime_words(results: Results) -> str:
 
 
 def epoch_words(results: Results) -> str:
-    """Returns how far a long run came."""
+    """Returns a line about a long run's epochs: how many were valid, their seconds of load, and which decided
+    the verdict.
+    """
     epochs, deciding = results.epochs, results.deciding_epoch
     valid = sum(epoch.verdict == "valid" for epoch in epochs)
     said = f"{valid:,} of {len(epochs):,} valid, with {sum(epoch.seconds for epoch in epochs):,.0f} s of load"

@@ -1,4 +1,6 @@
-"""What a page shows and what stands behind its verdicts, for readers who were not there."""
+"""The explanatory texts of the HTML report, which tell a new reader what it shows and what the verdicts
+mean.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,9 @@ cost = in_words
 
 
 def drawn(run: RunFiles, around: Record) -> str:
-    """What the timeline shows and what it leaves out."""
+    """Returns a caption that says how many operations the report's timeline shows, and how many it leaves
+    out.
+    """
     left = f", {around['left_out']:,} of them not drawn" if around["left_out"] else ""
     left += f", and {around['own']:,} by Gauntlet's own clients, which have no rows" * bool(around["own"])
     more = (
@@ -25,7 +29,7 @@ def drawn(run: RunFiles, around: Record) -> str:
 
 
 def about(run: RunFiles) -> str:
-    """What the words on this page mean."""
+    """Returns the report's HTML section that explains its terms: operations, outcomes, verdicts and times."""
     source = run.source
     what = (
         f"The history {source.get('file')}, read as {source.get('format')} and checked by"

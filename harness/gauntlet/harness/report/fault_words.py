@@ -1,4 +1,4 @@
-"""The faults of a run in the words of somebody who does not know their names."""
+"""Describes a run's faults in plain words, for readers who do not know Gauntlet's names for them."""
 
 from __future__ import annotations
 
@@ -42,6 +42,9 @@ _WORDS: Final = {name: words for words, names in _NAMES.items() for name in name
 
 
 def in_words(names: Iterable[str]) -> str:
-    """Returns the kinds of these faults, each once. A user's fault, or one against a service, keeps its name,
-    which is the one that its user has to look for."""
+    """Returns a comma-separated description of the named faults in plain words, with each kind listed once.
+
+    A user's own fault, or a fault against the user's service, keeps its name, since the user will look for
+    that.
+    """
     return ", ".join(dict.fromkeys(_WORDS.get(name, name) for name in names))

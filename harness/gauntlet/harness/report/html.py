@@ -1,4 +1,6 @@
-"""The few shapes that the pages are made of. Whatever came from a run is escaped by `text`."""
+"""Helpers that build the HTML elements of the report pages. Any value from a run must be escaped with
+`text`.
+"""
 
 from __future__ import annotations
 
@@ -12,15 +14,20 @@ def text(value: object) -> str:
 
 
 def sentence(said: str) -> str:
-    """With a capital, unless it begins with the name of a process, and a full stop."""
+    """Returns the text with a capital letter and a full stop. A leading process name such as m1 is not
+    capitalized.
+    """
     named = re.match(r"(m|app)\d", said)
     said = said if named else said[:1].upper() + said[1:]
     return said if said.endswith((".", "!", "?")) else said + "."
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[str]], numeric: Sequence[int] = ()) -> str:
-    """Cells are HTML already; `numeric` columns are set right. Where the page is narrow the rows of a table
-    of texts stand as blocks of their own, with the heads beside the cells."""
+    """Returns an HTML table. The cells must be HTML already, and `numeric` columns are right-aligned.
+
+    On a narrow page, each row of a table without numbers is shown as a block, with the headings beside the
+    cells.
+    """
 
     def attributes(index: int) -> str:
         return ' class="n"' if index in numeric else ""
@@ -46,7 +53,7 @@ def table(head: Sequence[str], rows: Iterable[Sequence[str]], numeric: Sequence[
 
 
 def facts(rows: Iterable[tuple[str, object]]) -> str:
-    """Names with their values; those without a value are left out."""
+    """Returns an HTML definition list of (name, value) pairs, leaving out those without a value."""
     listed = "".join(
         f"<dt>{text(name)}</dt><dd>{text(value)}</dd>" for name, value in rows if value not in (None, "")
     )
@@ -54,13 +61,13 @@ def facts(rows: Iterable[tuple[str, object]]) -> str:
 
 
 def numbers(named: Iterable[tuple[str, str]]) -> str:
-    """A row of large numbers, each with its name."""
+    """Returns the HTML for a row of numbers in large type, each with its label."""
     items = "".join(f"<li><b>{text(value)}</b> <span>{text(name)}</span></li>" for value, name in named)
     return f'<ul class="numbers">{items}</ul>'
 
 
 def chip(word: str, kind: str) -> str:
-    """kind: valid, invalid, unknown or plain."""
+    """Returns the HTML of a coloured badge with the word. `kind` is valid, invalid, unknown or plain."""
     return f'<span class="chip {kind}">{text(word)}</span>'
 
 

@@ -1,8 +1,9 @@
-"""index.html: all runs of a folder, failures first, then the newest; trends; filters; links.
+"""Writes index.html, which lists the runs of a folder with links, filters and trends: failures first, then
+the newest.
 
-An attempt at a pytest test has one row, whatever its runs. Only the newest attempt at each test is counted,
-and the earlier ones have a table further down. Runs with the same test, workload, target and faults are
-compared. Their trends are SVG, and need no script.
+An attempt at a pytest test has one row, however many runs it made. Only the newest attempt at each test is
+counted, and the earlier ones have a table further down. Runs with the same test, workload, target and faults
+are compared. Their trends are SVG, and need no script.
 """
 
 from __future__ import annotations
@@ -38,8 +39,12 @@ _RANKS: Final = {"valid": 0, PASSED: 0, "invalid": 2}
 def write_index(
     folder: Path, runs: Sequence[RunSummary], findings: str = "", result: str = "", searched: str = ""
 ) -> Path:
-    """`runs`: the oldest first. findings, result, searched: of a hunt, as HTML; its runs are no two alike,
-    and have no trends. HarnessError where the page cannot be written."""
+    """Writes index.html for the runs, given oldest first, and returns its path. Raises HarnessError if that
+    fails.
+
+    `findings`, `result` and `searched` are the HTML sections of a hunt. A hunt's page has no trends, since
+    its runs all differ.
+    """
     page = folder / "index.html"
     # A hunt's runs may share the folder of their finding.
     current, earlier = Listing(list(runs), []) if result else by_test(folder, runs)
@@ -70,8 +75,10 @@ def write_index(
 
 
 def link(folder: Path, path: Path) -> str:
-    """From a page in the folder: to a file, or to the page of a run's or a hunt's directory, if it has
-    one."""
+    """Returns the relative URL of `path` for a page in `folder`.
+
+    For the directory of a run or a hunt, the URL leads to its HTML page if it has one.
+    """
     pages = (RunDirectory(path).report_file, path / "index.html")
     return quote(os.path.relpath(next(filter(Path.exists, pages), path), folder))
 
@@ -154,7 +161,9 @@ def _filters(runs: Sequence[RunSummary]) -> str:
 
 
 def _trends(folder: Path, runs: Sequence[RunSummary]) -> str:
-    """Of the targets that were run last."""
+    """Returns the HTML section with trend charts for the most recently run combinations of test, workload,
+    target and faults.
+    """
     alike: dict[tuple[str, str, str, str], list[RunSummary]] = {}
     for run in reversed(runs):
         if run.service:
