@@ -1,11 +1,11 @@
-"""One test run, from the plan to the verdict directory.
+"""Executes one test run: records it on a cluster, checks it, and saves the verdict in a run directory.
 
     result = await run(Plan(target="etcd:3.7.4", seed=7), Path("out"))
     result.verdict, result.directory, result.explanation
     result.check()                           # RunFailed, unless the verdict is valid
 
-`record` is the half that needs a cluster and `conclude` the half that judges; the command line calls them one
-after the other so that nothing waits in a thread while somebody presses Ctrl-C.
+`record` is the half that needs a cluster, and `conclude` the half that checks. The command line calls them
+one after the other, so that nothing waits in a thread when the user presses Ctrl-C.
 """
 
 from __future__ import annotations
@@ -67,17 +67,19 @@ class RunResult(Watched):
 
     @cached_property
     def record(self) -> Results:
-        """The same as `results`, with attributes."""
+        """The content of results.json as a typed object."""
         return msgspec.convert(self.results, Results)
 
     @cached_property
     def diagnosis(self) -> Diagnosis | None:
-        """The first damage, the `member` that has it, and its last fault. None without a finding."""
+        """The diagnosis of a failed run: the first damage, the `member` that has it, and that member's last
+        fault. None if there is no violation.
+        """
         return diagnosis_in(self.results)
 
     @property
     def verdict(self) -> Verdict:
-        """Valid, invalid or unknown, over all checks."""
+        """The run's verdict over all checks: valid, invalid or unknown."""
         return self.record.verdict
 
     @property
@@ -97,17 +99,19 @@ class RunResult(Watched):
 
     @property
     def command(self) -> str:
-        """Repeats the run."""
+        """The command line that repeats the run."""
         return self.record.command
 
     @property
     def tested(self) -> str:
-        """The target, its version and any mutant."""
+        """A description of what was tested: the target, its version and any mutant (a planted bug)."""
         return tested_of(self.directory.read_plan())
 
     @property
     def report(self) -> Path:
-        """The page to open: of a long run with a violation, that of its epoch."""
+        """The path of the HTML report. For an invalid long run, it is the report of the epoch with the
+        violation.
+        """
         epoch = self.record.deciding_epoch if self.verdict is Verdict.INVALID else None
         return (self.directory.epoch(epoch.number) if epoch else self.directory).report_file
 
@@ -118,7 +122,7 @@ class RunResult(Watched):
 
     @property
     def last_output(self) -> list[str]:
-        """The last lines of the first copy of the command that failed."""
+        """The last output lines of the first process of the user's command that failed."""
         return last_output(self.directory.path, self.record, members_of(self.directory))
 
     @property
@@ -131,12 +135,17 @@ class RunResult(Watched):
 
     @property
     def explanation(self) -> str:
-        """In words, which operations contradict each other, under which faults, and what was expected; empty
-        when nothing can be said."""
+        """A text that says which operations contradict each other, under which faults, and what was expected.
+        It is empty if there is no explanation.
+        """
         return "\n".join(explanation_of(self.record))
 
     def describe(self) -> str:
-        """Why this is no pass: the first line in a sentence; then what is behind it, and where to go on."""
+        """Returns a text that says why the run did not pass.
+
+        A one-line reason comes first, then the details, the path of the report and the command that repeats
+        the run.
+        """
         command = self.directory.read_plan().get(TEST_COMMAND) or self.command
         where = ["", f"target: {self.tested}", f"report: {self.report}"]
         if command:
@@ -145,7 +154,7 @@ class RunResult(Watched):
 
     @property
     def headline(self) -> str:
-        """The first line of `describe`."""
+        """The main reason for the verdict in one line, which is the first line of `describe`."""
         return self._why()[0]
 
     def _why(self) -> list[str]:
@@ -157,7 +166,7 @@ class RunResult(Watched):
         return [first, *proof, *rows, *unmet, *map(printable, summary.caveats)]
 
     def check(self) -> None:
-        """RunFailed unless the verdict is valid: unknown is no pass."""
+        """Raises RunFailed unless the verdict is valid. An unknown verdict raises too."""
         note_seen(self)
         if self.verdict is not Verdict.VALID:
             error = RunFailed(self.describe())
@@ -177,7 +186,9 @@ def summary_of(result: RunResult) -> Summary:
 
 
 def default_directory(plan: Plan, parent: Path = RUNS) -> Path:
-    """A name that is not taken yet, with the time (UTC) in front so that the newest run sorts last."""
+    """Returns an unused path for a new run directory. Its name begins with the UTC time, so the newest run
+    sorts last.
+    """
     now = datetime.datetime.now(datetime.UTC).strftime("%Y%m%dT%H%M%SZ")
     load = "application" if plan.relayed else plan.workload
     if plan.scripted:
@@ -194,13 +205,15 @@ def default_directory(plan: Plan, parent: Path = RUNS) -> Path:
 async def record(
     plan: Plan, path: Path | None = None, observer: Observer | None = None, stop: Stop | None = None
 ) -> RunDirectory:
-    """Runs the plan on a cluster of its own. The directory's state is complete or interrupted afterwards, or
-    failed if an exception has ended a run whose history has a violation.
+    """Runs the plan on a cluster of its own, and returns the run directory, which has not been checked yet.
 
-    Whatever goes wrong, the cluster is stopped before this returns or raises. Errors about what was asked for
-    (PlanError, TargetSpecError, FaultSpecError, RunDirectoryError) come before anything is
-    made; with any later one the directory stays, its state failed. Nothing stays of a run whose load never
-    began, unless the plan keeps the data.
+    The directory's state is then complete or interrupted, or failed if an exception has ended a run whose
+    history has a violation.
+
+    Whatever goes wrong, the cluster is stopped before this returns or raises. Errors in the arguments
+    (PlanError, TargetSpecError, FaultSpecError, RunDirectoryError) are raised before anything is created.
+    After any later error the directory remains, with the state failed. Nothing remains of a run whose load
+    never began, unless the plan keeps the data.
     """
     observer, stop = observer or Observer(), stop or Stop()
     path = path or default_directory(plan)
@@ -231,8 +244,11 @@ async def record(
 
 @interrupted_by_signal_errors()
 def conclude(directory: RunDirectory, tell: Tell = quietly, just_recorded: bool = False) -> RunResult:
-    """Judges the run and writes its report; tells each step. RunDirectoryError for a run that cannot be
-    judged. just_recorded: the epochs that a long run has checked are not checked again."""
+    """Checks a recorded run and writes its report. Raises RunDirectoryError if the run cannot be checked.
+
+    Each step is reported to `tell`. With `just_recorded`, the epochs that a long run has already checked are
+    not checked again.
+    """
     read: list[Log] = []
     opened = RunDirectory.open(directory.path)
     results = judge(
@@ -250,7 +266,10 @@ def conclude(directory: RunDirectory, tell: Tell = quietly, just_recorded: bool 
 async def run(
     plan: Plan, path: Path | None = None, observer: Observer | None = None, stop: Stop | None = None
 ) -> RunResult:
-    """`record`, then `conclude` in a thread, then `tidy`."""
+    """Runs the plan on a cluster, checks the run, and returns the result.
+
+    It calls `record`, then `conclude` in a thread, then `tidy`.
+    """
     directory = await record(plan, path, observer, stop)
     result = await in_thread(partial(conclude, directory, just_recorded=True))
     tidy(result)
@@ -258,7 +277,7 @@ async def run(
 
 
 def tidy(result: RunResult) -> None:
-    """After a valid run nobody needs the members' data, unless the plan keeps it."""
+    """Deletes the members' data after a valid run, unless the plan has `keep_data`."""
     if result.verdict is Verdict.VALID and not result.directory.read_plan()["keep_data"]:
         remove_data(result.directory.members)
         for log in result.directory.members.glob("*.log") if result.record.epochs else ():

@@ -1,4 +1,4 @@
-"""The page of a long run: its verdict, trends, and a row for each epoch."""
+"""Builds the HTML report of a long run: its verdict, trends, and a table row for each epoch."""
 
 from __future__ import annotations
 

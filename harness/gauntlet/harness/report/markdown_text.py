@@ -1,4 +1,4 @@
-"""Text within Markdown, and a Markdown file as a page."""
+"""Escapes text for use in Markdown, and renders a Markdown document as an HTML page."""
 
 from __future__ import annotations
 
@@ -14,31 +14,35 @@ _MARKUP: Final = re.compile(r"[\\`*\[\]<>&|~$#]|(?<![^\W_])_|_(?![^\W_])|^[-+=]"
 
 
 def as_text(text: str) -> str:
-    """Markdown for one line that shows exactly this."""
+    """Escapes one line of text so that Markdown shows it literally."""
     escaped = _MARKUP.sub(r"\\\g<0>", printable(text).strip())
     return re.sub(r"^(\d+)([.)](?!\S))", r"\1\\\2", escaped)  # no item of a numbered list
 
 
 def as_code(text: str) -> str:
-    """The same as a code span."""
+    """Returns a Markdown code span that shows one line of text literally."""
     marks = _backticks(text, 1)
     space = " " * (len(marks) > 1)
     return f"{marks}{space}{printable(text)}{space}{marks}"
 
 
 def as_block(text: str, language: str = "") -> str:
-    """A fenced block of lines."""
+    """Returns the text as a fenced Markdown code block."""
     fence = _backticks(text, 3)
     return f"{fence}{language}\n{text.rstrip()}\n{fence}"
 
 
 def _backticks(text: str, least: int) -> str:
-    """More of them than the text has in a row."""
+    """Returns a string of at least `least` backticks that is longer than any sequence of backticks in the
+    text.
+    """
     return "`" * max([least, *(len(run) + 1 for run in re.findall("`+", text))])
 
 
 def page_of(markdown: str, title: str, subtitle: str, footer: str) -> str:
-    """The text quotes keys and logs of the store under test, so it gets no HTML, links or images of its own.
-    `footer` is HTML."""
+    """Renders Markdown as a complete HTML page. `footer` is HTML.
+
+    Raw HTML, links and images are disabled, because the text quotes keys and logs of the store under test.
+    """
     parser = MarkdownIt("commonmark", {"html": False}).disable(["link", "image", "autolink", "reference"])
     return document("finding", title, subtitle, f"<section>{parser.render(markdown)}</section>", footer)

@@ -12,7 +12,10 @@ _SCRIPTS = {"report": "page.js", "index": "index.js"}
 
 
 def document(kind: Kind, title: str, subtitle: str, body: str, footer: str = "") -> str:
-    """`body` and `footer` are HTML; the titles are plain text. `kind` is the page's class in page.css."""
+    """Returns a complete HTML page around `body`, with the stylesheet and any script inlined.
+
+    `body` and `footer` are HTML, and the titles are plain text. `kind` is the page's class in page.css.
+    """
     return fill(
         "shell.html",
         kind=kind,
@@ -27,7 +30,9 @@ def document(kind: Kind, title: str, subtitle: str, body: str, footer: str = "")
 
 
 def fill(template: str, **html: str) -> str:
-    """A template of this folder, with its $names replaced."""
+    """Returns the template file of that name in this package, with its `$name` placeholders replaced by
+    `html`.
+    """
     return Template(_read(template)).substitute(html)
 
 

@@ -1,4 +1,6 @@
-"""The head of the page: the verdict in one sentence, and the contradiction in the order it happened."""
+"""Builds the top of the HTML report: the verdict in one sentence, and the contradicting operations in time
+order.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +31,9 @@ _URL = re.compile(r"(?<=<dd>)https://[\w./?=-]+(?=</dd>)")  # of a known bug
 
 
 def banner(run: RunFiles) -> str:
-    """Verdict, the one sentence, what stands behind it folded, numbers, the command, the files."""
+    """Returns the report's top section as HTML: the verdict with its main reason, the supporting details, key
+    figures, the repeat command, and links to the run's files.
+    """
     said = lead(run)
     word = "failed" if run.results.failed_command else said.verdict
     if (failure := run.plan.get(TEST_FAILURE)) and said.verdict != "invalid":
@@ -61,7 +65,9 @@ def banner(run: RunFiles) -> str:
 
 
 def summary_facts(run: RunFiles, summed_up: Summary) -> str:
-    """Returns the rows of the summary as HTML. The page has its own links to logs and output."""
+    """Returns the rows of the summary as HTML, except those for logs and output, which the page links
+    elsewhere.
+    """
     rows = [row for row in (*summed_up.setting, *summed_up.rows) if row[0] not in ("log", "output")]
     listed = _URL.sub(r'<a href="\g<0>">\g<0></a>', facts(rows))
     if run.results.explanation is None and summed_up.proof:  # else it has a section
@@ -70,7 +76,9 @@ def summary_facts(run: RunFiles, summed_up: Summary) -> str:
 
 
 def _numbers(run: RunFiles) -> str:
-    """Returns the counts of a saved history, which has no summary."""
+    """Returns the HTML for the counts of operations, clients and keys of a saved history, which has no run
+    summary.
+    """
     log = run.history
     shown = [
         (f"{len(log):,}", "operations"),
@@ -97,7 +105,7 @@ def _command(run: RunFiles) -> str:
 
 
 def link(run: RunFiles, path: Path) -> str:
-    """To a file that lies near the page."""
+    """Returns a relative HTML link from the run's report to a file."""
     return f'<a href="{text(quote(os.path.relpath(path, run.path)))}">{text(path.name)}</a>'
 
 
@@ -124,7 +132,11 @@ def _files(run: RunFiles) -> str:
 
 
 def story(run: RunFiles, around: Record | None) -> str:
-    """A card for each operation, the timeline's frame, everything in order, and what was expected."""
+    """Returns the HTML section that explains a violation, or "" if the explanation names no operations.
+
+    It has a card for each contradicting operation, the container for the timeline, the events in time order,
+    and the expected responses.
+    """
     named = contradicting(run)
     explanation = run.explanation()
     if not named or explanation is None:
@@ -196,7 +208,9 @@ class _Event(NamedTuple):
 
 
 def _in_order(run: RunFiles, named: list[Record]) -> str:
-    """The operations, the faults, the leaders and what the members logged, the first first."""
+    """Returns an HTML list of the contradicting operations in time order, with the faults, leader changes and
+    log lines around them.
+    """
     if run.unit:
         return ""
     start = min(record["call_ns"] for record in named) - AROUND_NS

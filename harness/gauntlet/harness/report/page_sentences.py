@@ -1,4 +1,6 @@
-"""Sentences of the page: what the verdict means, how a fault is known to have taken effect, the machine."""
+"""Sentences and formatted times for the HTML report, such as what the verdict means and how busy the machine
+was.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +26,9 @@ MEANING = {
 
 
 class Lead(NamedTuple):
-    """What the page begins with. `sentence` is all that a hurried reader takes away."""
+    """The opening text of a report: the verdict, its meaning, one `sentence` with the main result, and
+    further reasons.
+    """
 
     verdict: str
     meaning: str
@@ -33,7 +37,9 @@ class Lead(NamedTuple):
 
 
 def summary(run: RunFiles) -> Summary | None:
-    """Returns None for a saved history, and for a run that has not been checked."""
+    """Returns the summary of a checked run, or None for a saved history or a run that has not been
+    checked.
+    """
     if run.source or run.results == Results():
         return None
     return summarize(Checked(run.path, run.plan, run.results, run.members, run.faults, run.diagnosis))
@@ -76,7 +82,9 @@ def _at(when: str) -> str:
 
 
 def machine_words(run: RunFiles) -> str:
-    """What the machine had to do besides; empty where nobody wrote it down."""
+    """Returns a sentence with the machine's cores and load average during the run, or "" if they were not
+    recorded.
+    """
     if not (begin := run.members.machine.get("begin")):
         return ""
     load = ", ".join(f"{each.load[0]:.1f} {_at(when)}" for when, each in run.members.machine.items())
@@ -92,7 +100,7 @@ def machine_facts(run: RunFiles) -> list[tuple[str, object]]:
 
 
 def clock(stamp: object) -> str:
-    """``17 Dec 2026, 12:32:23 UTC``"""
+    """Formats an ISO 8601 timestamp like `17 Dec 2026, 12:32:23 UTC`. Returns "" if it is invalid."""
     try:
         return datetime.fromisoformat(str(stamp)).strftime("%d %b %Y, %H:%M:%S %Z").removeprefix("0").strip()
     except ValueError:
@@ -100,7 +108,9 @@ def clock(stamp: object) -> str:
 
 
 def moment(run: RunFiles, time_ns: int) -> str:
-    """A moment of the history, to a tenth of a millisecond, or by its line."""
+    """Formats a time of the history in seconds, to a tenth of a millisecond, or as a line or event number if
+    the history has no clock times.
+    """
     return f"{run.unit} {time_ns // COUNTED_NS}" if run.unit else f"{time_ns / 1e9:.4f} s"
 
 

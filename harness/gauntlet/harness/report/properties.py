@@ -1,4 +1,6 @@
-"""The results for properties in words, the same for the terminal, pytest, `check` and the pages."""
+"""Formats the results for a run's correctness properties, alike for the terminal, pytest, `check` and the
+HTML reports.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,9 @@ Properties = Mapping[str, PropertyResult]
 
 
 def pass_words(properties: Properties) -> str:
-    """Returns what a pass means: first whether the history is linearizable, and then what else was broken."""
+    """Returns the sentence that explains a valid verdict: first whether the history is linearizable, and then
+    any violations that were accepted or are due to known bugs.
+    """
     linearizability = properties[Property.LINEARIZABILITY]
     states = {result.state for result in properties.values()}
     has_violations = State.VIOLATED in states  # of properties that are not required, which the caveats name
@@ -44,15 +48,20 @@ def pass_words(properties: Properties) -> str:
 
 
 def remark_on(results: Results) -> str:
-    """Returns what a list of runs has to say of known bugs and accepted violations, or an empty text."""
+    """Returns a remark on a run's known bugs and accepted violations for a list of runs, or "" if it has
+    none.
+    """
     if not results.suppressed:
         return ""
     return pass_words(properties_of(results)) if results.verdict is Verdict.VALID else results.suppressed
 
 
 def failure_words(properties: Properties) -> str:
-    """Returns what to add to the first violation, if that may be taken for a contradiction of values and is
-    none. Otherwise it is an empty text."""
+    """Returns a remark for an invalid run that its values alone are linearizable, or "" if that does not
+    apply.
+
+    It keeps readers from mistaking the first violation for a contradiction between values.
+    """
     linearizability = properties[Property.LINEARIZABILITY]
     if linearizability.state is State.HELD and linearizability.qualified:
         return "the values alone are linearizable"
@@ -77,8 +86,11 @@ def example_rows(properties: Properties) -> Iterator[tuple[str, str]]:
 
 
 def rows(properties: Properties) -> Iterator[tuple[str, str]]:
-    """Yields labels and texts, the gravest first. The properties that simply held share a row. A run that
-    fails leaves out what it has not tested, except for linearizability."""
+    """Yields (label, text) rows with the result for each property, the most severe first.
+
+    The properties that simply held share a row. A run that fails leaves out the properties that it has not
+    tested, except for linearizability.
+    """
     violated = {name: result for name, result in properties.items() if result.state is State.VIOLATED}
     failing = [name for name, result in violated.items() if result.decides]
     unrequired = [_named(name, result) for name, result in violated.items() if not result.decides]
@@ -106,13 +118,15 @@ def _named(name: str, result: PropertyResult) -> str:
 
 
 def _labelled(label: str, texts: list[str]) -> Iterator[tuple[str, str]]:
-    """Only the first row has the label."""
+    """Yields a (label, text) row for each text, with an empty label in all rows but the first."""
     for number, text in enumerate(texts):
         yield "" if number else label, text
 
 
 def _bug_rows(properties: Properties) -> Iterator[tuple[str, str]]:
-    """Each bug has its title, what it broke, and where to read about it."""
+    """Yields (label, text) rows for each known bug: its title, the properties that it broke, and where to
+    read about it.
+    """
     broken: dict[str, list[str]] = {}
     bugs: dict[str, MetBug] = {}
     for name, result in properties.items():

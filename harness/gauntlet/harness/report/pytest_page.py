@@ -26,9 +26,9 @@ _OUTCOMES: Final = {
 
 
 def write_test(folder: Path, record: RecordedTest) -> RecordedTest:
-    """Writes the record and the page into the test's folder, and returns the record with its `main_page`.
+    """Writes a test's record and test.html into its folder, and returns the record with `main_page` set.
 
-    That is the report of the run whose verdict says it all, and otherwise this page.
+    The main page is a run's report if that run's verdict alone explains the outcome, and otherwise test.html.
     """
     folder.mkdir(parents=True, exist_ok=True)
     runs = [summary(Path(os.path.normpath(folder / run))) for run in record.runs]

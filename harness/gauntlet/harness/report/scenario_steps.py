@@ -1,4 +1,6 @@
-"""The steps of a scenario, in order: the test's calls and watches, its faults, and what those sent."""
+"""Lists the steps of a scenario test in time order: its calls, watches and faults, and the writes that its
+faults sent.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +30,7 @@ _STOPS: Final = (StopMember.name(), KillMember.name())
 
 
 def steps_of(run: RunFiles, until_ns: int | None = None) -> list[Step]:
-    """Returns the last steps up to a time, or up to the error that ended the scenario."""
+    """Returns a scenario's last steps up to `until_ns`, or up to the exception that ended the scenario."""
     if (scenario := run.members.scenario) is None:
         return []
     steps = [*_faults(run, scenario), *_calls(run, scenario), *_watches(run, scenario)]
@@ -48,7 +50,9 @@ def steps_of(run: RunFiles, until_ns: int | None = None) -> list[Step]:
 
 
 def calls_of_the_test(run: RunFiles) -> list[int]:
-    """Returns their places in the history."""
+    """Returns the history indices of the calls that a scenario's test made itself, or [] if the run is not a
+    scenario.
+    """
     log, scenario = run.history, run.members.scenario
     if scenario is None:
         return []
@@ -57,7 +61,10 @@ def calls_of_the_test(run: RunFiles) -> list[int]:
 
 
 def _is_the_tests(run: RunFiles, scenario: ScenarioRecord, client: Hashable) -> bool:
-    """A keep-alive has the number of its stream after that of its client."""
+    """Returns whether the client is one of the test's own, rather than a background or harness client.
+
+    The client of a keep-alive is named `CLIENT/STREAM`, and only the first number counts.
+    """
     number = int(str(client).partition("/")[0])
     return number not in scenario.background and (
         number in scenario.clients or number in run.history.processes
@@ -151,7 +158,10 @@ def _in_context(run: RunFiles, step: Step) -> Step:
 
 
 def _role(run: RunFiles, member: str, at_ns: int) -> str:
-    """Returns the member's role as it was last seen. The first look stands for the moment before it too."""
+    """Returns the member's last observed role at `at_ns`, such as "leader", "follower" or "down".
+
+    The first observation of the leader also counts for the time before it.
+    """
     own = [fault for fault in run.faults if member in fault.targets and fault.start_ns < at_ns]
     for fault in own:
         is_killed = member in fault.evidence.crashed and fault.name in _KEEP_DOWN
@@ -171,7 +181,9 @@ def _role(run: RunFiles, member: str, at_ns: int) -> str:
 
 
 def as_lines(steps: Sequence[Step]) -> list[str]:
-    """Returns a line for each step. A heading names the faults that began earlier."""
+    """Formats a scenario's steps with one line for each, below a heading that names the faults that began
+    earlier.
+    """
     width = max(len(step.asked) for step in steps)
     lines = ["last steps" + (f", with {steps[0].faults}:" if steps[0].faults else ":")]
     for step in steps:
@@ -180,7 +192,9 @@ def as_lines(steps: Sequence[Step]) -> list[str]:
 
 
 def _shortened(words: str, room: int) -> str:
-    """Cuts a call and its result apart, so that the beginning of both is left."""
+    """Truncates `call -> result` to `room` characters, cutting each part separately so that both keep their
+    beginning.
+    """
 
     def cut(part: str, length: int) -> str:
         return part if len(part) <= length else f"{part[: length - 3]}..."

@@ -1,7 +1,7 @@
-"""The summary of a checked run, for the terminal, pytest, JUnit and the top of the page.
+"""Builds the summary of a checked run, for the terminal, pytest, JUnit and the top of the HTML report.
 
-It says what was tested, what that survived, what was wrong, the result for each property, and what to try.
-A row is among `rows` only if a reader can act on it. All other figures are `details`.
+It says what was tested, which faults the store survived, what was wrong, the result for each property, and
+what to try. A row is among `rows` only if a reader can act on it. All other figures are `details`.
 """
 
 from __future__ import annotations
@@ -53,15 +53,18 @@ class Checked(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Summary:
-    """A row is a label and a text. One with an empty label goes on from the row before."""
+    """The summary of a checked run: its verdict, the evidence for it, and rows of (label, text).
+
+    A row with an empty label continues the row before it.
+    """
 
     word: str
-    """VALID, INVALID, UNKNOWN or FAILED."""
+    """The verdict as it is printed: VALID, INVALID, UNKNOWN or FAILED."""
     sentence: str
-    """What the verdict rests on."""
+    """The main reason for the verdict."""
     caveats: Sequence[str]
     setting: Sequence[Row]
-    """What was tested, and what it went through."""
+    """The rows that describe what was tested, the faults that it had, and its downtime."""
     proof: Sequence[str]
     """The lines that show a violation, or how a member or the command has ended."""
     rows: Sequence[Row]
@@ -111,7 +114,9 @@ def reasons_of(results: Results) -> list[str]:
 
 
 def last_output(path: Path, results: Results, members: Members) -> list[str]:
-    """Returns the last lines of the first copy of the command that failed."""
+    """Returns the last output lines of the first process of the user's command that failed, or [] if none
+    did.
+    """
     failed = [end for end in members.exits if end.failed] if results.parts else []
     return last_lines(log_of(path, failed[0].process), LAST_OUTPUT) if failed else []
 
@@ -160,7 +165,9 @@ def _tested(run: Checked) -> str:
 
 
 def _ordeal(run: Checked) -> Iterator[Row]:
-    """Yields the faults that took effect, and what they cost."""
+    """Yields the summary's rows for the faults that took effect, and for the downtime and lost redundancy
+    that they caused.
+    """
     results = run.results
     in_vain = {fault["id"] for fault in results.faults.get("without_effect", ())}
     effective = (fault for fault in run.faults if fault.evidence.took_effect and fault.id not in in_vain)
@@ -243,7 +250,9 @@ def _causes(run: Checked) -> Iterator[Row]:
 
 
 def _limits(run: Checked) -> Iterator[Row]:
-    """Yields what the user can change to have more tested, and what Gauntlet has left on their cluster."""
+    """Yields the summary's rows on what the user can change to have more tested, and on what Gauntlet has
+    left on their cluster.
+    """
     results = run.results
     if results.verdict is not Verdict.INVALID:
         yield from _untested_faults(run)
@@ -264,8 +273,12 @@ def _limits(run: Checked) -> Iterator[Row]:
 
 
 def _untested_faults(run: Checked) -> Iterator[Row]:
-    """Yields the faults that this machine or the user has ruled out, or that were asked for by name. The
-    others that a group leaves out need another target, unless a command only lacks its links."""
+    """Yields the summary's rows for faults that were not injected or had no effect, with the reasons.
+
+    A fault that was left out is listed only if this machine or the user ruled it out, if it was requested by
+    name, or if a command only lacks the network links for it. The others that a group leaves out would need
+    another target.
+    """
     left_out: Mapping[str, str] = run.results.faults.get("left_out", {})
     named = {
         name.strip() for option in ("left_out", "faults") for name in run.plan.get(option, "").split(",")

@@ -1,4 +1,6 @@
-"""The rest of the page: checks, operations, faults with what the members logged, plan and machine."""
+"""Builds the lower sections of the HTML report: checks, operations, faults with the members' log lines, plan
+and machine.
+"""
 
 from __future__ import annotations
 
@@ -102,7 +104,9 @@ def _checks(run: RunFiles) -> str:
 
 
 def _result_of(check: CheckResult) -> str:
-    """Its summary, with the guarantees counted or spelled out in place of their short names."""
+    """Returns the check's summary, with the short names of guarantees replaced by their count or their full
+    text.
+    """
     declared = (CHECKERS | MEMBER_CHECKS).get(check.name)
 
     def in_words(found: re.Match[str]) -> str:
@@ -185,7 +189,10 @@ def _availability(stats: Mapping[str, Any]) -> str:
 
 
 def _errors(run: RunFiles) -> str:
-    """By code and member; what they said with addresses left out, since those are of one run only."""
+    """Returns the HTML table of the operations' errors by code and member, followed by their messages.
+
+    Addresses are removed from the messages, since they differ from run to run.
+    """
     log = run.history
     said, members = log.errors.listed(), log.members.listed()
     counts: dict[str, Counter[str]] = {}

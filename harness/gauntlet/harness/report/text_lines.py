@@ -18,7 +18,10 @@ def row_lines(rows: Iterable[Row], width: int | None) -> Iterator[str]:
 
 
 def summary_lines(summary: Summary, width: int | None) -> Iterator[str]:
-    """Yields all but the verdict and the details. A proof stands between empty lines, and is never cut."""
+    """Yields the lines of a run's summary, except for its verdict and details.
+
+    The evidence for a violation is set off by empty lines, and is never truncated.
+    """
     yield from row_lines(summary.setting, width)
     if summary.proof:
         yield ""
@@ -29,7 +32,9 @@ def summary_lines(summary: Summary, width: int | None) -> Iterator[str]:
 
 
 def _hanging(line: str) -> int:
-    """Returns the column at which a line goes on. In a table that is where its last cell begins."""
+    """Returns the indent for the wrapped continuation of a line. For a table row, that is where its last cell
+    begins.
+    """
     indent = len(line) - len(line.lstrip())
     last_cell = line.rstrip().rfind("  ") + 2
     return last_cell if indent < last_cell <= 40 else indent + 4

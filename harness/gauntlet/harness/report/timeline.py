@@ -1,10 +1,12 @@
-"""The timeline around the first contradiction: one row a client, one bar an operation from call to return.
-The clients of the contradiction come first.
+"""Computes the report's timeline around the first violation, with a row for each client and a bar for each
+operation.
 
-It opens on the shortest window that holds the contradicting operations. Around it operations are drawn one by
-one as long as a page can hold them; what is further away is counted in pieces of time. Where more happened in
-the window itself than people can look at, operations on other keys and far from the contradicting ones are
-left out first, and it says so.
+A bar lasts from call to return. The clients of the contradicting operations come first.
+
+The timeline opens on the shortest window that holds the contradicting operations. Operations around it are
+drawn individually as long as the page can hold them, and those further away are only counted in bins of time.
+If the window itself has too many operations, those on other keys and far from the contradicting ones are left
+out first, and the page notes this.
 """
 
 from __future__ import annotations
@@ -24,22 +26,26 @@ NEAR_NS = 60_000_000
 
 
 def contradicting(run: RunFiles) -> list[Record]:
-    """The operations that the explanation names, first called first."""
+    """Returns the records of the operations that the explanation of the violation names, in the order of
+    their calls.
+    """
     return [run.history.record(index) for index in named(run)]
 
 
 def named(run: RunFiles) -> list[int]:
-    """Where they stand in the history; the first of very many."""
+    """Returns the history indices of the operations that the explanation of the violation names, at most
+    `MOST_NAMED`.
+    """
     explanation = run.explanation()
     return run.history.indices((explanation or {}).get("operations") or [])[:MOST_NAMED]
 
 
 def timeline(run: RunFiles) -> Record | None:
-    """What the timeline draws, or None when there is no contradiction to show. Times in microseconds. Its
-    rows are the clients that had something running in the window it opens on.
+    """Returns the data for the report's timeline, or None if there is no contradiction to show.
 
-    `from` and `to` are the window it opens on; between `drawn_from` and `drawn_to` operations are drawn one
-    by one, elsewhere only counted (`density`).
+    Times are microseconds. `from` and `to` are the initial window, and the rows are the clients that had an
+    operation pending in it. Between `drawn_from` and `drawn_to` operations are drawn individually, and
+    elsewhere they are only counted (`density`).
     """
     marked = named(run)
     if not marked:
@@ -83,7 +89,10 @@ def timeline(run: RunFiles) -> Record | None:
 
 
 def _own_clients(run: RunFiles) -> set[int]:
-    """Gauntlet's probes, administrators and final reads, where the run says which are the load's."""
+    """Returns the indices of Gauntlet's own clients: probes, administrators and final reads.
+
+    The set is empty if the run did not record which clients belong to the workload.
+    """
     if run.members.workload is None:
         return set()
     load = set(map(str, (*run.members.workload.clients, *run.history.processes)))
@@ -119,13 +128,16 @@ def _bar(
 
 
 def _inside(log: Log, start: int, end: int, last: int) -> list[int]:
-    """Those that run at any moment of that time."""
+    """Returns the indices of the operations that are pending at any time between `start` and `end`."""
     behind = bisect_right(log.call, end)
     return [index for index in range(behind) if log.until(index, last) >= start]
 
 
 def _most_telling(inside: list[int], named: list[int], run: RunFiles) -> tuple[list[int], dict[int, int]]:
-    """(what is drawn, the row of each client): all that may matter, within the bounds of a page."""
+    """Chooses the operations most relevant to the violation that fit on the timeline.
+
+    Returns their indices, and the row number of each client.
+    """
     log, last = run.history, run.end_ns
     wanted, keys = set(named), {log.key[index] for index in named}
     centres = [(log.call[index], log.until(index, last)) for index in named]

@@ -16,7 +16,9 @@ _WIDTH, _HEIGHT, _MARGIN = 300, 64, 6  # of a trend, in pixels
 
 
 class Point(NamedTuple):
-    """`service`: as in the check `stats`. `link`: a URL."""
+    """One run or epoch in a trend chart. `service` has its performance figures from the check `stats`, and
+    `link` is a URL.
+    """
 
     service: Mapping[str, float]
     state: str
@@ -25,12 +27,16 @@ class Point(NamedTuple):
 
 
 def trends(series: Sequence[Point]) -> str:
-    """Of at least two points, the oldest first."""
+    """Returns HTML charts of throughput, latency and downtime for a series of at least two points, given
+    oldest first.
+    """
     return "".join(_trend(series, *measure) for measure in MEASURES)
 
 
 def _trend(series: Sequence[Point], measure: str, words: str, unit: str) -> str:
-    """A line, and each point in the colour of its verdict."""
+    """Returns an SVG line chart of one measure over the series, with each point in the colour of its
+    verdict.
+    """
     values = [point.service[measure] for point in series]
     top = max(values) or 1
     step = (_WIDTH - 2 * _MARGIN) / (len(series) - 1)

@@ -1,4 +1,4 @@
-"""Put the page together: template, style, script, data, tables; one file that fetches nothing."""
+"""Assembles the HTML report from its template, style, script, data and tables, as one self-contained file."""
 
 from __future__ import annotations
 
@@ -33,10 +33,11 @@ MOST_SPANS = 2_000
 
 
 def write_report(run_dir: Path, history: Log | None = None, keep_epochs: bool = False) -> Path:
-    """Write report.html of a run directory, in one step; gives its path. history: if it has been read.
-    keep_epochs: the reports that epochs have already are not written again.
+    """Writes a run directory's report.html atomically, and returns its path.
 
-    RunDirectoryError, in one line, for a directory that is not a readable run.
+    `history` is the run's history if that has already been read. With `keep_epochs`, existing reports of
+    epochs are not written again. Raises RunDirectoryError, with a one-line message, if the directory is not a
+    readable run.
     """
     directory = RunDirectory(Path(run_dir))
     if directory.plan_file.exists() and directory.is_long:
@@ -57,14 +58,18 @@ def _write_long(directory: RunDirectory, keep_epochs: bool) -> None:
 
 
 def write_page(run: RunFiles, target: Path) -> None:
-    """The page of any history, in one step. OSError where that is impossible."""
+    """Writes the HTML report of a run or a saved history to `target` atomically. Raises OSError if that
+    fails.
+    """
     partial = target.with_name(target.name + ".partial")
     partial.write_text(render(run), encoding="utf-8")
     partial.replace(target)
 
 
 def render(run: RunFiles) -> str:
-    """The whole page, at most `MOST_BYTES`: with fewer points where they do not fit."""
+    """Returns the whole HTML report, with fewer chart points if that is needed to stay within
+    `MOST_BYTES`.
+    """
     around = timeline(run)
     share = 1
     while True:
@@ -126,6 +131,6 @@ def _document(kind: Kind, run: RunFiles, body: str) -> str:
 
 
 def _embedded(data: dict[str, Any]) -> str:
-    """JSON that cannot end the script element that it stands in."""
+    """Returns the data as JSON, escaped so that it cannot close the `<script>` element that contains it."""
     text = json.dumps(data, separators=(",", ":"))
     return text.replace("<", "\\u003c").replace(">", "\\u003e").replace("&", "\\u0026")

@@ -1,4 +1,6 @@
-"""The client that a scenario gives to its test: plain methods, and every call in the history."""
+"""The etcd client that a scenario gives to its test. It has simple methods, and records every call in the
+history.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +36,7 @@ class Event(NamedTuple):
 
     key: str
     value: str | None
-    """None if the key was deleted."""
+    """The key's new value, or None if the key was deleted."""
     revision: int
 
 
@@ -146,7 +148,7 @@ class RecordedClient(Verbs[Mode]):
 
     @verb
     async def stop_renewing(self, lease: int) -> None:
-        """Lets a lease expire that was granted with `renew`."""
+        """Stops the background renewal of a lease that was granted with `renew`, so that it expires."""
         await self._session.stop_renewing(lease)
 
     @verb
@@ -211,7 +213,10 @@ class Watch(Verbs[Mode]):
             self._changed.set()
 
     def __end_without_a_leader(self, line: Mapping[str, Any]) -> None:
-        """Gets each line of the history. The client itself would resume the watch after any error."""
+        """Ends the watch if this line of the history shows that its stream ended with a "no leader" error.
+
+        It is called for each recorded line, because the client itself would resume the watch after any error.
+        """
         if (
             line.get("client") == self._client.number
             and line.get("ended", {}).get("message") == NO_LEADER.message
@@ -231,7 +236,10 @@ class Watch(Verbs[Mode]):
         self._changed.set()
 
     async def _wait(self, events: int, timeout: float) -> bool:
-        """Returns whether the watch was created and has so many events in time. Raises what has ended it."""
+        """Returns whether the watch was created and has at least `events` events within the timeout.
+
+        Raises the error that ended the watch, if it ends before that.
+        """
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout):
                 while not (self._is_created and len(self._events) >= events):
@@ -277,7 +285,9 @@ def _not_sent(session: Session, error: Avoided) -> ScenarioError:
 
 
 def _spare_the_workloads(session: Session, request: Message) -> None:
-    """Raises ScenarioError for a write that a workload's check would take for the store's mistake."""
+    """Raises ScenarioError for a write to a workload's keys that the workload's check would mistake for a bug
+    in the store.
+    """
     for workload in session.live.load.writers:
         keys = _range(f"{workload.prefix}/", True)
         if _CHECKS_OF_CONTENTS.intersection(workload.checks) and any(
@@ -310,7 +320,7 @@ def _request(kind: Any, fields: dict[str, Any]) -> Any:
 
 
 def _range(key: Data, is_prefix: bool) -> tuple[bytes, bytes]:
-    """Returns the key and the end of the range, as etcd wants them."""
+    """Returns the `key` and `range_end` of an etcd request for this key or prefix."""
     start = data(key)
     if not is_prefix:
         return start, b""

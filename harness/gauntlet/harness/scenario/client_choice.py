@@ -1,4 +1,4 @@
-"""Finds a recording client for each call of a test."""
+"""Keeps a pool of recording clients, and picks one for each call of a scenario test."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ T = TypeVar("T")
 
 
 class Identity(NamedTuple):
-    """Who calls whom. An empty `member` means any, and the `user` None is the run's own."""
+    """The member that a scenario's client talks to, and the user and name under which it calls.
+
+    An empty `member` means any member. The `user` None means the run's own user.
+    """
 
     member: str = ""
     user: str | None = None
@@ -26,7 +29,9 @@ class Identity(NamedTuple):
     name: str = ""
     requires_leader: bool = False
     in_background: bool = False
-    """Whether the calls are left out of the test's steps."""
+    """Whether these are background calls, such as lease renewals, which are not listed among the test's
+    steps.
+    """
 
 
 class Callers:
@@ -39,7 +44,7 @@ class Callers:
         self._served_in: dict[Identity, tuple[int | None, int]] = {}  # the member's life at the last success
 
     async def connect(self, identity: Identity) -> Client:
-        """Returns a new client."""
+        """Returns a new client that is connected to the identity's member and acts as its user."""
         live, member = self._live, await self._members.for_call(identity.member)
         if identity.name:
             client = live.clients.connect_as(member, identity.name, self._names.gates[identity.name])
@@ -73,7 +78,10 @@ class Callers:
     async def call(
         self, identity: Identity, timeout: float | None, ask: Callable[[Client], Awaitable[T]]
     ) -> T:
-        """Makes one call. If a restart has cost the client its token, it logs in and calls again."""
+        """Calls `ask` with a client for this identity, and returns its result.
+
+        If a member's restart has invalidated the client's token, it logs in and calls again.
+        """
         async with self.borrowed(identity) as client:
             client.timeout = timeout or client.timeout
             identity, life = identity._replace(member=client.member), self._life_of(client.member)
@@ -94,18 +102,24 @@ class Callers:
             return result
 
     async def _log_in_for_a_learner(self, client: Client, identity: Identity) -> None:
-        """A learner takes no login, but it takes a voter's token."""
+        """Gets a token from a voter for a client that talks to a learner, since a learner accepts tokens but
+        no logins.
+        """
         if client.needs_token and client.member in self._live.run.target.spares:
             async with self.borrowed(identity._replace(member="", in_background=True)) as at_a_voter:
                 await at_a_voter.log_in_again()
                 client.use_token_of(at_a_voter)
 
     def _life_of(self, member: str) -> tuple[int | None, int]:
-        """Returns a value that changes when the member restarts. On an external cluster only faults tell."""
+        """Returns a value that changes when the member restarts. On an external cluster, only restarts by
+        faults change it.
+        """
         restarts = [fault for fault in self._live.schedule.records if fault.get("restarts")]
         return member_or_spare(self._live.run.target, member).pid, len(restarts)
 
     async def reconnect(self) -> None:
-        """Closes the idle clients. One whose connection a fault has broken would refuse its next call."""
+        """Closes the idle clients, because a client whose connection a fault has broken would fail its next
+        call.
+        """
         idle, self._idle = self._idle, {}
         await self._live.clients.release(client for clients in idle.values() for client in clients)

@@ -2,8 +2,8 @@
 
 | cluster   | test    | driver    | the run's loop                                                       |
 |-----------|---------|-----------|----------------------------------------------------------------------|
-| real      | either  | `Beside`  | turns all the time, in another thread                                |
-| simulated | plain   | `InTurns` | turns only while the test waits for a request, so time stands still  |
+| real      | either  | `Beside`  | runs all the time, in another thread                                 |
+| simulated | plain   | `InTurns` | runs only while the test waits for a request, so time stands still   |
 | simulated | async   | `Shared`  | is the test's own, whose sleeps and time-outs take simulated time    |
 
 In simulated time no two threads ever run at once, so a seed repeats exactly.
@@ -28,13 +28,15 @@ T = TypeVar("T")
 
 class Driver(Protocol):
     def call(self, work: Coroutine[Any, Any, T]) -> T:
-        """Blocks until the run's loop has done the work."""
+        """Runs the coroutine in the run's event loop, blocks until it is done, and returns its result."""
 
     async def acall(self, work: Coroutine[Any, Any, T]) -> T:
-        """Waits for the same without blocking the caller's loop."""
+        """Runs the coroutine in the run's event loop, and awaits its result without blocking the caller's
+        loop.
+        """
 
     def close(self) -> None:
-        """Gives the loop back to the runner. The run has to be over."""
+        """Returns control of the event loop to the runner. The run must have ended."""
 
 
 def driver_for(target: Target, runner: Runner, is_async: bool) -> Driver:
@@ -91,7 +93,7 @@ class InTurns:
         return self.call(work)
 
     def close(self) -> None:
-        """The runner has had its loop all along."""
+        """Does nothing, since this driver never takes the event loop from the runner."""
 
 
 class _Simulated(Protocol):
@@ -99,7 +101,11 @@ class _Simulated(Protocol):
 
 
 class Shared:
-    """Is made and closed in the test's loop."""
+    """The driver for an async test on a simulated cluster, which runs the cluster in the test's own event
+    loop.
+
+    It must be created and closed in that loop.
+    """
 
     def __init__(self, target: _Simulated, runner: Runner) -> None:
         self._target, self._runner = target, runner

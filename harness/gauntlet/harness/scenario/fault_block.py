@@ -1,4 +1,4 @@
-"""A fault as a `with` block."""
+"""Context managers that inject a fault for the duration of a `with` block in a scenario test."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ class FaultBlock:
 
     @property
     def params(self) -> dict[str, Any]:
-        """Its parameters, with those that the seed has drawn."""
+        """The fault's parameters, including those that were chosen at random from the seed."""
         return dict(self._started().params)
 
     @property
     def proof(self) -> list[str]:
-        """What was observed of its effect. The list is complete after the block."""
+        """The observed evidence that the fault took effect. The list is complete after the block."""
         return list(self._started().proof)
 
     def _started(self) -> Fault:
@@ -114,12 +114,12 @@ class FailpointBlock(FaultBlock, Verbs[Mode]):
 
     @verb
     async def hits(self) -> int:
-        """Returns how often the point has acted so far. A sleep counts from when it begins."""
+        """Returns how often the failpoint has triggered so far. A sleep counts from when it begins."""
         return await cast(Failpoint, self._started()).hits()
 
 
 async def begin(session: Session, asked: FaultRequest) -> Fault:
-    """Starts a fault. Raises ScenarioError if the moment does not allow it."""
+    """Starts a fault and returns it. Raises ScenarioError if it is refused in the cluster's current state."""
     for fault in session.blocks.in_force:
         if isinstance(fault, Failpoint):  # a member that is killed or paused no longer tells
             await fault.hits()
@@ -135,7 +135,7 @@ async def begin(session: Session, asked: FaultRequest) -> Fault:
 
 
 async def end(session: Session, fault: Fault) -> None:
-    """Heals a fault. If it was the last, the members that run have to serve again."""
+    """Heals a fault. If it was the last active fault, the running members must serve requests again."""
     blocks, target = session.blocks, session.target
     if all(other is fault or other in blocks.stopped.values() for other in blocks.in_force):
         await blocks.notice_stops()
