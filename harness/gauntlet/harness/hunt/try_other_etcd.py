@@ -118,8 +118,8 @@ async def measured(
         plans = (repetition_of(plan, len(outcomes) + number) for number in range(workers.size))
         outcomes += await asyncio.gather(*map(workers.run, plans))
         showing = [outcome for outcome in outcomes if symptom.is_in(outcome.symptoms)]
-        if failed := [outcome.failed for outcome in outcomes] * all(outcome.failed for outcome in outcomes):
-            raise HarnessError(failed[0])
+        if outcomes and all(outcome.failed for outcome in outcomes):
+            raise HarnessError(outcomes[0].failed)
     if len(showing) < LEAST:
         raise TooRare(
             f"{plan.target} showed it in {len(showing)} of {len(outcomes)} runs, so a miss would say nothing"
@@ -224,7 +224,7 @@ def _carried(plan: Plan, etcd: str, say: Callable[[str], None]) -> Plan:
 
     Raises ToolError if that etcd cannot be built.
     """
-    target = f"{'simulated:' * plan.spec.features.virtual_time}etcd:{etcd}"
+    target = f"simulated:etcd:{etcd}" if plan.spec.features.virtual_time else f"etcd:{etcd}"
     [program] = found_programs(target, say, plan.lock_delays if plan.delays_locks else "")
     help = program.binary.help if program.binary else ask([*program.executable, "--help"])
     flags = []

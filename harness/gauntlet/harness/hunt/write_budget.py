@@ -32,7 +32,8 @@ class Budget:
         self._returned = asyncio.Condition()
 
     def allows_search(self, has_findings: bool) -> bool:
-        return self.used + self._part <= self.total * (1 - FOR_SHRINKING * has_findings)
+        reserved = FOR_SHRINKING if has_findings else 0.0
+        return self.used + self._part <= self.total * (1 - reserved)
 
     async def spend(self, plan: Plan, run: Callable[[Plan], Awaitable[Outcome]]) -> Outcome:
         """Runs the plan with one part of the write budget, and refunds what the run is known not to have

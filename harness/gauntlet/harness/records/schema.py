@@ -604,7 +604,9 @@ class Results(Struct):
         others = [note["text"] for note in details.get("remarks", ()) if note["text"] not in of_each_code]
         texts = [*of_each_code, *others][: max(3, len(of_each_code))]
         more = details.get("remarks_in_all", 0) - len(texts)
-        return texts + [f"And {more:,} more."] * (more > 0)
+        if more > 0:
+            texts.append(f"And {more:,} more.")
+        return texts
 
     @property
     def notes_by_code(self) -> dict[str, str]:

@@ -16,7 +16,8 @@ def drawn(run: RunFiles, around: Record) -> str:
     out.
     """
     left = f", {around['left_out']:,} of them not drawn" if around["left_out"] else ""
-    left += f", and {around['own']:,} by Gauntlet's own clients, which have no rows" * bool(around["own"])
+    if around["own"]:
+        left += f", and {around['own']:,} by Gauntlet's own clients, which have no rows"
     more = (
         f" {around['elsewhere']:,} operations further away are only counted, in the strip at the top."
         if around["elsewhere"]

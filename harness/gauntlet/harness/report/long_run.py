@@ -65,7 +65,7 @@ def _row(epoch: EpochSummary, url: str) -> list[str]:
         f'<a href="{url}">{epoch.number:04}</a>',
         chip(epoch.verdict, epoch.verdict),
         text(clock(epoch.started)),
-        text("; ".join(filter(None, (epoch.about, "on a new cluster" * epoch.new_cluster)))),
+        text("; ".join(filter(None, (epoch.about, "on a new cluster" if epoch.new_cluster else "")))),
         f"{epoch.operations:,}",
         f"{epoch.faults:,}",
         f"{service['ok_per_second']:,.0f}/s" if service else "",

@@ -22,7 +22,7 @@ def as_text(text: str) -> str:
 def as_code(text: str) -> str:
     """Returns a Markdown code span that shows one line of text literally."""
     marks = _backticks(text, 1)
-    space = " " * (len(marks) > 1)
+    space = " " if len(marks) > 1 else ""
     return f"{marks}{space}{printable(text)}{space}{marks}"
 
 

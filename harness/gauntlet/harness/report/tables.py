@@ -90,7 +90,7 @@ def _checks(run: RunFiles) -> str:
         verdict = verdict if check.exercised else "not exercised"
         about = text(declared.about if declared else "")
         said = f'{about}<p class="note">{text(_result_of(check))}</p>'
-        rows.append([name, chip(verdict, verdict * check.exercised), said])
+        rows.append([name, chip(verdict, verdict if check.exercised else ""), said])
         found = check.details.get("certificate") or {}
         if found or cost(check):
             behind.append([name, text(found.get("text", "")), text(cost(check))])
@@ -243,9 +243,8 @@ def _fault(run: RunFiles, fault: FaultRecord, recovery: float | None) -> str:
         if fault.unplanned:
             state = chip("from outside" if fault.kind == OUTSIDE else "unplanned", "unknown")
         if lines := run.logs.window(start - BEFORE_NS, (end or run.end_ns) + AFTER_NS, FAULT_LOG_LINES):
-            logged = fold(
-                f"What the members {'and the command ' * bool(run.members.exits)}logged", log_lines(lines)
-            )
+            sources = "the members and the command" if run.members.exits else "the members"
+            logged = fold(f"What {sources} logged", log_lines(lines))
     return (
         f'<li><span class="when">{when}</span><div><p><b>{text(fault.words)}</b> {state}</p>'
         f'<p class="note">{text(about)}{text(how)}</p>{logged}</div></li>'
