@@ -1,4 +1,4 @@
-"""Checks what a test asks for in a block, and turns it into a request for a fault."""
+"""Validates the arguments of a scenario's `with` block for a fault, and turns them into a `FaultRequest`."""
 
 from __future__ import annotations
 
@@ -60,7 +60,10 @@ async def choose_fault(
 
 
 def _cut_of_a_client(session: Session, names: Sequence[str], given: Mapping[str, Any]) -> FaultRequest:
-    """The client is named in place of a member, or as the `copy` of the catalog."""
+    """Returns the request for the fault `app-cut`, which cuts one named client off from the cluster.
+
+    The client's name is given in place of a member, or as the parameter `copy`, as in the fault catalog.
+    """
     gates, context = session.names.gates, session.live.context
     names = [*names, *given.values()]
     if len(names) != 1 or given.keys() - {"copy"} or not gates:

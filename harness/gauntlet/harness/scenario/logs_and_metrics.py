@@ -1,4 +1,4 @@
-"""What a member says of itself beside etcd's API: its log and its metrics."""
+"""Reads a member's log and Prometheus metrics for a scenario."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _ALL_LINES: Final = 10**9
 
 
 def log_of(target: Target, member: Member) -> str | None:
-    """Returns None if Gauntlet does not have the member's log."""
+    """Returns the member's whole log, or None if Gauntlet has no access to it."""
     features = target.spec.features
     if member.log is None and not features.virtual_time:
         return None

@@ -1,4 +1,4 @@
-"""Which member a step of a scenario means: the leader, a follower, or one that no fault hits."""
+"""Chooses the member for a step of a scenario: the leader, a follower, or one that no fault affects."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class MemberChoice:
 
     @property
     def learners(self) -> list[str]:
-        """The spares that have joined, also those that the test has taken down since."""
+        """The names of the spare members that have joined as learners, even if the test has stopped them."""
         hit = {name for fault in self._blocks.in_force if fault.takes_down for name in fault.members}
         return [
             name
@@ -46,11 +46,14 @@ class MemberChoice:
         ]
 
     async def for_call(self, member: str) -> str:
-        """Returns the member for a call. An empty name means any."""
+        """Returns the name of the member to send a request to. An empty `member` picks the healthiest."""
         return (await self.resolve(member) if member else self.by_health())[0]
 
     async def present(self, *members: str) -> list[str]:
-        """Does what `resolve` does. Raises ScenarioError for a machine that is not in the cluster now."""
+        """Returns the members' names, with `leader` and `follower` replaced by the members in those roles.
+
+        Raises ScenarioError for a member that is not currently in the cluster.
+        """
         if (
             (LEADER in members or FOLLOWER in members)
             and self._blocks.stopped
@@ -98,10 +101,10 @@ class MemberChoice:
         )
 
     def timeout_at(self, member: str) -> float:
-        """Returns the seconds for a call that names none.
+        """Returns the timeout in seconds for a call to this member that has no timeout of its own.
 
         The run's timeout is short, so that a call which a fault has stopped ends soon. Other calls get more,
-        unless the user has set it, so that a busy machine does not fail the test.
+        unless the user has set the timeout, so that a busy machine does not fail the test.
         """
         timeout = self._live.run.plan.timeout
         members = self._target.members
@@ -156,6 +159,8 @@ class MemberChoice:
         return leader
 
     def circumstances(self) -> str:
-        """Returns the faults in force, as the end of a sentence."""
+        """Returns a clause such as ", with <the active faults>" to append to a message, or "" without
+        faults.
+        """
         faults = self._blocks.in_force
         return f", with {' and '.join(fault.words() for fault in faults)}" if faults else ""

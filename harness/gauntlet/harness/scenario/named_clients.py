@@ -1,4 +1,4 @@
-"""The clients that a test has named. The checks take each for one copy of a service."""
+"""The clients that a test has named. The checks treat each as one process of a service under test."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ _NAME: Final = re.compile(r"(?!(pid|port)\d+$)\w[\w.-]{0,39}")
 
 
 class NamedClients:
-    """They keep their addresses when a restore begins another run."""
+    """The clients that a scenario has named, each with its own proxy address for every member.
+
+    The addresses stay the same when a snapshot restore begins another run.
+    """
 
     def __init__(self, target: Target) -> None:
         self.gates: dict[str, Gate] = {}
@@ -29,7 +32,7 @@ class NamedClients:
         self._listening = asyncio.Lock()
 
     def add(self, name: str) -> None:
-        """Raises ScenarioError for a name that records could not tell from another."""
+        """Registers a client's name. Raises ScenarioError if it is malformed, or ambiguous in the records."""
         if not (isinstance(cast(object, name), str) and _NAME.fullmatch(name)):
             raise ScenarioError(
                 f"a client's name is one word of up to 40 characters, as 'worker-a', not {name!r}"

@@ -37,7 +37,10 @@ async def stop(session: Session, member: str, kill: bool) -> str:
 
 
 async def restart(session: Session, name: str, flags: Sequence[str] | None, version: str | None) -> str:
-    """A member that refuses a change stays stopped, with its earlier flags and version."""
+    """Restarts a member, optionally with other flags or another version, and returns its name.
+
+    A member that refuses to start with the change stays stopped, with its earlier flags and version.
+    """
     target, member = session.target, await _own_member(session, name)
     if flags is not None:
         _check_flags(target, member, flags)
@@ -103,7 +106,7 @@ async def _find_program(target: Target, version: object) -> None:
 
 
 async def _start(session: Session, member: Member, is_changed: bool) -> None:
-    """Waits until the member serves, or only briefly if faults may keep it from that."""
+    """Starts the member and waits until it serves. The wait is brief if faults may keep it from serving."""
     process, blocks = member.process, session.blocks
     logged = len(log_of(session.target, member) or "")
     with ExitStack() as stack:
@@ -121,7 +124,10 @@ async def _start(session: Session, member: Member, is_changed: bool) -> None:
 
 
 def _last_words(target: Target, member: Member, since: int) -> list[str]:
-    """Returns the first and the last lines of its log from an offset on. A wrong flag is named first."""
+    """Returns the first and last few lines of the member's log after the offset `since`.
+
+    The first lines are included because that is where a wrong flag is reported.
+    """
     lines = (log_of(target, member) or "")[since:].strip().splitlines()
     lines = [line for line in lines if line not in (NEW_SETTINGS, START_OVER)]
     lines = lines[:_LOG_LINES] + lines[_LOG_LINES:][-_LOG_LINES:]

@@ -42,15 +42,15 @@ _INTERVAL: Final = 0.1  # seconds between two looks at a condition
 
 
 class Host(Protocol):
-    """The running cluster, as one scenario uses it."""
+    """The interface through which a scenario uses the running cluster, and records and checks its run."""
 
     target: Target
     plan: Plan
     folder: Path
-    """Where its snapshots go."""
+    """The directory in which the scenario's snapshots are saved."""
 
     def take_loop(self, is_async: bool) -> Driver:
-        """Reserves the cluster until `give_loop_back`."""
+        """Reserves the cluster until `give_loop_back`, and returns the driver of its event loop."""
 
     def give_loop_back(self) -> None: ...
 
@@ -59,7 +59,7 @@ class Host(Protocol):
     def conclude(self, directory: RunDirectory) -> RunResult: ...
 
     def expects(self, verdict: Verdict) -> bool:
-        """Returns whether the test has declared this verdict."""
+        """Returns whether the test has declared that it expects this verdict."""
 
     def debug(self, error: BaseException) -> None:
         """Opens the debugger where the error was raised, if the user has asked for that."""
@@ -82,7 +82,7 @@ class Scenario(Verbs[Mode]):
         self._random = Random(f"{host.plan.seed}:faults")
         self._blocks: list[FaultBlock] = []
         self.results: list[RunResult] = []
-        """After the block: the checked run, and one more for each restore."""
+        """The results of the checks, set when the `with` block ends: one run, and one more per restore."""
 
     # What the cluster is.
 
@@ -93,7 +93,9 @@ class Scenario(Verbs[Mode]):
 
     @property
     def endpoints(self) -> dict[str, str]:
-        """`HOST:PORT` by member, for any client library. Its requests meet the faults, and are recorded."""
+        """`HOST:PORT` by member, for any client library. Requests to them are recorded and subject to
+        faults.
+        """
         __tracebackhide__ = True
         relay = self._relay()
         return {
@@ -102,10 +104,10 @@ class Scenario(Verbs[Mode]):
 
     @verb
     async def endpoints_of(self, name: str) -> dict[str, str]:
-        """Returns addresses like `endpoints`, for the client of this name alone.
+        """Returns `HOST:PORT` by member, like `endpoints`, but for the client of this name alone.
 
-        The checks of locks and watches take each name for one copy of a service, and the fault `app-cut` cuts
-        it off.
+        The checks of locks and watches treat each name as one process of a service. The fault `app-cut` cuts
+        a named client off.
         """
         addresses = await self._session.names.endpoints(name, self._relay())
         return {member: addresses[member] for member in self.endpoints}
@@ -131,7 +133,10 @@ class Scenario(Verbs[Mode]):
 
     @property
     def result(self) -> RunResult:
-        """After the block: the checked run. Of several, the first that is not valid, or else the last."""
+        """The result of the checked run, available after the scenario's `with` block.
+
+        If restores have made several runs, it is the first result that is not valid, or else the last.
+        """
         if not self.results:
             raise ScenarioError("a scenario has its result after its block")
         return next((run for run in self.results if run.verdict is not Verdict.VALID), self.results[-1])
@@ -311,7 +316,7 @@ class Scenario(Verbs[Mode]):
 
     @verb
     async def sleep(self, seconds: float) -> None:
-        """Lets time pass. On a simulated cluster, `time.sleep` does not."""
+        """Sleeps on the cluster's clock. On a simulated cluster, `time.sleep` does not advance that clock."""
         await asyncio.sleep(seconds)
 
     def now(self) -> float:
@@ -447,7 +452,10 @@ class Scenario(Verbs[Mode]):
         self.results = [self._host.conclude(directory) for directory in self._session.directories]
 
     def _report(self, error: BaseException | None) -> None:
-        """Raises what is wrong with the scenario, unless its block has raised already."""
+        """Raises an error if the scenario was misused or has a verdict that is neither valid nor expected.
+
+        If the test's block has already raised `error`, an invalid verdict is only added to it as a note.
+        """
         __tracebackhide__ = True
         forgotten = self._session.never_awaited()
         if error is not None:

@@ -1,4 +1,4 @@
-"""The recorded run behind a scenario, and the way from the test's code to it.
+"""The recorded run behind a scenario, and the bridge from the test's code to the run's event loop.
 
 A scenario is one run. A restore discards acknowledged writes on purpose, so it ends that run and begins
 another, and each is checked by itself.
@@ -52,9 +52,10 @@ class _Running(NamedTuple):
 
 
 class Session:
-    """`perform`, `note_error` and `is_interruption` are for the test's thread.
+    """Starts and ends the recorded runs of one scenario, and carries out the test's steps in them.
 
-    All coroutines are for the run's loop.
+    `perform`, `note_error` and `is_interruption` are called on the test's thread. All coroutines run on the
+    run's event loop.
     """
 
     def __init__(
@@ -65,7 +66,10 @@ class Session:
         record: Callable[[Script], Coroutine[Any, Any, RunDirectory]],
         debug: Callable[[BaseException], None],
     ) -> None:
-        """`record` carries out one scripted run. `debug` gets an error before any fault is healed."""
+        """Creates a session whose runs are carried out by the callback `record`.
+
+        The callback `debug` is called with an error of the test before any fault is healed.
+        """
         self.target, self.driver, self.is_async = target, driver, is_async
         self.directories: list[RunDirectory] = []  # of the runs that have ended
         self.is_over = False
@@ -91,7 +95,10 @@ class Session:
     # From the test to the run.
 
     def perform(self, name: str, work: Callable[[], Coroutine[Any, Any, T]]) -> Any:
-        """Returns the result of the work; or in an async scenario, a coroutine that gives it."""
+        """Runs one step of the test on the run's event loop, and returns its result.
+
+        In an async scenario, returns a coroutine that does so.
+        """
         __tracebackhide__ = True
         if self.is_over:
             raise ScenarioError(f"{name}() comes after the end of its scenario")
@@ -112,7 +119,10 @@ class Session:
         return _unpacked(await self.driver.acall(self._outcome_of(work)))
 
     async def _outcome_of(self, work: Callable[[], Coroutine[Any, Any, T]]) -> _Outcome[T]:
-        """Returns an error instead of raising it, to tell it from one that interrupts the wait for it."""
+        """Runs `work` and returns its result or its exception, without raising.
+
+        That lets the caller distinguish an error of the step from an exception that interrupts the wait.
+        """
         try:
             await self._wait_for_changes()
             return _Outcome(await work())
@@ -120,8 +130,12 @@ class Session:
             return _Outcome(error=error)
 
     async def see_through(self, change: Coroutine[Any, Any, T]) -> T:
-        """Returns the result of a change of the cluster, which must not be left half done. If the caller is
-        cancelled, the change goes on, and the next step waits for it."""
+        """Runs a change of the cluster, such as a restart, shielded from cancellation, and returns its
+        result.
+
+        A change must not be left half done. If the caller is cancelled, the change goes on, and the next step
+        waits for it.
+        """
         task = asyncio.create_task(change, name="change of the cluster")
         self._changes.add(task)
         task.add_done_callback(self._changes.discard)
@@ -132,7 +146,10 @@ class Session:
             raise
 
     async def _wait_for_changes(self) -> None:
-        """Waits for a restore, and for the abandoned changes. Raises what has made one of those fail."""
+        """Waits for a restore in progress, and for cluster changes whose callers were cancelled.
+
+        Raises the error of such a change if it has failed.
+        """
         async with self.restoring:
             pass
         if self._abandoned:
@@ -161,7 +178,10 @@ class Session:
         return is_known or is_from_a_signal_handler(error)
 
     def note_error(self, error: BaseException | None, ends_the_test: bool = False) -> None:
-        """Is told of what leaves a block, before that is healed. The test may still catch it."""
+        """Records an exception that leaves a `with` block of the test, and passes it to the debug callback.
+
+        This is called before the block's fault is healed. The test may still catch the exception.
+        """
         if error is None or self._running is None or self.is_interruption(error):
             return
         record = self._running.record
@@ -175,7 +195,7 @@ class Session:
     # The life of a run.
 
     async def start(self) -> None:
-        """Returns when the run takes the test's steps."""
+        """Starts a recorded run, and returns once it is ready for the test's steps."""
         loop = asyncio.get_running_loop()
         self.now, ready, leave = loop.time, loop.create_future(), asyncio.Event()
 
@@ -205,7 +225,9 @@ class Session:
             raise ScenarioError("the run ended before its scenario began")
 
     async def finish(self) -> None:
-        """Lets the run read everything and end. Raises what has made it fail."""
+        """Lets the current run make its final reads, and waits for it to end. Raises the run's error, if
+        any.
+        """
         if self._run is not None:
             self._leave.set()
             await asyncio.wait([self._run])
@@ -316,7 +338,10 @@ def _is_new(pending: Coroutine[Any, Any, Any]) -> bool:
 
 
 def _unpacked(outcome: _Outcome[T]) -> T:
-    """The traceback of an expected error ends in the test, because the frames below it explain nothing."""
+    """Returns the value of a step's outcome, or raises its error.
+
+    The traceback of an expected error ends in the test, because the frames below it explain nothing.
+    """
     __tracebackhide__ = True
     error = outcome.error
     if error is None:

@@ -74,9 +74,9 @@ def _read(snapshot: Path) -> bytes:
 
 
 async def _compare(session: Session, content: bytes) -> None:
-    """Raises RunFailed if a member does not have the keys that the file has.
+    """Raises RunFailed if a restored member does not have the keys that the snapshot `content` has.
 
-    The new run takes whatever it finds for the store's first state, so its checks would not notice.
+    The new run accepts whatever it finds as the store's initial state, so its checks would not notice.
     """
     saved = backups.contents(content)
     if not saved or saved.get("damaged"):  # it is in a format of another store

@@ -28,7 +28,9 @@ R = TypeVar("R")
 
 
 class Verbs(Generic[Mode]):
-    """The base of the classes that have verbs."""
+    """The base of classes with `@verb` methods, which block in a plain test and are awaited in an async
+    one.
+    """
 
     def __init__(self, session: Session | None) -> None:
         self._opened = session

@@ -1,1 +1,1 @@
-"""What a user asks for: the options, the places where they are given, and the cluster that they describe."""
+"""Gauntlet's settings: the options, the sources that they are read from, and the cluster they describe."""

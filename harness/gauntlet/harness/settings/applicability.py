@@ -1,4 +1,4 @@
-"""Which options a target excludes, and which make no difference to it."""
+"""Finds options that conflict with a target, or that have no effect on it or beside other options."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def conflict(options: Options) -> str | None:
 
 
 def why_unused(options: Options, name: str) -> str:
-    """Returns why this option makes no difference beside the others, or an empty text if it does."""
+    """Returns why the option `name` has no effect given the other options, or "" if it has an effect."""
     spec = TargetSpec.parse(options.target)
     if name == "flags" and spec.proxy:  # some are the proxy's own
         return ""
@@ -60,7 +60,10 @@ def why_unused(options: Options, name: str) -> str:
 
 
 def why_superfluous(options: Options, name: str) -> str:
-    """Like `why_unused`, where these options are all that a run gets. A test's calls may still add others."""
+    """Returns why the option `name` has no effect if `options` are final, or "" if it has an effect.
+
+    Unlike those of `why_unused`, these reasons may cease to apply when a test's calls add options.
+    """
     if name == "avoid" and not options.strict:
         return "without --strict, a run avoids all of these bugs"
     if name in ("clients", "keys") and options.workload == "none":

@@ -33,12 +33,12 @@ _KINDS = {bool: "true or false", int: "a whole number", float: "a number", str: 
 
 
 class ConfigError(HarnessError):
-    """A file that cannot be read, or a name in it that there is not."""
+    """A configuration file cannot be read, or has an unknown option or a value of the wrong type."""
 
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """`path` is None where no file has the table."""
+    """The values of the table [tool.gauntlet], and the path of its file, which is None if no file has one."""
 
     path: Path | None = None
     values: dict[str, Any] = field(default_factory=dict)
@@ -48,7 +48,10 @@ class Config:
         return self.path.parent if self.path else Path.cwd()
 
     def get(self, name: str, *kinds: type) -> Any:
-        """None if it is not set. ConfigError unless it is of one of the kinds; a list is one of texts."""
+        """Returns the value of a setting, or None if it is not set.
+
+        Raises ConfigError unless its type is one of `kinds`. A list must consist of strings.
+        """
         value = self.values.get(name)
         if int in kinds and isinstance(value, float) and value.is_integer():
             value = int(value)
@@ -61,14 +64,17 @@ class Config:
         raise ConfigError(f"{self.path}: {name} takes {due}, not {found}")
 
     def check(self, known: Collection[str]) -> None:
-        """ConfigError for a name that is not known."""
+        """Raises ConfigError if the table has a name that is not in `known`."""
         for name in self.values:
             if name not in known:
                 raise ConfigError(f"{self.path}: {unknown('option', name, known)}")
 
 
 def read_config(start: Path | None = None) -> Config:
-    """The table, names as they are there. ConfigError for a file that is not TOML."""
+    """Returns the table [tool.gauntlet] of the nearest pyproject.toml that has one, from `start` upwards.
+
+    Names are kept as the file spells them. Raises ConfigError for a file that is not valid TOML.
+    """
     start = (start or Path.cwd()).absolute()
     for folder in (start, *start.parents):
         path = folder / FILE
@@ -86,9 +92,10 @@ def read_config(start: Path | None = None) -> Config:
 
 
 def read_toml(path: Path, *, secret: bool = False) -> dict[str, Any]:
-    """The one reader of TOML, within the limits of every file. OSError or ValueError.
+    """Parses a TOML file within the limits on size and nesting. Raises OSError or ValueError.
 
-    The error of a `secret` file has the number of the line, and nothing of its text.
+    All TOML is read through this function. The error for a `secret` file has the number of the line, and none
+    of its text.
     """
     from porcupine.files import MAX_DEPTH, MIB, TOO_DEEP, read_document  # --help does without
 
@@ -112,13 +119,16 @@ def read_toml(path: Path, *, secret: bool = False) -> dict[str, Any]:
 
 
 def shown(path: Path) -> str:
-    """As seen from the working directory."""
+    """Returns the path relative to the working directory."""
     return os.path.relpath(path)
 
 
 def path_from(folder: Path, path: str, exists: bool = True) -> str:
-    """A path in a file of this folder, as seen from the working directory. One that `exists` only from there
-    stays as it is, because earlier releases read it so."""
+    """Converts a path written in a settings file in `folder` to one relative to the working directory.
+
+    With `exists`, a path that exists only relative to the working directory is left as it is, because earlier
+    releases read it that way.
+    """
     there = folder / path
     if not path or path.startswith(("/", "~")) or folder.resolve() == Path.cwd():
         return path
@@ -128,7 +138,10 @@ def path_from(folder: Path, path: str, exists: bool = True) -> str:
 
 
 def command_from(folder: Path, line: str, quoted: bool = True) -> str:
-    """The same for the words of a command, or the value of an option, that are paths of existing files."""
+    """Rewrites the relative paths in a command or option value from a settings file in `folder`.
+
+    Each word that is the path of an existing file is made relative to the working directory.
+    """
 
     def located(word: re.Match[str]) -> str:
         path = path_from(folder, word[0]) if os.path.exists(folder / word[0]) else word[0]
@@ -138,8 +151,11 @@ def command_from(folder: Path, line: str, quoted: bool = True) -> str:
 
 
 def seconds(value: str | float, unit: float | None = 1.0) -> float:
-    """The seconds in `500ms`, `1m30s` or a bare number, which counts `unit` seconds (None: is refused).
-    ValueError for anything else. The caller checks the range: a bare number may be any float."""
+    """Parses a duration such as `500ms`, `1m30s` or a bare number, and returns it in seconds.
+
+    A bare number is multiplied by `unit`, or refused if `unit` is None. Raises ValueError for anything else.
+    The caller checks the range: a bare number may be any float.
+    """
     if unit is not None:
         with suppress(ValueError):
             return float(str(value)) * unit
@@ -150,7 +166,7 @@ def seconds(value: str | float, unit: float | None = 1.0) -> float:
 
 
 def applies_here() -> bool:
-    """Would `gauntlet run` read defaults from a file in this directory?"""
+    """Returns whether `gauntlet run` would read defaults from a file if started in the working directory."""
     try:
         return read_config().path is not None
     except ConfigError:

@@ -8,8 +8,11 @@ from gauntlet.harness.settings.target_spec import Version
 
 
 def is_since(version: str, firsts: Sequence[str]) -> bool:
-    """`firsts` has the first version with it of each minor release, the oldest first. Later minor releases
-    have it from their start. A text that is no version does not have it."""
+    """Returns whether this etcd version has a behavior that was added to several minor releases.
+
+    `firsts` lists the first version with the behavior in each minor release, oldest first. Later minor
+    releases have it from their start. Returns False for a string that is not a version.
+    """
     found, since = Version.find(version), [Version.parse(first) for first in firsts]
     if found is None or found < since[0]:
         return False

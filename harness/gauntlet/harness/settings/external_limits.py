@@ -1,7 +1,7 @@
-"""What a user allows on an external cluster: a key prefix and a write budget.
+"""The limits that a user sets for runs on an external cluster: a key prefix and a write budget.
 
 Each run has a prefix of its own below the user's, PREFIX/run-ID. So it shares no key with another run, nor
-with an application. That may be harmed all the same: see existing_keys.py.
+with an application. An application may be harmed all the same: see existing_keys.py.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ _MOST: Final = 1 << 20  # MiB
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """`write_budget`: MiB. A `disposable` cluster has no limits."""
+    """The limits, permissions and credentials with which Gauntlet may use an external cluster.
+
+    `write_budget` is in MiB. A `disposable` cluster has no limits.
+    """
 
     prefix: str = PREFIX
     write_budget: float = WRITE_BUDGET
@@ -41,12 +44,14 @@ class Terms:
         return cls(**{field.name: getattr(options, field.name) for field in fields(cls)})
 
     def confine(self, target: str) -> bool:
-        """Do the limits apply to this --target?"""
+        """Returns whether the limits apply to this --target, which is so if it is external and not
+        disposable.
+        """
         return TargetSpec.parse(target).external and not self.disposable
 
     @property
     def mistake(self) -> str | None:
-        """What is wrong with the values, in a line."""
+        """A one-line error message if the prefix or the write budget is invalid, otherwise None."""
         if not self.prefix or self.prefix.endswith("/") or not self.prefix.isprintable():
             return f"the key prefix must be printable text like {PREFIX}, not {self.prefix!r}"
         if not 0 < self.write_budget <= _MOST:
@@ -60,12 +65,15 @@ def disposable_warning(target: str, load: str) -> str:
 
 
 def new_run_prefix(prefix: str) -> str:
-    """Not from the seed: two runs of one seed must not meet."""
+    """Returns a random key prefix for one run, below the user's prefix.
+
+    It is not derived from the seed, because two runs with the same seed must not share keys.
+    """
     return f"{chosen_prefix(prefix)}{RUN}{secrets.token_hex(6)}"
 
 
 def chosen_prefix(prefix: str) -> str:
-    """The user's part of a run's prefix."""
+    """Returns the user's part of a run's key prefix, without the suffix `/run-ID`."""
     return _OF_A_RUN.sub("", prefix)
 
 
@@ -75,5 +83,5 @@ def probe_key(prefix: str) -> bytes:
 
 
 def in_mib(size: float) -> str:
-    """Bytes, for people."""
+    """Formats a number of bytes as MiB, such as "1.5 MiB"."""
     return f"{size / MIB:,.0f} MiB" if size >= 100 * MIB else f"{size / MIB:.3g} MiB"

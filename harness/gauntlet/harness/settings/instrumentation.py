@@ -1,4 +1,4 @@
-"""What an instrumented etcd is told in its environment, and what its log says of lock delays."""
+"""The environment variables and files of an instrumented etcd, and the lock delays that its log reports."""
 
 from __future__ import annotations
 
@@ -31,28 +31,33 @@ def delay_environment(delays: str, seed: int) -> dict[str, str]:
 
 
 def delayed_sites(members: Path) -> list[str]:
-    """Where any member was delayed, by the logs in this folder."""
+    """Returns the source locations (`file.go:line`) at which the logs in this folder report a lock delay."""
     logs = (log.read_text(encoding="utf-8", errors="replace") for log in members.glob("*.log"))
     return sorted({site for log in logs for site in _DELAYED.findall(log)})
 
 
 def named_in_vain(stored: Mapping[str, Any]) -> list[str]:
-    """The sites that a run's plan.json names, if none of them was ever delayed."""
+    """Returns the source locations that a run's plan.json names for lock delays, if no delay ever happened.
+
+    Otherwise returns an empty list.
+    """
     return re.findall(_SITE, stored.get("lock_delays", "")) if stored.get("delayed_at") == [] else []
 
 
 def counters_file(member: str, life: int) -> str:
-    """In the members' folder."""
+    """Returns the name, in the members' folder, of the coverage counters file of one process of a member."""
     return f"{member}.{life}.counters"
 
 
 def goroutines_file(member: str, seconds: float) -> str:
-    """In the members' folder."""
+    """Returns the name, in the members' folder, of a member's goroutine dump taken at this time."""
     return f"{member}.goroutines-{seconds:.10g}s.txt"
 
 
 def instrumentation(stored: Mapping[str, Any]) -> str:
-    """What a run's plan.json says of it, in words. Empty for stock binaries."""
+    """Describes etcd's instrumented build and lock delays from a run's plan.json. Empty for stock
+    binaries.
+    """
     built, sites = (stored.get("versions") or {}).get("instrumented"), stored.get("delayed_at")
     if not built or sites is None:
         return built or ""

@@ -1,7 +1,8 @@
-"""Turns the settings that members are seen to get into the facts that checks read.
+"""Turns the members' visible etcd settings into the facts, such as size limits, that checks rely on.
 
-A setting that is not given has etcd's default, unless something may hide it. Then it is either unknown, which
-weakens a rule, or assumed to have the default, which a finding then mentions. `Visibility` says which.
+A setting that is not given has etcd's default, unless a script, an image or the like may set it unseen. Then
+it is either unknown, which weakens a rule, or assumed to have the default, which a finding then mentions.
+`Visibility` says which.
 """
 
 from __future__ import annotations
@@ -27,7 +28,11 @@ from gauntlet.harness.text.redaction import redact_arguments
 
 @dataclass(frozen=True, slots=True)
 class Visibility:
-    """`hidden_by` names what may hide settings. `fallback` has the values of those that are not given."""
+    """How much of a member's etcd configuration Gauntlet can see.
+
+    `hidden_by` names what may set options unseen, such as "the image". `fallback` has the values to use for
+    settings that are not given.
+    """
 
     hidden_by: str
     fallback: MemberFacts
@@ -39,7 +44,10 @@ _ANY_COMMAND: Final = replace(UNKNOWN, election_timeout=DEFAULTS.election_timeou
 
 
 def visibility_of(spec: TargetSpec, *, scripted: bool) -> Visibility:
-    """`scripted` says whether one of the target's programs is a script."""
+    """Returns how much of the members' configuration Gauntlet can see for this target.
+
+    `scripted` says whether one of the target's programs is a script.
+    """
     if not spec.features.managed:
         return Visibility("the cluster's owner", UNKNOWN)
     if spec.kind is Kind.COMMAND:
@@ -52,7 +60,10 @@ def visibility_of(spec: TargetSpec, *, scripted: bool) -> Visibility:
 
 
 def member_facts(settings: MemberSettings, visibility: Visibility, *, tls: bool) -> MemberFacts:
-    """`tls` says whether Gauntlet gave the member certificates, and so made it ask clients for theirs."""
+    """Returns the facts that checks rely on, such as size limits, for a member with these settings.
+
+    `tls` says whether Gauntlet gave the member certificates, and so made it require client certificates.
+    """
     facts = _typed(settings, visibility.fallback, tls)
     if not visibility.hidden_by:
         learners = settings.integer("max-learners", DEFAULT_MAX_LEARNERS)
@@ -71,7 +82,7 @@ def member_facts(settings: MemberSettings, visibility: Visibility, *, tls: bool)
 def cluster_facts(
     spec: TargetSpec, reported: Mapping[str, str], etcd_versions: Sequence[str], **others: Any
 ) -> Facts:
-    """Returns facts with all that follows from the kind of target and from the versions of its members.
+    """Returns the `Facts` about a cluster that follow from the kind of target and its members' versions.
 
     `reported` has the version of each member by its name. `others` are the remaining fields of `Facts`.
     """
@@ -96,9 +107,9 @@ def cluster_facts(
 def flags_for_users(
     spec: TargetSpec, flags: Sequence[str], variables: Iterable[tuple[str, str]], *, tls: bool
 ) -> tuple[str, ...] | None:
-    """Returns the value of `Run.flags`, which is None where the members are configured elsewhere.
+    """Returns the members' flags, redacted, for `Run.flags`, or None if they are configured elsewhere.
 
-    A variable that sets a number, a duration or a boolean is listed as the flag that it stands for.
+    An environment variable that sets a number, a duration or a boolean is listed as the equivalent flag.
     """
     if spec.features.any_program or not spec.features.managed or read_settings(flags).config_file:
         return None
@@ -117,7 +128,10 @@ def flags_for_users(
 
 
 def _token_seconds(settings: MemberSettings) -> int | None:
-    """Signed tokens can have a lifetime of their own, which is not read."""
+    """Returns the lifetime of auth tokens in seconds, or None if it is unknown.
+
+    Signed tokens can have a lifetime of their own (`ttl=`), which is not read.
+    """
     if "ttl=" in settings.values.get("auth-token", ""):
         return None
     seconds = settings.integer("auth-token-ttl", DEFAULT_TOKEN_SECONDS)
@@ -138,14 +152,17 @@ def _typed(settings: MemberSettings, fallback: MemberFacts, tls: bool) -> Member
 
 
 def _quota(given: int | None) -> int | None:
-    """etcd takes zero for its default, and a negative number for no quota."""
+    """Returns the effective backend quota: to etcd, zero means the default and a negative number no quota."""
     if given == 0:
         return DEFAULTS.quota_backend_bytes
     return UNLIMITED if given is not None and given < 0 else given
 
 
 def _checks_for_corruption(settings: MemberSettings, fallback: bool | None) -> bool | None:
-    """The check at a member's start does not count, because it ends the member and raises no alarm."""
+    """Returns whether the member checks for corruption while it runs, or None if that is unknown.
+
+    The check at a member's start does not count, because it ends the member and raises no alarm.
+    """
     checks = (
         settings.seconds("corrupt-check-time", 0),
         settings.boolean("compact-hash-check-enabled", False),

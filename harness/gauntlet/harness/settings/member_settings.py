@@ -70,7 +70,7 @@ class Flag(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class MemberSettings:
-    """The settings that one member is seen to get. `values` has their texts, which may hold secrets.
+    """The etcd settings that Gauntlet can see for one member. `values` has the raw text, with any secrets.
 
     The typed readers return their default for a setting that is not given, and None for an unknown one.
     """
@@ -114,9 +114,10 @@ class MemberSettings:
 
 
 def parse_flags(words: Iterable[str]) -> list[Flag]:
-    """Returns the flags among the words, in their order. Other words are skipped.
+    """Returns the flags among the words of a command line, in order. Other words are skipped.
 
-    A flag that is followed by another flag counts as a boolean, because other stores have their own.
+    A flag that is followed by another flag counts as a boolean, because stores other than etcd have boolean
+    flags that are not known here.
     """
     flags = []
     remaining = deque(words)
@@ -224,7 +225,10 @@ def command_of(spec: TargetSpec) -> str:
 
 
 class PlannedSettings:
-    """What a plan alone shows of its members' settings. Flags and variables may begin with `MEMBER:`."""
+    """The members' etcd settings as far as a run's options show them, before any member is started.
+
+    A flag or variable that begins with `MEMBER:` applies to that member only.
+    """
 
     def __init__(self, spec: TargetSpec, flags: Sequence[str], env: Sequence[str]) -> None:
         named = {member for member, _ in map(for_member, (*flags, *env)) if member}
@@ -329,7 +333,7 @@ def _read_config_file(path: Path) -> dict[str, str] | None:
 
 
 def _parse_integer(text: str) -> int:
-    """Go's notation is Python's, except that a leading zero means octal."""
+    """Parses an integer in Go's notation, which is Python's except that a leading zero means octal."""
     return int(re.sub(r"^([-+]?)0(?=[0-9_])", r"\g<1>0o", text), 0)
 
 
@@ -340,7 +344,10 @@ def _parse_seconds(text: str) -> float:
 
 
 def _is_a_retention(text: str) -> bool:
-    """A retention is a decimal number of hours or revisions, or a duration. Zero turns compaction off."""
+    """Returns whether this value of `--auto-compaction-retention` turns auto-compaction on.
+
+    The value is a decimal number of hours or revisions, or a duration. Zero turns compaction off.
+    """
     if text.removeprefix("+").isdecimal():
         return int(text) != 0
     return bool(text) and _parse_seconds(text) != 0

@@ -1,4 +1,4 @@
-"""What the declaration of an option says, and how its value is read from text.
+"""The types with which Gauntlet's options are declared, and the parsing of their values from text.
 
 pytest loads this module in every session, so it imports the rest of the harness only when it needs it.
 """
@@ -30,7 +30,7 @@ _FALSE: Final = ("false", "f", "no", "n", "off", "0", "")
 
 
 class Scope(Enum):
-    """What an option belongs to, which decides how far it reaches. The values are the manual's words."""
+    """The category of an option, which decides where it applies. The values are the manual's descriptions."""
 
     STORE = "says which store is tested"
     LIMIT = "limits the use of an external cluster"
@@ -53,7 +53,7 @@ _USUAL_HEADING: Final = {
 
 
 class Paths(Enum):
-    """Where a value has paths. In a file of settings they are relative to that file."""
+    """Which parts of an option's value are file paths. In a settings file they are relative to that file."""
 
     NONE = auto()
     TARGET = auto()
@@ -66,7 +66,7 @@ class Paths(Enum):
 
 class Option(NamedTuple):
     default: Any
-    """Its type is the option's type. A tuple makes the option repeatable."""
+    """The option's default value, whose type is the option's type. A tuple makes the option repeatable."""
     scope: Scope
     usage: str
     """The flags and the placeholder, as `-w --workload NAME`. A `TIME` takes a unit. Empty for a field that
@@ -76,13 +76,15 @@ class Option(NamedTuple):
     commas: bool = False
     """Whether a value is a list with commas."""
     validate: Callable[[Any], str | None] | None = None
-    """Returns what is wrong with a value, or with one item of a repeated option, in words that follow the
-    option's flag."""
+    """A function that returns an error message for an invalid value (or item of a repeated option), or None.
+
+    The message is printed after the option's flag.
+    """
     paths: Paths = Paths.NONE
     secret: bool = False
     """Whether a value may hold a credential."""
     in_hunts: bool = True
-    """Whether `gauntlet hunt` takes it. The hunt decides the others for each run."""
+    """Whether `gauntlet hunt` accepts this option. A hunt chooses the other options itself for each run."""
 
     @property
     def flags(self) -> list[str]:
@@ -110,9 +112,9 @@ class Option(NamedTuple):
         return self.metavar == "TIME"
 
     def parse(self, texts: Sequence[str]) -> Any:
-        """Returns the value of an option that was given once with each of these texts.
+        """Parses the option's value from `texts`, which has one text for each time that the option was given.
 
-        Raises ValueError with words that follow the option's name.
+        Raises ValueError with a message to print after the option's name.
         """
         from gauntlet.harness.settings.config import seconds
 
@@ -132,7 +134,7 @@ class Option(NamedTuple):
         return as_typed(text) if self.metavar == "PREFIX" else text
 
     def mistake(self, value: Any) -> str | None:
-        """Returns a sentence that says why no run can have this value, or None."""
+        """Returns an error message if the value is invalid for this option, otherwise None."""
         if self.validate is None or value is self.default:
             return None
         items = value if self.is_repeated else [value]
@@ -160,7 +162,7 @@ def option(default: T, scope: Scope, usage: str, help: str, heading: str = "", *
 
 
 def as_typed(prefix: str) -> str:
-    """People write a prefix with its final slash, as etcdctl wants it."""
+    """Strips the trailing slashes from a key prefix, which users type out of habit from etcdctl."""
     return prefix.rstrip("/") or prefix
 
 
@@ -172,7 +174,7 @@ def as_given(flag: str, text: str) -> str:
 
 
 def split_lists(texts: Sequence[str]) -> tuple[str, ...]:
-    """Returns the words of several lists with commas."""
+    """Splits several comma-separated lists, and returns all their items."""
     return tuple(word.strip() for text in texts for word in text.split(",") if word.strip())
 
 

@@ -43,9 +43,9 @@ MUTANTS = (
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """A value for each option: a target with its limits and permissions, and what to do with it.
+    """The values of all options: the target with its limits and permissions, the load, and the faults.
 
-    Times are seconds. `Plan` is the subclass whose values are known to make a run.
+    Times are seconds. `Plan` is the subclass whose values have been validated for a run.
     """
 
     target: str = option(

@@ -22,7 +22,7 @@ def check_output_file(path: Path) -> None:
 
 
 def check_output_folder(path: Path) -> None:
-    """Raises HarnessError unless the folder takes new files, or can be made with its missing parents."""
+    """Raises HarnessError unless files can be created in the folder, or it can be made with its parents."""
     from tempfile import TemporaryFile
 
     try:

@@ -1,4 +1,4 @@
-"""The test that runs belong to, as far as they have to know it."""
+"""The interface through which a run uses the pytest test that started it."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ class Owner(Protocol):
 
     @property
     def is_strict(self) -> bool:
-        """Whether its project has `strict-tests`."""
+        """Whether the test's project has turned on the setting `strict-tests`."""
 
     def next_seed(self) -> int:
         """Returns the seed for another run, where the user has fixed none."""
 
     def begins(self, run: Path) -> None:
-        """Is told the directory of each run, before that exists."""
+        """Notifies the test that a run begins in the directory `run`, which does not exist yet."""
 
     def expects(self, verdict: str) -> bool:
         """Returns whether the test has declared this verdict as expected."""

@@ -1,7 +1,8 @@
-"""The settings of a project, as layers for the resolver.
+"""Reads a project's settings from its files and environment, as the layers that resolve.py combines.
 
-In [tool.gauntlet], `store` and `profile` count at every entry point, and the limits follow the store. A table
-inherits these from the tables above it. Its other keys count for `run`, `up` and `cleanup`.
+In [tool.gauntlet], `store` and `profile` apply at every entry point, and the limits apply along with the
+store. A table inherits these from the tables in parent directories. Its other keys apply to `run`, `up` and
+`cleanup`.
 """
 
 from __future__ import annotations
@@ -54,7 +55,10 @@ _PYTEST_FILES: Final = {  # in pytest's order, with the places of its settings
 
 
 def check_table(config: Config) -> Config:
-    """ConfigError for a key that no entry point has: it may be `store`, misspelt."""
+    """Validates the keys of a [tool.gauntlet] table, and returns the table.
+
+    Raises ConfigError for a key that no entry point reads, because it may be a misspelling of `store`.
+    """
     config.check(KEYS)
     is_on(config, FAIL_UNSEEN)
     is_on(config, STRICT_TESTS)
@@ -62,7 +66,10 @@ def check_table(config: Config) -> Config:
 
 
 def _defining(config: Config, key: str) -> Config:
-    """The nearest table that has this key: a folder with defaults of its own still belongs to its project."""
+    """Returns the nearest [tool.gauntlet] table that has this key, searching from `config` upwards.
+
+    A folder with defaults of its own thus still inherits from its project.
+    """
     while config.path and key not in config.values and config.folder != config.folder.parent:
         try:
             config = read_config(config.folder.parent)
@@ -72,7 +79,10 @@ def _defining(config: Config, key: str) -> Config:
 
 
 def store_of(config: Config) -> str | None:
-    """ConfigError for a value that is no text, or an empty one."""
+    """Returns the target that the project's setting `store` names, or None if it is not set.
+
+    Raises ConfigError if the value is empty or not a string.
+    """
     config = _defining(config, STORE)
     store = config.get(STORE, str)
     if store is not None and not store.strip():
@@ -81,7 +91,7 @@ def store_of(config: Config) -> str | None:
 
 
 def project_layers(config: Config, reads_all: bool = False) -> list[list[Setting]]:
-    """Returns what every entry point reads, and then the rest of the nearest table.
+    """Returns two layers of settings: those that every entry point reads, and the rest of the nearest table.
 
     The rest is marked as unread unless `reads_all`. Raises ConfigError for a wrong value that is read.
     """
@@ -113,7 +123,10 @@ def _store_settings(config: Config) -> Iterator[Setting]:
 
 
 def _limits(config: Config) -> Iterator[Setting]:
-    """A table further up gives its limits only for a cluster that it names."""
+    """Yields the project's limits for an external cluster, such as the key prefix and the write budget.
+
+    Limits from a table in a parent directory apply only to a cluster that the same table names.
+    """
     for name in names_in(Scope.LIMIT):
         table = _defining(config, OPTIONS[name].key)
         if OPTIONS[name].key in table.values:
@@ -131,7 +144,10 @@ def _targets_named(config: Config) -> tuple[str, ...]:
 
 
 def _read(config: Config, name: str, **details: Any) -> Setting:
-    """Returns the setting of a key that the table has. Text does for any type, as on the command line."""
+    """Returns the `Setting` for an option that is set in the table.
+
+    A string is accepted for an option of any type, as on the command line.
+    """
     option = OPTIONS[name]
     value = config.get(option.key, *_toml_types(name))
     texts = value if isinstance(value, list) else [str(value)]
@@ -154,7 +170,10 @@ def _toml_types(name: str) -> tuple[type, ...]:
 
 
 def parse_in_file(option: Option, texts: list[str], folder: Path) -> Any:
-    """Returns `option.parse` for a file in this folder, with paths as seen from the working directory."""
+    """Parses an option's value from a settings file in `folder`.
+
+    Paths in the value are made relative to the working directory.
+    """
     if not option.is_repeated:
         texts = [",".join(texts)]
     return option.parse([_located(text, option.paths, folder) for text in texts])
@@ -186,7 +205,7 @@ def _in(path: Path | None) -> str:
 
 
 def target_variable(reads_it: bool = False) -> list[Setting]:
-    """Returns the layer of GAUNTLET_TARGET."""
+    """Returns the environment variable GAUNTLET_TARGET as a layer of settings, empty if it is not set."""
     if not (target := os.environ.get(TARGET_VARIABLE)):
         return []
     unread = "" if reads_it else "only the conformance cases under pytest read that"
@@ -194,12 +213,12 @@ def target_variable(reads_it: bool = False) -> list[Setting]:
 
 
 def has_users_endpoints() -> bool:
-    """Returns whether etcdctl's variable names a cluster, other than that of a run which started us."""
+    """Returns whether ETCDCTL_ENDPOINTS is set by the user, and not by a run that started this process."""
     return bool(os.environ.get(ENDPOINTS_VARIABLE)) and "GAUNTLET_COPY" not in os.environ
 
 
 def is_on(config: Config, key: str) -> bool:
-    """Returns the value of a switch that tables inherit. ConfigError for one that is no boolean."""
+    """Returns a boolean setting from the nearest table that has it. Raises ConfigError for another type."""
     config = _defining(config, key)
     value = config.values.get(key)
     return bool(value == "true" or (value != "false" and config.get(key, bool)))
@@ -218,7 +237,7 @@ def simulated_target(text: str) -> str:
 
 
 def simulated_store(store: str) -> str:
-    """The target that runs this store in simulated time. ConfigError if there is none."""
+    """Returns the target that runs this store in simulated time. Raises ConfigError if there is none."""
     spec = TargetSpec.parse(store)
     if spec.proxy or spec.kind not in (Kind.REFERENCE, Kind.ETCD, Kind.SIMULATED):
         raise ConfigError(
@@ -231,7 +250,7 @@ def simulated_store(store: str) -> str:
 
 
 def target_from(folder: Path, target: str) -> str:
-    """A target that a file in this folder names, as seen from the working directory."""
+    """Returns a target from a settings file in `folder`, with paths relative to the working directory."""
     if TargetSpec.parse(target).own_class:
         _import_from(folder)
     return TargetSpec.parse(target).with_paths(
@@ -240,7 +259,7 @@ def target_from(folder: Path, target: str) -> str:
 
 
 def pytest_settings(path: Path) -> dict[str, Any]:
-    """Gauntlet's among the settings of pytest in a file. None of one that pytest could not read either."""
+    """Returns the `gauntlet_*` settings in a pytest configuration file. An unreadable file has none."""
     found: dict[str, Any] = {}
     with suppress(OSError, ValueError, AttributeError, configparser.Error):
         for place in _PYTEST_FILES.get(path.name, ["pytest", *_PYTEST_FILES[FILE]]):
@@ -264,7 +283,10 @@ def pytest_files(folders: Iterable[Path]) -> Iterator[tuple[Path, dict[str, Any]
 
 
 def unread_pytest_targets(folder: Path | None = None, read: Path | None = None) -> list[Setting]:
-    """Returns the layer of each `gauntlet_target` in or above the folder, except in the file `read`."""
+    """Returns each `gauntlet_target` of pytest's files in or above the folder, as a setting marked unread.
+
+    The file `read` is skipped.
+    """
     here = (folder or Path.cwd()).absolute()
     layer = []
     for path, settings in pytest_files((here, here / SUITE, *here.parents)):

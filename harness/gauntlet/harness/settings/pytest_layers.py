@@ -1,6 +1,6 @@
-"""The layers of settings that count for a test, for a campaign, and for the conformance cases.
+"""Collects and resolves the settings for a pytest test, a campaign of seeds, or the conformance cases.
 
-For a test they are the project's table, pytest's settings, the command line and the marks, in rising
+For a test the sources are the project's table, pytest's settings, the command line and the marks, in rising
 precedence. --gauntlet-override-marks puts the command line last.
 """
 
@@ -119,7 +119,11 @@ def _marks(item: Node) -> list[Mapping[str, Any]]:
 
 
 def _mark_layers(marks: Sequence[Mapping[str, Any]], target: str | None) -> list[list[Setting]]:
-    """A permission is for the target of its mark, or else of a mark further out, or else for `target`."""
+    """Returns one layer of settings for each of a test's marks.
+
+    A permission, such as `disposable`, applies to the target of its mark, or else to that of an enclosing
+    mark, or else to `target`.
+    """
     layers = []
     for mark in marks:
         target = mark.get("target", target)
@@ -210,7 +214,10 @@ def _own_target(config: pytest.Config) -> str | None:
 def _given_for(
     config: pytest.Config, name: str, default_target: str | None, by_option: bool
 ) -> tuple[str, ...]:
-    """Returns `Setting.given_for`. A permission without a target beside it is for `default_target`."""
+    """Returns the targets to which a permission such as `disposable` applies, for `Setting.given_for`.
+
+    A permission given without a target applies to `default_target`. Other options get an empty tuple.
+    """
     if OPTIONS[name].scope is not Scope.PERMISSION:
         return ()
     target = _target_beside(config, name, by_option) or default_target
@@ -272,7 +279,7 @@ def _target_among(config: pytest.Config, arguments: Sequence[str]) -> str | None
 
 
 def _target_of_the_file(config: pytest.Config) -> str | None:
-    """Returns what `_own_target` would if no `-o` replaced it."""
+    """Returns the target in pytest's configuration file, ignoring any `-o`, or else the project's store."""
     if config.inipath and (target := pytest_settings(config.inipath).get("gauntlet_target")):
         return target_from(config.inipath.parent, str(target))
     return store_of(project_table(config))
@@ -299,6 +306,9 @@ def fails_unseen(config: pytest.Config) -> bool:
 
 
 def project_table(config: pytest.Config) -> Config:
-    """[tool.gauntlet], from pytest's root upwards, or else from where it was started. HarnessError."""
+    """Returns the table [tool.gauntlet], searched upwards from pytest's root, or else from where it started.
+
+    Raises HarnessError if the table is unreadable or invalid.
+    """
     found = read_config(config.rootpath)
     return check_table(found if found.path else read_config(config.invocation_params.dir))

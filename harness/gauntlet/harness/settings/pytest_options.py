@@ -118,7 +118,7 @@ def _number(option: Option, text: str) -> Any:
 
 
 def typed_value(config: pytest.Config, name: str) -> Any:
-    """Returns what the command line says, or None."""
+    """Returns the value of this Gauntlet option on pytest's command line, or None if it is not given."""
     return config.getoption(ini_name(name), None)
 
 
@@ -129,7 +129,7 @@ def replaced_values(config: pytest.Config, name: str) -> list[Any]:
 
 
 def ini_value(config: pytest.Config, name: str) -> Any:
-    """Returns what pytest's settings say, or None. A list in TOML stays a list."""
+    """Returns this option's value in pytest's configuration file, or None. A list in TOML stays a list."""
     if not hasattr(config.option, ini_name(name)):  # the conformance cases also run without the plugin
         return None
     try:
@@ -157,7 +157,10 @@ def expected_verdicts(item: pytest.Item) -> tuple[str, ...]:
 
 
 def may_name_a_store(config: pytest.Config) -> bool:
-    """Without loading more of Gauntlet."""
+    """Returns whether a pyproject.toml around this pytest session mentions `tool.gauntlet`.
+
+    This is a cheap test for a configured store, which imports no more of Gauntlet.
+    """
     for folder in (config.invocation_params.dir, config.rootpath, *config.rootpath.parents):
         with suppress(OSError):
             if b"tool.gauntlet" in (folder / "pyproject.toml").read_bytes():

@@ -38,32 +38,32 @@ class Source(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """One value, as one place gives it."""
+    """The value of one option from one source, such as a file or the command line."""
 
     name: str
-    """The field of `Options`."""
+    """The name of the field of `Options` that this setting is for."""
     value: Any
     source: Source
     key: str
-    """How that place spells the name, such as `--gauntlet-plan`."""
+    """The option's name as its source spells it, such as `--gauntlet-plan`."""
     place: str = ""
     """The words that follow the key in a message, such as `in pyproject.toml`."""
     given_for: tuple[str, ...] = ()
-    """The targets beside which it was given. If there are none, it holds for any."""
+    """The targets that the setting was given together with, and applies to. If empty, it applies to any."""
     unread: str = ""
-    """Why the entry point does not read it, if it does not."""
+    """The reason why the current entry point ignores this setting, or "" if it reads the setting."""
     only_external: bool = False
-    """Whether it leaves the clusters that Gauntlet starts alone."""
+    """Whether the setting applies only to external clusters, and not to those that Gauntlet starts."""
 
     @property
     def is_default(self) -> bool:
-        """Whether it stands in a file, and so was not chosen for this command or test."""
+        """Whether the setting comes from a file, and so was not chosen for this command or test."""
         return self.source in (Source.PROJECT, Source.PYTEST_FILE)
 
 
 @dataclass(slots=True)
 class Resolved:
-    """The settings that count, by name, and the others with their reasons."""
+    """The result of combining settings: those in effect by name, and the ignored ones with the reasons."""
 
     settings: dict[str, Setting] = field(default_factory=dict)
     passed_over: list[tuple[Setting, str]] = field(default_factory=list)
@@ -80,7 +80,9 @@ class Resolved:
         return [name for name, setting in self.settings.items() if setting.source is source]
 
     def drop(self, names: Iterable[str], why: str) -> None:
-        """Passes over those of the named settings that count so far."""
+        """Removes the named settings from those in effect, and records them as ignored for the reason
+        `why`.
+        """
         for name in list(names):
             if name in self.settings:
                 self.passed_over.append((self.settings.pop(name), why))
@@ -89,7 +91,7 @@ class Resolved:
         self.drop((name for name in self.settings if name not in names), why)
 
     def note_unused(self, *clusters: Options) -> None:
-        """Notes the settings that make no difference to any of the clusters that were made of them."""
+        """Records as ignored each setting that has no effect on any of these clusters."""
         for name, setting in self.settings.items():
             reasons = [why_unused(options, name) for options in clusters]
             # Whoever asks for the usual number of members expects to get it.
@@ -98,7 +100,7 @@ class Resolved:
                 self.passed_over.append((setting, reasons[0]))
 
     def notes(self, *scopes: Scope) -> list[str]:
-        """Returns sentences that say what was passed over: everything, or the options of these scopes."""
+        """Returns messages that say which settings were ignored and why, for these scopes or else for all."""
         keys: dict[tuple[str, str], list[str]] = {}
         for setting, why in self.passed_over:
             if not scopes or setting.name in names_in(*scopes):
@@ -114,7 +116,9 @@ class Resolved:
 
 
 def from_code(values: Mapping[str, Any], place: str = "", given_for: str | None = None) -> list[Setting]:
-    """Returns a layer of keyword arguments. Its permissions hold only for the target `given_for`."""
+    """Turns keyword arguments into a layer of settings. Its permissions apply only to the target
+    `given_for`.
+    """
     layer = []
     for name, value in values.items():
         targets = (given_for,) if given_for and name in names_in(Scope.PERMISSION) else ()
@@ -123,7 +127,10 @@ def from_code(values: Mapping[str, Any], place: str = "", given_for: str | None 
 
 
 def resolve(layers: Sequence[Sequence[Setting]], other_targets: Sequence[str] = ()) -> Resolved:
-    """Applies the rules above. `other_targets` get the same values, as in a comparison."""
+    """Combines layers of settings into one value per option, by the module's rules. A later layer wins.
+
+    `other_targets` are further targets that get the same values, as in a comparison.
+    """
     targets = [_target(layers), *other_targets]
     resolved = Resolved()
     not_applied: list[tuple[Setting, str]] = []
@@ -182,9 +189,9 @@ def _addresses(targets: Iterable[str]) -> set[str]:
 
 
 def _is_part_of(target: str, clusters: Sequence[str]) -> bool:
-    """Some of a cluster's endpoints, in any order, are still that cluster.
+    """Returns whether the target is one of `clusters`, or a subset of one's endpoints in any order.
 
-    They have to be spelled alike, so that a password for https:// is never sent to http://.
+    The endpoints have to be spelled alike, so that a password for https:// is never sent to http://.
     """
     spec = TargetSpec.parse(target)
     for cluster in map(TargetSpec.parse, clusters):
@@ -198,7 +205,7 @@ def _is_part_of(target: str, clusters: Sequence[str]) -> bool:
 
 
 def _why_replaced(earlier: Setting, later: Setting) -> str:
-    """Returns the reason to tell the user, or an empty text where replacing a value is what they expect."""
+    """Returns the explanation to show when `later` overrides `earlier`, or "" if the user expects that."""
     if earlier.source is Source.COMMAND_LINE and later.source is Source.CODE:
         return _OVERRIDDEN
     if earlier.source is Source.PROJECT and earlier.name != later.name:
