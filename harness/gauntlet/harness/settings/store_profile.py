@@ -30,8 +30,12 @@ AnyOptions = TypeVar("AnyOptions", bound=Options)
 
 
 class Api(NamedTuple):
-    """`workload`: takes the place of `mixed`. `traits`: what its clients do not rely on. `needs`: the
-    calls that they cannot do without. `unused`: the calls on keys and leases that they never send."""
+    """A subset of etcd's API that a store may serve, such as the part that Kubernetes uses.
+
+    `workload` replaces the default workload `mixed`. `traits` are the deviations from etcd that the API's
+    clients tolerate. `needs` are the calls that they require, and `unused` the calls on keys and leases that
+    they never send.
+    """
 
     workload: str = ""
     traits: tuple[Trait, ...] = ()
@@ -66,7 +70,7 @@ class Profile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def all_traits(self) -> tuple[str, ...]:
-        """With those of its API."""
+        """The permitted deviations from etcd: the profile's own traits and those of its API."""
         return tuple(dict.fromkeys(map(str, (*APIS[self.api].traits, *self.traits))))
 
     @property
@@ -74,8 +78,11 @@ class Profile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return APIS[self.api].workload
 
     def leaves_out(self, rpc: str) -> bool:
-        """Returns whether Gauntlet must not send this call of its own accord. A workload may, unless the
-        store `lacks` it."""
+        """Returns whether Gauntlet's own requests must avoid this RPC, which the store lacks or its API
+        omits.
+
+        A workload may still send the RPC, unless it is in `lacks`.
+        """
         return rpc in self.lacks or rpc in APIS[self.api].unused
 
     def applied_to(self, plan: AnyOptions) -> AnyOptions:
@@ -99,7 +106,10 @@ def _quoted(text: str) -> str:
 
 
 def read_profile(name: str) -> Profile:
-    """Of an API or a file; an empty name is etcd. ConfigError."""
+    """Returns the store profile for the name of an API or the path of a TOML file. An empty name is etcd.
+
+    Raises ConfigError for an unknown name or an invalid file.
+    """
     from gauntlet.workloads.client import PATHS  # too slow to load for --help
 
     if (name or "etcd") in APIS:

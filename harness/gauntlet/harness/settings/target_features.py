@@ -12,10 +12,16 @@ from dataclasses import dataclass
 @dataclass(frozen=True, slots=True)
 class Features:
     managed: bool = True
-    """Gauntlet starts and stops the members, so their data is its own. Otherwise others use the cluster too,
-    and any member may be behind an address."""
+    """Whether Gauntlet starts and stops the members, and so owns their data.
+
+    Otherwise other clients use the cluster too, and any member may be behind an address.
+    """
     virtual_time: bool = False
-    """Time passes only as the run waits, and a seed repeats exactly. The members have no real addresses."""
+    """Whether the cluster is simulated, so that time passes only as the run waits, and a seed repeats
+    exactly.
+
+    The members then have no real addresses.
+    """
     local_processes: bool = False
     """The members are processes that Gauntlet starts on this machine."""
     controls_goroutines: bool = False

@@ -1,4 +1,4 @@
-"""The syntax of --target, and of versions. No other module takes either apart."""
+"""Parses the value of --target, and version numbers. No other module parses either."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ class Version(NamedTuple):
 
     @classmethod
     def find(cls, text: str) -> Version | None:
-        """None if the text is no version. A suffix such as `-alpha.0` is ignored; missing numbers are 0."""
+        """Parses a version, or returns None if the text is not one.
+
+        A suffix such as `-alpha.0` is ignored, and missing numbers are 0.
+        """
         found = _VERSION.fullmatch(text)
         return found and cls(*map(int, found.groups("0")))
 
@@ -80,7 +83,10 @@ _FEATURES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class TargetSpec:
-    """`[proxy:[PROXY[@PROGRAM]:]]KIND[:ARGUMENT]`. `members` is the text without the proxy."""
+    """A parsed value of --target, whose syntax is `[proxy:[PROXY[@PROGRAM]:]]KIND[:ARGUMENT]`.
+
+    `members` is the text without the proxy part.
+    """
 
     text: str
     members: str
@@ -93,7 +99,10 @@ class TargetSpec:
     @staticmethod
     @cache
     def parse(text: str) -> TargetSpec:
-        """Takes any text, so that every saved run opens; see `mistake`."""
+        """Parses a value of --target. It accepts any text, so that every saved run can be opened.
+
+        The property `mistake` of the result says whether the text is a valid target.
+        """
         found = _PROXY.match(text)
         members = text[found.end() :] if found else text
         word, colon, argument = members.partition(":")
@@ -106,7 +115,7 @@ class TargetSpec:
 
     @property
     def features(self) -> Features:
-        """What the rest of the harness needs to know of this kind of target."""
+        """The features of this kind of target, such as simulated time or support for etcd's flags."""
         if self.kind is None:
             accepted = accepted_options(self.own_class)
             features = Features(
@@ -131,27 +140,29 @@ class TargetSpec:
 
     @property
     def simulated_etcd(self) -> bool:
-        """Is it `simulated:etcd:...`?"""
+        """Whether the target is `simulated:etcd:...`."""
         return self.simulated and bool(self.argument)
 
     @property
     def external(self) -> bool:
-        """Is it a cluster that Gauntlet does not start?"""
+        """Whether the target is a running cluster that Gauntlet does not start."""
         return self.kind is Kind.ENDPOINTS
 
     @property
     def local(self) -> bool:
-        """Are its members processes that Gauntlet starts?"""
+        """Whether the target's members are local processes that Gauntlet starts."""
         return self.kind in (Kind.REFERENCE, Kind.ETCD, Kind.COMMAND)
 
     @property
     def takes_flags(self) -> bool:
-        """Can its members be given etcd's flags? Any program can say so, by `{flags}`."""
+        """Whether the members can be given etcd's flags. A `command:` target needs the field `{flags}` for
+        that.
+        """
         return self.kind is not Kind.COMMAND or "{flags}" in self.argument
 
     @property
     def backends(self) -> list[str]:
-        """What a command names in its fields `{link:HOST:PORT}`, each once."""
+        """The distinct backend addresses that a `command:` target names in its fields `{link:HOST:PORT}`."""
         return list(dict.fromkeys(_BACKEND.findall(self.argument))) if self.kind is Kind.COMMAND else []
 
     @property
@@ -166,17 +177,21 @@ class TargetSpec:
 
     @property
     def is_one_member(self) -> bool:
-        """Whether it is a command by which further members would have nothing in common with the first."""
+        """Whether the target is a `command:` that can run only one member, having no peers or shared
+        backend.
+        """
         return not (self.has_peers or self.shares_a_backend)
 
     @property
     def has_own_flags(self) -> bool:
-        """May its members have settings that the run did not give them?"""
+        """Whether the members may have settings that the run did not give them, as in a `command:` target."""
         return self.kind is Kind.COMMAND
 
     @property
     def programs(self) -> list[str]:
-        """What members run, each a version, a path or `reference`: one for all, or one for each."""
+        """The programs that the members run, each a version, a path or `reference`: one for all, or one
+        each.
+        """
         if self.simulated_etcd:
             return self.parse(self.argument).programs
         if self.kind is Kind.ETCD:
@@ -185,7 +200,7 @@ class TargetSpec:
 
     @property
     def etcds(self) -> list[str]:
-        """The programs other than our node, each once."""
+        """The distinct programs that the members run, other than Gauntlet's own node."""
         return [word for word in dict.fromkeys(self.programs) if word != Kind.REFERENCE]
 
     @property
@@ -195,7 +210,11 @@ class TargetSpec:
 
     @property
     def endpoints(self) -> dict[str, str]:
-        """The scheme, possibly empty, by `HOST:PORT`, of a list as etcdctl takes or prints it. ValueError."""
+        """The endpoints of an `endpoints:` target, as a map from `HOST:PORT` to the URL scheme, possibly
+        empty.
+
+        The list may be written as etcdctl takes or prints it. Raises ValueError if it is invalid.
+        """
         found: dict[str, str] = {}
         for part in re.split(r"\s*,\s*|\s+", self.argument.strip()):
             parsed = _ENDPOINT.fullmatch(part)
@@ -213,7 +232,9 @@ class TargetSpec:
         return found
 
     def with_paths(self, path: Callable[[str], str], command: Callable[[str], str]) -> str:
-        """The text, with the paths of its programs and its command line as these functions give them."""
+        """Returns the target's text with `path` applied to its programs' paths, and `command` to its
+        command.
+        """
 
         def program(word: re.Match[str]) -> str:
             return path(word[0]) if "/" in _program(word[0]) else word[0]
@@ -240,7 +261,9 @@ class TargetSpec:
 
     @property
     def begins_on(self) -> str:
-        """The release that was given to `upgraded_from`, if this target has that form. Otherwise nothing."""
+        """The release that members start on, if this is an upgrade target from `upgraded_from`, otherwise
+        "".
+        """
         *first, last = self.programs or [""]
         if len(set(first)) == 1 and first[0] in self.releases and first[0] != last and last in self.etcds:
             return first[0]
@@ -248,7 +271,7 @@ class TargetSpec:
 
     @property
     def short(self) -> str:
-        """Without the folders of programs, for headings."""
+        """The target's text for headings, without the directories in the paths of its programs."""
         return (
             re.sub(r"[^:,@]*/(?=[^,])", "", self.text)
             if self.kind in (Kind.ETCD, Kind.SIMULATED)
@@ -257,7 +280,7 @@ class TargetSpec:
 
     @property
     def mistake(self) -> str | None:
-        """Why this is no kind of target, in a line."""
+        """A one-line error message if the text is not a valid target, otherwise None."""
         word, rest = re.split("[:@]", self.members)[0], self.argument
         if self.proxy and self.simulated:
             return f"{self.text}: simulated members have no address that a proxy could dial"

@@ -37,9 +37,10 @@ def load_own_target(class_name: str, base: type = object) -> Any:
 
 
 def accepted_options(class_name: str) -> frozenset[str]:
-    """Returns which of `flags`, `env` and `tls` the class says that it obeys.
+    """Returns which of the options `flags`, `env` and `tls` a user's target class lists in `accepts`.
 
-    A class that cannot be imported may obey all: its saved runs have to open, and a new run fails later.
+    Returns all three for a class that cannot be imported: its saved runs have to open, and a new run fails
+    later.
     """
     try:
         return frozenset(getattr(load_own_target(class_name), "accepts", ()))

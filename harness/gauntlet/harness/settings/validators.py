@@ -1,4 +1,4 @@
-"""The rules for single values of options. Each returns what is wrong, in words that follow the flag, or None.
+"""Validators for single option values. Each returns an error message to follow the flag, or None.
 
 pytest loads this module in every session, so it imports the rest of the harness only when it needs it.
 """

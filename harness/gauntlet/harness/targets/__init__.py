@@ -1,4 +1,4 @@
-"""Clusters under test, and every wire into and inside them.
+"""Clusters under test (targets), with the network links to and between their members.
 
 A target starts its members, knows them, and stops them whatever happens; each client link and each directed
 member link runs through a Toxiproxy proxy of its own. Use:
@@ -62,7 +62,10 @@ _MODULES |= dict.fromkeys(("Clock", "Disk", "DiskCounts", "Process"), "member_pa
 if not TYPE_CHECKING:  # a type checker would accept any name
 
     def __getattr__(name: str) -> object:
-        """Loads a name on first use. The switchboard's process imports this package, and needs none."""
+        """Imports an exported name on first use.
+
+        The process of the switchboard, a helper proxy, imports this package and needs none of the names.
+        """
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         return getattr(import_module(f"{__name__}.{_MODULES.get(name, 'base')}"), name)

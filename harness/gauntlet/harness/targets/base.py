@@ -1,4 +1,4 @@
-"""What a target is: members, the links into and between them, and what may be done to it."""
+"""The base class of a cluster under test (`Target`), with its members, links, capabilities and options."""
 
 from __future__ import annotations
 
@@ -80,16 +80,18 @@ RESTORED = "gauntlet: the cluster was restored, and its terms begin again"
 
 class StatusClient(Protocol):
     async def status(self, *, timeout: float | None = None) -> Any:
-        """A StatusResponse with at least the member's id, its leader and its term. RpcError."""
+        """Returns a StatusResponse with at least the member's ID, leader and term. Raises RpcError on
+        failure.
+        """
 
 
 def _silent(_message: str) -> None:
-    """Where progress lines go when nobody wants them."""
+    """Discards a progress message. This is the default of `TargetOptions.say`."""
 
 
 @dataclass(frozen=True, slots=True)
 class TargetOptions:
-    """How to start a target. Flags come after the target's own, so they win; environment likewise."""
+    """The options for starting a target. Its flags and environment variables override the target's own."""
 
     directory: Path  # data directories and logs of the members
     nodes: int = 3
@@ -133,9 +135,13 @@ class Target(ABC):
     """A cluster under test. Use it as an async context manager."""
 
     parts: tuple[type, ...] = ()
-    """The classes of the parts that every member has. The `capabilities` follow from them."""
+    """The control interfaces, such as `Process` or `Disk`, that every member has. They decide
+    `capabilities`.
+    """
     accepts: tuple[str, ...] = ()
-    """Which of `flags`, `env` and `tls` a user's class obeys. Gauntlet reports the others as unused."""
+    """Which of the options `flags`, `env` and `tls` a user's target supports. Others are reported as
+    unused.
+    """
     _gauntlet_ports: PortPool | None = None  # of `free_address`
     _gauntlet_examination: Examination | None = None  # the latest, of an external cluster
     _gauntlet_examination_is_used = False  # by a run
@@ -157,27 +163,39 @@ class Target(ABC):
         self._delaying = False
 
     def configure(self, options: TargetOptions) -> None:
-        """Before the start: other flags and spares, which depend on the faults that it allows."""
+        """Replaces the target's options before it starts.
+
+        The flags and spare members of a run depend on which faults the target supports, so they are set late.
+        """
         self.options = options
 
     @property
     def etcd_versions(self) -> list[str]:
-        """Once it is started: the versions of etcd itself, not of other stores, that members run or may be
-        given. They decide which known bugs apply."""
+        """The versions of etcd itself, not of other stores, that members run or may be switched to.
+
+        They are known once the target has started, and decide which known bugs apply.
+        """
         may_be_etcd = self.spec.kind in (Kind.DOCKER, Kind.ENDPOINTS) or self.spec.own_class
         return sorted({*self.versions.values()}) if may_be_etcd else []
 
     @property
     def dial(self) -> Dial:
-        """Makes the channels of its clients, with what members ask for. Those that go past the links are
-        the harness's own, and use our wire: grpcio hands over one message in several turns of the loop, so
-        that a watch of the whole store would fall behind the clients who write."""
+        """The function that opens a client's channel to a member, with the TLS settings that the member
+        needs.
+
+        Channels that bypass the faulty links are the harness's own, and use Gauntlet's own gRPC transport:
+        grpcio delivers one message over several turns of the event loop, so a watch of the whole store would
+        fall behind the writing clients.
+        """
         return self._dial_by(wire=False)
 
     @property
     def wire(self) -> Dial:
-        """Like `dial`, but with our wire at every address, wherever the members speak gRPC. A subclass
-        with a `dial` of its own keeps that."""
+        """A function that opens channels like `dial`, but with Gauntlet's own gRPC transport at every
+        address.
+
+        That holds wherever the members speak gRPC. For a subclass that overrides `dial`, this is its `dial`.
+        """
         return self._dial_by(wire=True) if type(self).dial is Target.dial else self.dial
 
     def _dial_by(self, wire: bool) -> Dial:
@@ -198,18 +216,22 @@ class Target(ABC):
         return dial
 
     def _gauntlet_dial_seconds(self, endpoint: str) -> float:
-        """Returns how long a dial may take that passes no link."""
+        """Returns the timeout in seconds for connecting to this endpoint directly, without a proxy."""
         return DIRECT_DIAL_SECONDS
 
     def connect(self, endpoint: str, timeout: float) -> EtcdClient:
-        """A client of a member, at either address; seconds for a call."""
+        """Returns a client for a member's proxied or direct address. `timeout` is in seconds, for each
+        call.
+        """
         from gauntlet.harness.client import EtcdClient
 
         return EtcdClient(endpoint, timeout=timeout, dial=self.dial)
 
     @property
     def gateway(self) -> Dial | None:
-        """Makes channels to the JSON gateways of its members, where they have them for certain."""
+        """The function that opens channels to the members' JSON gateways, or None unless they surely have
+        them.
+        """
         return None
 
     def free_address(self) -> str:
@@ -219,29 +241,33 @@ class Target(ABC):
         return f"127.0.0.1:{self._gauntlet_ports.take()}"
 
     def reserved_addresses(self, count: int) -> Sequence[str]:
-        """So many `HOST:PORT` for members to dial in vain, reserved until the target stops. None where the
-        members' machine is not this one."""
+        """Returns `count` unused `HOST:PORT` addresses, to which members' connections will fail.
+
+        They are reserved until the target stops. The result is empty if the members are on another machine.
+        """
         return ()
 
     @property
     def user(self) -> str:
-        """Whom clients have to log in as, on a cluster that has authentication on before we come. `connect`
-        knows the password."""
+        """The user that clients must log in as if the cluster already has authentication on, otherwise "".
+
+        Clients from `connect` supply the password.
+        """
         return ""
 
     @property
     def programs(self) -> Sequence[str]:
-        """What members can run, each once, in the order of --target. Known before the start."""
+        """The distinct programs that members can run, in the order of --target. Known before the start."""
         return ()
 
     @property
     def has_links(self) -> bool:
-        """False before the start, and where no proxy was needed."""
+        """Whether `links` is available. It is not before the start, or if no proxy was needed."""
         return self._links is not None
 
     @property
     def links(self) -> Links:
-        """The connections that faults can break. TargetError before the target has started."""
+        """The connections that faults can break. Raises TargetError before the target has started."""
         if self._links is None:
             raise TargetError(f"{self.name} is not started")
         return self._links
@@ -263,11 +289,14 @@ class Target(ABC):
 
     @property
     def capabilities(self) -> frozenset[str]:
-        """What faults can act on here, in the terms of `Fault.needs`. It is known before the start."""
+        """The kinds of faults that this target supports, as the names in `Fault.needs`. Known before the
+        start.
+        """
         return Capabilities.from_missing({name: self.missing_for(name) for name in ALL_CAPABILITIES})
 
     def missing_for(self, capability: str) -> str | None:
-        """Returns None if the target has the capability, and otherwise what completes "The fault needs ...".
+        """Returns None if the target has the capability, or else a phrase that completes "The fault needs
+        ...".
 
         By default the `parts` decide. Override it to give a better reason, or to withhold a capability.
         """
@@ -291,7 +320,9 @@ class Target(ABC):
 
     @property
     def member_names(self) -> list[str]:
-        """Known before the start, so that a plan can be drawn."""
+        """The names of the initial members. They are known before the start, so that faults can be
+        planned.
+        """
         return [f"m{number}" for number in range(1, self.options.nodes + 1)]
 
     @property
@@ -314,10 +345,12 @@ class Target(ABC):
 
     @abstractmethod
     async def stop(self) -> None:
-        """Stops everything, though the caller be cancelled; may be called twice and after a failed start."""
+        """Stops everything, even if the caller is cancelled. May be called twice, and after a failed
+        start.
+        """
 
     def now(self) -> datetime:
-        """The time that the members write into their logs."""
+        """Returns the current time of the clock that the members use for the timestamps in their logs."""
         return datetime.now(UTC)
 
     def check(self) -> None:
@@ -327,12 +360,17 @@ class Target(ABC):
                 raise MemberDied(f"{member.name} died", crash_excerpt(member.log_tail))
 
     def witnesses(self, clients: Mapping[str, StatusClient]) -> Mapping[str, StatusClient]:
-        """Whom to ask who leads: these clients of the members, unless the target can look inside."""
+        """Returns the clients to ask for the current leader, by member.
+
+        These are the given `clients`, unless the target can inspect its members' state directly.
+        """
         return clients
 
     @property
     def instrumented(self) -> list[Binary]:
-        """Once it is started: those of its programs that Gauntlet has built with hooks."""
+        """The target's etcd binaries that Gauntlet has built with instrumentation. Known once it has
+        started.
+        """
         return []
 
     def write_logs(self) -> None:
@@ -340,7 +378,10 @@ class Target(ABC):
         return
 
     def _gauntlet_precise_network(self) -> AbstractContextManager[None]:
-        """Surrounds a sharp phase. A simulated network may be too coarse and lossy for one."""
+        """Returns a context manager that makes the network precise while probes look for short races.
+
+        It surrounds a sharp phase, for which a simulated network may be too coarse and lossy.
+        """
         return nullcontext()
 
     def delay_locks(self, on: bool) -> None:
@@ -348,16 +389,22 @@ class Target(ABC):
         self._delaying = on
 
     def dump_goroutines_after(self, seconds: float) -> None:
-        """Writes the stacks of simulated etcd members beside their logs then."""
+        """Schedules a dump of simulated etcd members' goroutine stacks, beside their logs, after
+        `seconds`.
+        """
         raise TargetError(f"{self.name} has no simulated etcd")
 
     async def members_changed(self) -> None:
-        """Called by members when their processes change; the switchboard must know the pids."""
+        """Notifies the target that a member's process has changed, because the switchboard proxy needs the
+        PIDs.
+        """
         return
 
     async def wait_healthy(self, timeout: float) -> None:
-        """Every member serves, directly and through its client link; TargetError after so many seconds. A
-        member that is catching up then gets more."""
+        """Waits until every member serves, both directly and through its client link.
+
+        Raises TargetError after `timeout` seconds. A member that is still catching up then gets more time.
+        """
         connect_members(self)
         loop = asyncio.get_running_loop()
         began = loop.time()
@@ -398,8 +445,11 @@ class Target(ABC):
             self.waiting.discard(member.name)
 
     async def _catches_up(self, member: Member) -> bool:
-        """Does it carry entries out, seconds behind another member? One that keeps up has no excuse. One
-        that was started again says nothing until it has caught up, but it writes its log."""
+        """Returns whether the member lags behind another and is still making progress.
+
+        A member that is up to date does not count. A restarted member reports no applied index until it has
+        caught up, so growth of its log file counts as progress.
+        """
         if len(self.members) == 1:
             return False
         furthest = max(await asyncio.gather(*(each.applied_index() for each in self.members.values())))
@@ -435,7 +485,7 @@ def examination_of(target: Target) -> Examination:
 
 
 async def wait_for_members(target: Target, names: Sequence[str], timeout: float) -> None:
-    """Does what `Target.wait_healthy` does, for only these members or spares."""
+    """Waits until the named members or spares serve, as `Target.wait_healthy` does for all members."""
     connect_members(target)
     began, known = asyncio.get_running_loop().time(), target.members | target.spares
     for name in names:
@@ -443,7 +493,7 @@ async def wait_for_members(target: Target, names: Sequence[str], timeout: float)
 
 
 def connect_members(target: Target) -> None:
-    """Lets the target's members make their connections as the target does."""
+    """Gives each member and spare the target's functions for opening connections."""
     for member in (*target.members.values(), *target.spares.values()):
         member._gauntlet_dial = target.wire
         if not hasattr(member, "connect"):

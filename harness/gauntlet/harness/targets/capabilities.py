@@ -1,4 +1,4 @@
-"""What faults can do to a target, and the target's reasons for what they cannot do."""
+"""The capabilities that faults need of a target, and a set of them that explains any that are missing."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class Capabilities(frozenset[str]):
 
     @classmethod
     def from_missing(cls, missing: Mapping[str, str | None]) -> Capabilities:
-        """Takes what is missing for each capability, which is None for those that the target has."""
+        """Builds the set from a map of each capability to why it is missing, or to None if it is present."""
         capabilities = cls(name for name, reason in missing.items() if reason is None)
         capabilities.reasons = {name: reason for name, reason in missing.items() if reason is not None}
         return capabilities
@@ -65,7 +65,9 @@ class Capabilities(frozenset[str]):
         return capabilities
 
     def missing_for(self, capability: str) -> str | None:
-        """Returns None for a capability of the set, and otherwise what completes "The fault needs ..."."""
+        """Returns None if the set has the capability, or else a phrase that completes "The fault needs
+        ...".
+        """
         if capability in self:
             return None
         if capability in self.reasons:

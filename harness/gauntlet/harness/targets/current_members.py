@@ -1,7 +1,7 @@
-"""Which machines are members of a running cluster, now that a test may have added, removed or killed some.
+"""Tracks the members of a running cluster while a test adds, removes or kills some.
 
 `Target.members` has those that belong to the cluster, and `Target.spares` those that can be added. A member
-that was removed becomes a spare, so its exit is no crash.
+that was removed becomes a spare, so its exit does not count as a crash.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def dismiss(target: Target, name: str) -> None:
 
 
 def death_in(target: Target) -> MemberDied | None:
-    """Returns the error that describes a member which has ended without being told to."""
+    """Returns the `MemberDied` error for a member that has exited unexpectedly, or None if none has."""
     try:
         target.check()
     except MemberDied as error:
@@ -50,7 +50,7 @@ def death_in(target: Target) -> MemberDied | None:
 
 
 async def follow_membership(target: Target, login: tuple[str, str] | None = None) -> None:
-    """Asks the cluster for its members, and admits and dismisses those that a test has changed by itself.
+    """Updates `target.members` and `target.spares` from the member list, which a test may have changed.
 
     Nothing changes if no member responds. `login` is a user with a password, if authentication is on.
     """

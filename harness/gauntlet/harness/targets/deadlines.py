@@ -23,20 +23,23 @@ KEEP_ALIVE_SECONDS: Final = 35.0  # for simulated etcd: only its probe tells it 
 
 
 class Deadlines(NamedTuple):
-    """All are seconds."""
+    """The timeouts, in seconds, for a cluster to start, recover, restart a member and elect a leader."""
 
     start: float
-    """Until every member of a new or restored cluster serves."""
+    """The seconds to wait until every member of a new or restored cluster serves."""
     recovery: float
-    """Until every member serves after faults."""
+    """The seconds to wait until every member serves after faults."""
     restart: float
-    """Until one restarted member serves, before a fault takes its next step."""
+    """The seconds to wait until one restarted member serves, before a fault takes its next step."""
     election: float
-    """Until a quorum has a leader and serves."""
+    """The seconds to wait until a quorum has a leader and serves."""
 
 
 def start_deadline(options: Options) -> float:
-    """An external cluster runs already, so it only has to recover from whatever happened before."""
+    """Returns how many seconds to wait for the cluster to serve at the start.
+
+    An external cluster is already running, so it only gets the time to recover from earlier events.
+    """
     is_managed = TargetSpec.parse(options.target).features.managed
     flags = parse_flags(for_member(flag)[1] for flag in options.flags)
     timeouts_ms = (
@@ -47,7 +50,7 @@ def start_deadline(options: Options) -> float:
 
 
 def deadlines_of(target: Target) -> Deadlines:
-    """Returns what follows from the cluster's size, its election timeout, and how long it took to start."""
+    """Returns the timeouts for waiting on this cluster, from its size, election timeout and startup time."""
     timeout = target._gauntlet_election_timeout or ASSUMED_ELECTION_TIMEOUT
     least = target.options.serve_timeout
     restart = max(least, 2 * (target._gauntlet_start_seconds or 0.0))

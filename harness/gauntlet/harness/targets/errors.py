@@ -6,15 +6,15 @@ from gauntlet.harness.tools.cache import ToolError
 
 
 class TargetError(ToolError):
-    """The target cannot be started or does not serve, said in one line; `detail` holds logs."""
+    """The target cannot be started or does not serve. The message is one line, and `detail` holds logs."""
 
 
 class TargetSpecError(TargetError):
-    """What was asked for with --target is not a target."""
+    """The value of --target is not a valid target."""
 
 
 class NotServing(TargetError):
-    """A member does not serve, or does not do what it was asked, although it was waited for."""
+    """A member did not serve, or did not carry out a request, before the timeout."""
 
     def __init__(self, message: str = "", detail: str = "", member: str = "") -> None:
         super().__init__(message, detail)
@@ -22,4 +22,4 @@ class NotServing(TargetError):
 
 
 class MemberDied(TargetError):
-    """A member ended although nobody asked it to."""
+    """A member's process exited although neither Gauntlet nor the test had stopped it."""

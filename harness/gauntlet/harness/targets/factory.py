@@ -22,7 +22,10 @@ def _local_target(spec: str, options: TargetOptions) -> Target:
 
 
 def _simulated_target(spec: str, options: TargetOptions) -> Target:
-    """Finds the class by its name, because the simulator runs the node, which the harness does not import."""
+    """Creates a simulated target, importing its class by name.
+
+    A plain import is avoided because the simulator runs Gauntlet's node, which the harness does not import.
+    """
     name = "etcd.target:SimulatedEtcd" if TargetSpec.parse(spec).simulated_etcd else "target:SimulatedTarget"
     target: Target = resolve_name(f"gauntlet.simulation.{name}")(spec, options)
     return target
@@ -39,9 +42,12 @@ _BUILT_IN: Mapping[Kind, Callable[[str, TargetOptions], Target]] = {
 
 
 def create_target(spec: str, options: TargetOptions) -> Target:
-    """`reference`, `simulated`, `simulated:etcd:...`, `etcd:VERSION`, `etcd:/path/to/etcd`, `command:...`,
-    `docker:IMAGE`, `proxy:TARGET`, `endpoints:HOST:PORT,...`, or a user's `module:Class` or entry point.
-    Nothing starts yet."""
+    """Creates the target that `spec` names, without starting it.
+
+    `spec` is `reference`, `simulated`, `simulated:etcd:...`, `etcd:VERSION`, `etcd:/path/to/etcd`,
+    `command:...`, `docker:IMAGE`, `proxy:TARGET`, `endpoints:HOST:PORT,...`, or a user's `module:Class` or
+    entry point.
+    """
     parsed = TargetSpec.parse(spec)
     variables = (
         f"{name}={value}"

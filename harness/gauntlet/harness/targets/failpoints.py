@@ -1,4 +1,4 @@
-"""A member's failpoints, through the HTTP interface of gofail. Our node has the same."""
+"""Controls a member's failpoints through gofail's HTTP interface, which Gauntlet's own node offers too."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ _SECONDS: Final = 3.0
 
 
 class Failpoints:
-    """Every method raises OSError when the member does not answer."""
+    """A client of one member's gofail HTTP interface. Methods raise OSError if the member does not
+    respond.
+    """
 
     def __init__(self, host: str, port: int) -> None:
         self.host, self.port = host, port
@@ -22,24 +24,29 @@ class Failpoints:
         return sorted(await self.terms())
 
     async def terms(self) -> dict[str, str]:
-        """Returns the terms of each point. They are empty unless it is armed."""
+        """Returns the gofail terms of each failpoint by its name. They are empty for one that is not
+        armed.
+        """
         answer = await self._ask("GET", "")
         listed = answer.body.decode(errors="replace") if answer.status == 200 else ""
         return dict(line.split("=", 1) for line in listed.splitlines() if "=" in line)
 
     async def arm(self, name: str, terms: str) -> None:
-        """terms: as `sleep(20)`, or `3*off->panic`. ValueError when the member refuses them."""
+        """Arms a failpoint with gofail terms, such as `sleep(20)` or `3*off->panic`.
+
+        Raises ValueError if the member refuses the terms.
+        """
         answer = await self._ask("PUT", name, terms)
         if answer.status >= 300:
             raise ValueError(f"{name}={terms} was refused: {answer.body.decode(errors='replace').strip()}")
 
     async def count(self, name: str) -> int:
-        """How often it has acted since it was armed; 0 if it is not."""
+        """Returns how often the failpoint has triggered since it was armed, or 0 if it is not armed."""
         answer = await self._ask("GET", f"{name}/count")
         return int(answer.body) if answer.status == 200 else 0
 
     async def disarm(self, name: str) -> None:
-        """Also of one that is not armed."""
+        """Disarms the failpoint. It is no error if it is not armed."""
         await self._ask("DELETE", name)
 
     async def _ask(self, method: str, path: str, body: str = "") -> http.HttpAnswer:

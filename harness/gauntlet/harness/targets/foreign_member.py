@@ -1,7 +1,7 @@
-"""Members of which we know only that they answer etcd's calls: somebody's, and programs of any kind.
+"""Members known only to serve etcd's gRPC calls: those of external clusters, and arbitrary programs.
 
-They need not have HTTP on the client port, nor all of etcd's API. So they are asked by the calls that every
-client makes, and what they refuse as a whole is "not offered".
+They need not have HTTP on the client port, nor all of etcd's API. So their health is checked with calls that
+every client makes, and a call that they reject as unsupported is "not offered".
 """
 
 from __future__ import annotations
@@ -18,7 +18,9 @@ _UNSUPPORTED: Final = re.compile(r"unsupported|not (?:yet )?(?:supported|impleme
 
 
 def not_offered(error: object) -> bool:
-    """Is this how a store says that it has no such call, or not with these arguments?"""
+    """Returns whether the error means that the store does not support the call, or not with these
+    arguments.
+    """
     return isinstance(error, RpcError) and (
         error.code is Code.UNIMPLEMENTED or bool(_UNSUPPORTED.search(error.message))
     )
@@ -30,7 +32,9 @@ class ApiOnlyMember(Member):
     prefix = PREFIX  # below which it may be read
 
     async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
-        """Completes a linearizable read, or refuses it to one who is not logged in."""
+        """Returns whether the member completes a linearizable read, or refuses it only for lack of
+        permission.
+        """
         async with self.connect(self.endpoint if through_link else self.direct, timeout) as client:
             try:
                 await client.get(probe_key(self.prefix))

@@ -7,10 +7,13 @@ from abc import ABC, abstractmethod
 
 
 class Trap(ABC):
-    """States: idle -> armed (arm) -> sprung -> idle (release or fail). An armed trap survives restarts.
+    """A breakpoint that holds a goroutine of a simulated etcd member at a site (a place in etcd's code).
 
-    `visits`: how often each site was visited since `arm`, in the life that visited it most. `stack`: of the
-    goroutine that sprang it, as `FUNCTION FILE:LINE`, the innermost first."""
+    States: idle -> armed (arm) -> sprung -> idle (release or fail). An armed trap survives restarts.
+
+    `visits` says how often each site was reached since `arm`, by the member's process that reached it most.
+    `stack` is that of the trapped goroutine, as `FUNCTION FILE:LINE`, innermost first.
+    """
 
     def __init__(self) -> None:
         self.visits: dict[str, int] = {}
@@ -20,18 +23,23 @@ class Trap(ABC):
 
     @property
     def holds(self) -> bool:
-        """Whether a goroutine stands in it now."""
+        """Whether a goroutine is currently stopped at this breakpoint."""
         return self.sprung.is_set() and not self.released.is_set()
 
     @abstractmethod
     def arm(self, site: str = "", visit: int = 1) -> None:
-        """For that visit of the site, from 1 on. Without a site it only counts visits."""
+        """Sets the breakpoint to stop the goroutine that makes the `visit`-th pass (from 1) through `site`.
+
+        Without a site, the trap only counts the visits to each site.
+        """
 
     @abstractmethod
     def release(self) -> None:
-        """Disarms it, and lets the goroutine go on."""
+        """Disarms the breakpoint, and lets the stopped goroutine continue."""
 
     @abstractmethod
     def fail(self, error: int) -> None:
-        """Releases the goroutine that it holds, whose file operation fails with this errno. The member's
-        present process may then exit without counting as crashed."""
+        """Releases the stopped goroutine, and makes its file operation fail with this errno.
+
+        The member's current process may then exit without counting as crashed.
+        """

@@ -33,7 +33,9 @@ _LEARNER: Final = "rpc not supported for learner"
 
 
 class Health(NamedTuple):
-    """`failure` says what the member did, if it does not serve."""
+    """The result of a member's health check. `failure` describes what went wrong, and is empty if it
+    serves.
+    """
 
     failure: str = ""
 
@@ -43,9 +45,9 @@ class Health(NamedTuple):
 
 
 async def health_by_grpc(client: EtcdClient, key: bytes, get: Get, as_user: AskStatus | None) -> Health:
-    """Reads the key and asks for the member's status. The caller limits the time.
+    """Checks a member's health by reading the key and requesting its status. The caller sets the timeout.
 
-    `as_user` asks for the status with a token, where a run has logged in.
+    `as_user` requests the status with an auth token, where a run has logged in.
     """
     is_learner = False
     try:
@@ -71,7 +73,10 @@ async def health_by_grpc(client: EtcdClient, key: bytes, get: Get, as_user: AskS
 
 
 async def _status(client: EtcdClient, as_user: AskStatus | None) -> pb.StatusResponse:
-    """Raises the refusal of the request without a token, if the one with a token fails too."""
+    """Returns the member's status, retrying through `as_user` if the request without a token is refused.
+
+    If the retry fails too, raises the first refusal.
+    """
     try:
         return await client.status()
     except RpcError as refusal:

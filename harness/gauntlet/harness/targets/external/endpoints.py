@@ -1,5 +1,7 @@
-"""Target `endpoints:HOST:PORT,...`: somebody's cluster. Only the clients' own links are ours to break; the
-rest is for the user's shell (faults/shell) or commands (faults/command.py).
+"""The target `endpoints:HOST:PORT,...`: a running cluster that Gauntlet does not manage.
+
+Gauntlet can break only its own clients' links. Other faults need the user's shell (faults/shell) or commands
+(faults/command.py).
 
 Connections are encrypted where an address begins with `https://`, or where it has no scheme and
 credentials.py finds certificates.
@@ -80,7 +82,10 @@ class EndpointsTarget(Target):
         return self._credentials.user
 
     def _gauntlet_dial_seconds(self, endpoint: str) -> float:
-        """A name may soon have another address, so a dial that hangs ends early, to look it up again."""
+        """Returns the timeout in seconds for connecting to this endpoint, which is short for a host name.
+
+        A name may soon resolve to another address, so a dial that hangs ends early, to look it up again.
+        """
         try:
             ipaddress.ip_address(endpoint.rpartition(":")[0].strip("[]"))
         except ValueError:
@@ -88,7 +93,10 @@ class EndpointsTarget(Target):
         return super()._gauntlet_dial_seconds(endpoint)
 
     def _dial_by(self, wire: bool) -> Dial:
-        """The password goes in where the call leaves us: what a run writes down does not have it."""
+        """Returns a function that opens channels which add the user's password to Authenticate requests.
+
+        The password is added just before the request is sent, so that a run's records do not contain it.
+        """
         from gauntlet.api.messages import etcdserverpb as pb
 
         dial, known = super()._dial_by(wire), self._credentials
@@ -112,7 +120,9 @@ class EndpointsTarget(Target):
         return dial_as_user if known.user else dial
 
     def attach(self) -> None:
-        """Makes the members known at their own addresses, without links and without a request."""
+        """Fills `members` with the endpoints' direct addresses, without creating proxies or sending
+        requests.
+        """
         try:
             if self._tls is not None:
                 self._tls.context()
@@ -145,12 +155,15 @@ class EndpointsTarget(Target):
         await describe_members(self)
 
     async def _serves(self, member: Member, through_link: bool) -> bool:
-        """Nobody waits for a member that its owner has removed."""
+        """Returns whether the member serves. One that the cluster's owner has removed counts as serving."""
         return member.name in self._gauntlet_departed or await super()._serves(member, through_link)
 
     async def _interpose(self) -> None:
-        """The real Toxiproxy accepts no connection while it dials, and has no timeout for that. So one dial
-        of an address that is gone, as a deleted pod's, would block the link for minutes."""
+        """Starts Toxiproxy, by default the embedded one, and puts a proxy in front of each endpoint.
+
+        The real Toxiproxy accepts no connection while it dials, and has no timeout for that. So one dial of
+        an address that is gone, such as a deleted pod's, would block the link for minutes.
+        """
         kind = "embedded" if self.options.toxiproxy == "auto" else self.options.toxiproxy
         server = await start_toxiproxy(kind, self.options.directory / "toxiproxy.log")
         self.toxiproxy = server

@@ -1,4 +1,7 @@
-"""Is a store etcd itself? Other stores report etcd's versions too, and its known bugs do not excuse them."""
+"""Finds out whether a store is etcd itself.
+
+Other stores report etcd's versions too, and etcd's known bugs do not excuse their violations.
+"""
 
 from __future__ import annotations
 
@@ -12,18 +15,22 @@ _PAGE_BYTES: Final = 4096
 
 
 def is_another_store(target: Target) -> bool:
-    """Returns whether the running target is known to be neither etcd nor our node. One with the whole API may
-    be either, unless it is a command that lacks etcd's flags."""
+    """Returns whether the running target is known to be neither etcd nor Gauntlet's own node.
+
+    A store with etcd's whole API may be either of those, unless it is a command that lacks etcd's flags.
+    """
     is_unlike_etcd = target.spec.features.any_program and not (target.etcd_versions or target.can(FILES))
     return is_unlike_etcd or not target.whole
 
 
 async def identified_versions(target: Target) -> list[str]:
-    """The `etcd_versions` of a running target. A program that cannot be examined counts as etcd if it has the
-    whole API, and the metrics of etcd's server and of Go's runtime.
+    """Returns a running target's `etcd_versions` if it is identified as etcd, and otherwise an empty list.
 
-    An external cluster may serve those on another port, as k3s does. Then it has to list its members, which a
-    proxy does not, and to report whole pages of bbolt through Go's gRPC server.
+    A program whose binary cannot be examined counts as etcd if it has the whole API, and the metrics of
+    etcd's server and of Go's runtime.
+
+    An external cluster may serve those metrics on another port, as k3s does. Then it has to list its members,
+    which a proxy does not, and to report a database size in whole bbolt pages through Go's gRPC server.
     """
     if target.spec.local or target.spec.simulated or not target.etcd_versions:
         return target.etcd_versions

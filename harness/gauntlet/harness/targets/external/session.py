@@ -21,7 +21,10 @@ _TRANSIENT: Final = frozenset((Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CA
 
 
 class Session:
-    """Bypasses the links that faults break. Requests are retried, so they must be safe to repeat."""
+    """Sends unrecorded requests to any endpoint of an external cluster that responds, logging in as needed.
+
+    It bypasses the links that faults break. Requests are retried, so they must be safe to repeat.
+    """
 
     def __init__(self, target: Target) -> None:
         self.clients = [target.connect(each, CALL_SECONDS) for each in target.direct_endpoints.values()]
@@ -38,7 +41,10 @@ class Session:
         return another
 
     async def call(self, rpc: str, request: Message) -> Any:
-        """RpcError for a refusal, or when no endpoint has responded for RETRY_SECONDS."""
+        """Sends a request and returns the response, retrying at the next endpoint after a transient error.
+
+        Raises RpcError if the request is refused, or when no endpoint has responded for RETRY_SECONDS.
+        """
         now = asyncio.get_running_loop().time
         deadline = now() + RETRY_SECONDS
         while True:
@@ -54,8 +60,10 @@ class Session:
     async def call_at(
         self, client: EtcdClient, rpc: str, request: Message, seconds: float | None = None
     ) -> Any:
-        """At one of `clients`, with a login if that is what the call lacks. Raises TimeoutError if the call
-        itself takes more than `seconds`."""
+        """Sends a request through this client. If it fails for lack of a valid token, logs in and retries.
+
+        Raises TimeoutError if the call itself takes more than `seconds`.
+        """
 
         async def call() -> Any:
             async with asyncio.timeout(seconds):

@@ -1,4 +1,4 @@
-"""The source of a checkout as it was before a patch, written into the cache."""
+"""Exports the source of an etcd checkout at the base commit of a patch into Gauntlet's cache."""
 
 from __future__ import annotations
 

@@ -107,8 +107,10 @@ async def _read_all(readers: Sequence[StateReader], state: State) -> Reading:
 async def _unchanging(
     readers: Sequence[StateReader], state: State, first: Reading, suspects: set[Any]
 ) -> set[Any]:
-    """Returns the suspects that keep their first value at every member. Near members are read for as long as
-    the most distant one is."""
+    """Rereads the items in `suspects`, and returns those that keep their first value at every member.
+
+    Members that respond quickly are read for as long as the slowest one is.
+    """
     now, random = asyncio.get_running_loop().time, Random(state.value)
     left, readings = set(suspects), dict.fromkeys(first, 0)
 
@@ -147,7 +149,10 @@ def _outliers(values: Mapping[str, Hashable]) -> tuple[str, ...]:
 
 
 def _in_words(state: State, reading: Reading, items: Iterable[Any]) -> Iterator[Difference]:
-    """Leases, users and roles that differ in the same way share a sentence."""
+    """Yields a `Difference` with a readable description for each item on which the members disagree.
+
+    Leases, users and roles that differ in the same way share one.
+    """
     alike: dict[tuple[tuple[str, ...], str], list[Any]] = {}
     for item in sorted(items, key=str):
         values = _values(reading, item)
@@ -175,7 +180,7 @@ def _verb(values: Mapping[str, Any], odd: Sequence[str]) -> str:
 
 
 def _cause(state: State, item: Any, values: Mapping[str, Any], odd: Sequence[str]) -> str:
-    """Sets a member that differs against one that has another value."""
+    """Returns a sentence that contrasts a deviating member's value for the item with another member's."""
 
     def says(name: str) -> str:
         value = values[name]
@@ -194,7 +199,10 @@ def _cause(state: State, item: Any, values: Mapping[str, Any], odd: Sequence[str
 
 
 async def compare_keys(found: Comparison, members: Mapping[StateReader, EtcdClient], size: int) -> None:
-    """Adds what the hashes show. `size` is the bytes in use of the largest database."""
+    """Compares the hashes of the members' keys, and adds the result to `found`.
+
+    `size` is the bytes in use of the largest database.
+    """
     if size > MOST_HASHED:
         found.unread[State.KEYS] = (
             "a scan of more than 1 GiB stalls writes; `etcdctl endpoint hashkv` makes one"
@@ -211,7 +219,7 @@ async def compare_keys(found: Comparison, members: Mapping[StateReader, EtcdClie
 
 
 async def _explain_hashes(found: Comparison, readers: Iterable[StateReader], hashes: Hashes) -> None:
-    """Notes why they could not be compared."""
+    """Records in `found` why the members' key hashes could not be compared."""
     for name, response in hashes.members.items():
         if error := response.get("error"):
             failure = Unreadable.of(name, RpcError(Code[error.partition(": ")[0]], error.partition(": ")[2]))

@@ -1,4 +1,4 @@
-"""Says why no gRPC connection to an address comes about: the name, TCP, TLS or the protocol."""
+"""Diagnoses why a gRPC connection to an address fails: name resolution, TCP, TLS or the protocol."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ _FROZEN: Final = (
 
 
 async def why_unreachable(address: str, tls: Tls | None) -> Problem | None:
-    """Connects step by step, and returns the first that fails. Its cause follows the endpoint's name."""
+    """Connects to the address step by step, and returns the problem of the first step that fails, or None.
+
+    The problem's cause is worded to follow the endpoint's name in a sentence.
+    """
     host, _, port = address.rpartition(":")
     try:
         async with asyncio.timeout(SECONDS):
@@ -95,7 +98,10 @@ async def _without_tls(
 
 
 async def _speaks_tls(address: str) -> bool:
-    """Nothing is sent but the handshake, which fails because it trusts nobody."""
+    """Returns whether the server at this address responds to a TLS handshake.
+
+    Nothing is sent but the handshake, which fails because no certificate authority is trusted.
+    """
     host, _, port = address.rpartition(":")
     try:
         async with asyncio.timeout(SECONDS):
@@ -182,7 +188,10 @@ def _of_our_certificate(error: ssl.SSLError, tls: Tls) -> Problem:
 
 
 def _outside_its_dates(tls: Tls) -> Problem | None:
-    """Servers often call an expired certificate only "bad", so we look at ours ourselves."""
+    """Returns a problem if the client certificate has expired or is not yet valid, otherwise None.
+
+    Servers often report an expired certificate only as "bad", so Gauntlet checks the dates itself.
+    """
     from cryptography import x509  # takes time to load
 
     try:

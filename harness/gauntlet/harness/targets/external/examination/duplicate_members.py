@@ -21,7 +21,10 @@ _SETTLE_SECONDS: Final = 2.0  # for a compaction to end, during which one server
 
 
 async def how_they_differ(connections: Mapping[StateReader, EtcdClient], with_keys: bool) -> str:
-    """Returns a lasting difference between what these connections show, or an empty string."""
+    """Describes a lasting difference in the member lists, revisions or keys seen over these connections.
+
+    Returns an empty string if none is found.
+    """
     comparison = await compare_state(list(connections), (State.MEMBERS, State.REVISION))
     if comparison.differences:
         return comparison.differences[0].cause

@@ -24,7 +24,10 @@ _ASK_AGAIN = 0.1  # seconds between two rounds of questions
 
 
 def _equal(members: Mapping[str, Mapping[str, Any]]) -> bool | None:
-    """Hashes can be compared between members that compacted at the same revision."""
+    """Returns whether the members' hashes are equal, or None if not all of them could be compared.
+
+    Hashes are comparable only between members that compacted at the same revision.
+    """
     answers = [(each["compact_revision"], each["hash"]) for each in members.values() if "hash" in each]
     if len(set(answers)) > len(dict(answers)):
         return False
@@ -38,19 +41,20 @@ async def compare_hashes(
     instead: tuple[bytes, bytes] | None = None,
     others_compact: bool = False,
 ) -> Hashes:
-    """Asks all members until they agree, or the seconds have passed: then the last answers are the finding.
+    """Polls the members' HashKV until the hashes agree or `seconds` have passed, and returns the last result.
 
-    With `keys`, a range, members that know no HashKV are compared by what they answer for it. So they are
-    for `instead`, if they deny their hashes, or others compact faster than they agree.
+    With `keys`, a key range, the members are compared by a checksum of that range, for stores without HashKV.
+    The range `instead` is used in the same way if members deny access to their hashes, or if other clients
+    compact faster than the members agree.
 
     A hash is a scan of the whole database, so there are few rounds. Members that cannot be compared yet may
     be compacting or catching up, and are asked again after ever longer pauses. Members that differ are asked
-    once more after `seconds`, and again while their answers change: etcd's hash of a store without keys does
-    until its compaction is over.
+    once more after `seconds`, and again while their responses change: etcd's hash of a store without keys
+    changes until its compaction is over.
 
-    Members that never reach the same revision are compared at the last one that all have, and by the keys of
-    `instead` if they never reach the same compaction: a member that has fewer revisions refuses one. Both
-    can show only that they differ.
+    Members that never reach the same revision are compared at the last one that all have. If they never reach
+    the same compaction, which a member with fewer revisions refuses, they are compared by the keys of
+    `instead`. Both fallbacks can show only that members differ.
     """
     loop = asyncio.get_running_loop()
     deadline, latest = loop.time() + seconds, loop.time() + PATIENCE * seconds
@@ -96,7 +100,10 @@ async def compare_hashes(
 async def _until_reached(
     clients: Mapping[str, EtcdClient], reached: Sequence[int], revision: int, deadline: float
 ) -> None:
-    """Waits for the members that are behind, which costs them no scan. A member at 0 does not respond."""
+    """Waits until every member has reached `revision`, or until the deadline, without scanning databases.
+
+    A member whose entry in `reached` is 0 did not respond, and is not waited for.
+    """
     now = asyncio.get_running_loop().time
     for client, own in zip(clients.values(), reached, strict=True):
         position = own
@@ -106,7 +113,7 @@ async def _until_reached(
 
 
 async def _position(client: EtcdClient, keys: tuple[bytes, bytes] | None) -> tuple[int, int]:
-    """Returns the member's revision and the bytes of its database, each 0 if it does not tell."""
+    """Returns the member's revision and the size of its database in bytes, each 0 if it is not reported."""
     try:
         if keys is not None:
             return (await client.get(keys[0], timeout=2.0)).header.revision, 0
@@ -119,7 +126,10 @@ async def _position(client: EtcdClient, keys: tuple[bytes, bytes] | None) -> tup
 async def _hash(
     client: EtcdClient, revision: int, keys: tuple[bytes, bytes] | None, size: int, is_busy: bool
 ) -> dict[str, Any]:
-    """size: bytes of the database. is_busy: whether the member may be past the revision by now."""
+    """Returns one member's hash at a revision, or its error, as a dict. With `keys`, hashes that range only.
+
+    `size` is the database's size in bytes. `is_busy` says that the member may already be past the revision.
+    """
     seconds = 5.0 + size / SCANNED_BYTES
     try:
         if keys is not None:

@@ -1,4 +1,4 @@
-"""One look at whichever member a connection leads to."""
+"""Queries the status, reads and metrics of the member behind a connection to an external cluster."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ _DENIAL: Final = re.compile(
 _OF_A_MEMBER: Final = "etcdserver: "
 
 Call = Callable[[str, Message, float], Awaitable[Any]]
-"""Sends a request of the named RPC to one member, and waits for so many seconds. Raises RpcError."""
+"""A function that sends a request of the named RPC to one member, with a timeout. It raises RpcError."""
 
 
 def is_silence(outcome: object) -> bool:
-    """Returns whether the outcome of a call is that nothing came in time."""
+    """Returns whether the outcome of a call is a timeout (DEADLINE_EXCEEDED)."""
     return isinstance(outcome, RpcError) and outcome.code is Code.DEADLINE_EXCEEDED
 
 
@@ -63,22 +63,27 @@ async def start_time(target: Target, endpoint: str) -> int:
 
 
 class StartTimes:
-    """Tells a restart from a pause, by when each member's process has started."""
+    """Tracks when each member's process started, to distinguish a restart from a pause."""
 
     def __init__(self, target: Target) -> None:
         self._target = target
         self._known: dict[str, int] = {}
 
     async def has_changed(self, endpoint: str) -> bool | None:
-        """Returns whether the member has restarted since its start time was last read, or None if it has not
-        told that twice."""
+        """Returns whether the member has restarted since its start time was last read.
+
+        Returns None if either the earlier or the current start time is unknown.
+        """
         before = self._known.get(endpoint)
         now = self._known[endpoint] = await start_time(self._target, endpoint)
         return now != before if before and now else None
 
 
 async def connected_members(target: Target, endpoints: Sequence[str]) -> set[int] | None:
-    """Returns the IDs at both ends of these endpoints' links to their peers, or None if no metrics tell."""
+    """Returns the member IDs at both ends of these endpoints' active peer connections, from their metrics.
+
+    Returns None if no endpoint reports that metric.
+    """
     pages = []
     for name in endpoints:
         with suppress(OSError):
@@ -89,14 +94,20 @@ async def connected_members(target: Target, endpoints: Sequence[str]) -> set[int
 
 
 async def unconnected(target: Target, endpoints: Sequence[str], ids: Collection[int]) -> list[int]:
-    """Returns those of these members to which no endpoint has a connection, as far as their metrics tell."""
+    """Returns the member IDs among `ids` to which none of the endpoints' metrics show a peer connection.
+
+    The list is empty if no such metrics are available.
+    """
     connected = await connected_members(target, endpoints)
     return [] if connected is None else [member for member in ids if member not in connected]
 
 
 @dataclass(frozen=True, slots=True)
 class Sighting:
-    """The outcomes of three calls. A store may lack the first two, or deny any of them to this user."""
+    """The outcomes of a Status call, a serializable read and a linearizable read over one connection.
+
+    A store may lack the first two, or deny any of them to this user.
+    """
 
     status: pb.StatusResponse | RpcError
     local_read: pb.RangeResponse | RpcError
@@ -111,8 +122,11 @@ class Sighting:
 
     @property
     def serving_ids(self) -> set[int]:
-        """The IDs of the members that this shows to serve. A balancer of single calls may give the status
-        of another member than the one that was read, and that counts if it has a leader."""
+        """The IDs of the members that these responses show to be serving.
+
+        A load balancer that routes each call separately may send Status to another member than the read. That
+        member counts too if it has a leader.
+        """
         if not self.serves:
             return set()
         ids = set() if isinstance(self.read, RpcError) else {self.read.header.member_id}
@@ -170,7 +184,7 @@ class Sighting:
 
 
 async def sight(call: Call, key: bytes, seconds: float) -> Sighting:
-    """Asks a member for its status, and reads the key there in both ways."""
+    """Sends a member a Status call, a serializable read and a linearizable read, and returns the outcomes."""
     (status, _), (local_read, local_seconds), (read, read_seconds) = await asyncio.gather(
         _timed(call, "Maintenance/Status", pb.StatusRequest(), seconds),
         _timed(call, "KV/Range", pb.RangeRequest(key=key, serializable=True), seconds),
@@ -180,7 +194,7 @@ async def sight(call: Call, key: bytes, seconds: float) -> Sighting:
 
 
 async def listed_members(call: Call) -> list[ListedMember]:
-    """Returns the members that this one knows of, or none if it does not tell."""
+    """Returns the cluster's members as one member lists them, or an empty list if it gives no usable list."""
     listed, _ = await _timed(call, "Cluster/MemberList", pb.MemberListRequest(), ASK_SECONDS)
     if isinstance(listed, RpcError):
         return []
@@ -204,7 +218,9 @@ async def _timed(call: Call, rpc: str, request: Message, seconds: float) -> tupl
 
 
 class Lookout(Session):
-    """A session that looks at members outside a run. It only reads, and of the keys only the probe key."""
+    """A read-only session that inspects members outside a run. The only key that it reads is the probe
+    key.
+    """
 
     def __init__(self, target: Target) -> None:
         super().__init__(target)
@@ -218,7 +234,10 @@ class Lookout(Session):
         return await listed_members(partial(self.call_within, client))
 
     async def call_within(self, client: EtcdClient, rpc: str, request: Message, seconds: float) -> Any:
-        """A login gets more time, because its password may be costly."""
+        """Sends a request through this client, and raises RpcError if it fails or takes more than `seconds`.
+
+        A login that the call needs gets more time, because checking a password may be slow.
+        """
         try:
             return await self.call_at(client, rpc, request, seconds)
         except TimeoutError:

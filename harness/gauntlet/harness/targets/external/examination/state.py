@@ -7,11 +7,12 @@ mishandle entries that change nothing. They leave the consistent index behind, s
 snapshot at such an entry does not start again.
 
 Rules:
+
 1. Alarms are read from `Status`. The call `Alarm` is such an entry in etcd 3.5.3 and 3.5.4.
-2. `AuthStatus` is one too in those releases, and most of 3.4 panics as it applies it. The survey says whether
-   it may be sent.
-3. In 3.5.3 every denied entry is one, at every member. So users and roles are read only after each member has
-   shown, outside the log, that it would not deny them.
+2. `AuthStatus` is such an entry too in those releases, and most of 3.4 panics as it applies it. survey.py
+   decides whether it may be sent.
+3. In 3.5.3 every denied request is such an entry, at every member. So users and roles are read only after
+   each member has shown, outside the log, that it would not deny them.
 """
 
 from __future__ import annotations
@@ -49,7 +50,10 @@ _HASH: Final = "Maintenance/HashKV"
 
 
 class Unreadable(Exception):
-    """Its text says why. `is_failure` is false if the member lacks the call, or denies it."""
+    """A part of a member's state could not be read, for the reason in the message.
+
+    `is_failure` is false if the member merely lacks the call, or denies it.
+    """
 
     def __init__(self, reason: str, is_failure: bool = False) -> None:
         super().__init__(reason)
@@ -65,7 +69,11 @@ class Unreadable(Exception):
 
 
 class StateReader:
-    """`key` is one that may be read. `why_no_auth_status` is empty if that request may be sent."""
+    """Reads one member's replicated state: its revision, leases, alarms, member list, users and roles.
+
+    `key` is a key that the user may read. `why_no_auth_status` is the reason not to send AuthStatus, or empty
+    if it may be sent.
+    """
 
     def __init__(self, name: str, member_id: int, call: Call, key: bytes, why_no_auth_status: str) -> None:
         self.name, self.member_id = name, member_id
@@ -81,7 +89,10 @@ class StateReader:
         await self._ask(_HASH, pb.HashKVRequest(revision=1 << 62))
 
     async def read(self, state: State, suspects: Collection[Any] | None = None) -> Items:
-        """Returns items that are no older than this call. With `suspects`, it may leave the others out."""
+        """Returns the member's items of one kind of state, such as its leases, current as of this call.
+
+        If `suspects` names some items, the others may be left out.
+        """
         match state:
             case State.USERS | State.ROLES:
                 return await self._rights(state, suspects)
@@ -109,8 +120,11 @@ class StateReader:
         return True
 
     async def _catch_up(self) -> int:
-        """Returns the revision of a linearizable read, or 0 if that is denied. etcd denies it only after it
-        has caught up."""
+        """Makes the member catch up by a linearizable read, and returns the revision, or 0 if the read is
+        denied.
+
+        etcd denies the read only after the member has caught up.
+        """
         try:
             return int((await self._ask("KV/Range", pb.RangeRequest(key=self._key))).header.revision)
         except Unreadable as error:
@@ -127,7 +141,10 @@ class StateReader:
         return await self._ask("Auth/AuthStatus", pb.AuthStatusRequest())
 
     async def _authentication(self) -> Items:
-        """Only a member with authentication on denies its status."""
+        """Returns whether the member has authentication on, and whether it lets Gauntlet's user read.
+
+        A denied AuthStatus counts as on, because only a member with authentication on denies it.
+        """
         items: Items = {ADMITS: bool(await self._catch_up())}
         try:
             items[ENABLED] = (await self._auth_status()).enabled

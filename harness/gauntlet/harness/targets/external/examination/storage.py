@@ -16,7 +16,9 @@ _SHARE: Final = 0.99
 
 
 def add_metrics(responder: Responder, metrics: Metrics) -> bool:
-    """Fills in what the status has not told. Returns whether the member's syncs are slow."""
+    """Fills in details that the member's Status lacked from its metrics. Returns whether its fsyncs are
+    slow.
+    """
     responder.size_bytes = responder.size_bytes or int(metrics.total("etcd_mvcc_db_total_size_in_bytes") or 0)
     responder.quota_bytes = responder.quota_bytes or int(
         metrics.total("etcd_server_quota_backend_bytes") or 0

@@ -58,7 +58,7 @@ _JOIN_THEM: Final = (
 
 @dataclass(slots=True)
 class _Contact:
-    """One connection, with what was seen through it in each round."""
+    """One connection to an endpoint, with the responses received over it in each round of reads."""
 
     endpoint: str
     client: EtcdClient
@@ -76,16 +76,19 @@ class _Contact:
 
 
 async def examine(target: Target) -> Examination:
-    """Returns what is behind the target's endpoints now, without comparing the members."""
+    """Examines the target's endpoints, and returns the members and problems found, without comparing
+    state.
+    """
     async with surveyed(target) as survey:
         return survey.found
 
 
 @asynccontextmanager
 async def surveyed(target: Target, tokens: Mapping[str, str | None] | None = None) -> AsyncIterator[Survey]:
-    """Looks at the endpoints, which takes some round trips, or about eight seconds if one does not respond.
+    """Examines the target's endpoints, and yields the result as a `Survey` whose connections are still open.
 
-    `tokens` are by endpoint, for a run that has turned authentication on itself.
+    That takes some round trips, or about eight seconds if an endpoint does not respond. `tokens` are auth
+    tokens by endpoint, for a run that has turned authentication on itself.
     """
     async with aclosing(Lookout(target)) as lookout:
         for name, client in lookout.by_endpoint.items():
@@ -123,7 +126,7 @@ async def surveyed(target: Target, tokens: Mapping[str, str | None] | None = Non
 
 
 class Survey:
-    """An examination whose connections are still open."""
+    """The result of examining an external cluster, with the connections still open for comparing members."""
 
     def __init__(self, found: Examination, lookout: Lookout, serving: Sequence[_Contact]) -> None:
         self.found, self._lookout = found, lookout
@@ -159,9 +162,9 @@ class Survey:
             await compare_keys(found.comparison, readers, size)
 
     def one_for_each_member(self, clients: Mapping[str, EtcdClient]) -> dict[str, EtcdClient]:
-        """Returns these clients of the endpoints, with one that leads to several members replaced by those.
+        """Returns `clients`, with a load balancer's client replaced by one client for each member behind it.
 
-        They get names such as `cp2 behind m1`.
+        Those get names such as `cp2 behind m1`.
         """
         found = self.found
         members = {
@@ -194,7 +197,10 @@ def harm_of_auth_status(found: Examination) -> str:
 
 
 async def _of_storage(found: Examination, target: Target) -> list[Problem]:
-    """Behind a load balancer, a page of metrics may be any member's."""
+    """Returns warnings about slow disks and unequal quotas, from the members' metrics.
+
+    Endpoints behind a load balancer are skipped, because their metrics may be any member's.
+    """
     single = [endpoint for endpoint in found.endpoints if len(endpoint.responders) == 1]
     pages = await asyncio.gather(*(metrics_if_any(target.members[endpoint.name]) for endpoint in single))
     slow = []
@@ -235,7 +241,10 @@ async def _connect(lookout: Lookout, member: Member, earlier: Examination) -> li
 
 
 def _take_status_from(metrics: Metrics, contact: _Contact) -> None:
-    """A status needs a login, and that needs a quorum. The metrics still tell who lacks it."""
+    """Gives the connection a substitute status from the metrics, if those show a member without a leader.
+
+    Status needs a login, which needs a quorum. The metrics still show which member lacks the quorum.
+    """
     ids = [labels.get("server_id", "") for labels, _ in metrics.samples("etcd_server_id")]
     if metrics.total("etcd_server_has_leader") == 0 and ids and re.fullmatch("[0-9a-f]{1,16}", ids[0]):
         status = pb.StatusResponse(header=pb.ResponseHeader(member_id=int(ids[0], 16)))
@@ -243,7 +252,7 @@ def _take_status_from(metrics: Metrics, contact: _Contact) -> None:
 
 
 def _one_for_each_member(contacts: Sequence[_Contact]) -> list[_Contact]:
-    """Prefers a connection that serves."""
+    """Returns one connection for each member that was reached, preferring a connection that serves."""
     found: dict[tuple[int, int], _Contact] = {}
     for contact in sorted(contacts, key=lambda contact: not contact.first.serves):
         if contact.first.serves or contact.member_id:
@@ -252,7 +261,10 @@ def _one_for_each_member(contacts: Sequence[_Contact]) -> list[_Contact]:
 
 
 async def _read_again(lookout: Lookout, contacts: Sequence[_Contact]) -> None:
-    """A round begins when the one before has ended at every member."""
+    """Lists the members over each connection, and repeats the reads `ROUNDS` times on those that serve.
+
+    A round begins when the one before has ended at every member.
+    """
 
     async def look(contact: _Contact) -> None:
         contact.sightings.append(await lookout.look(contact.client))
@@ -266,7 +278,10 @@ async def _read_again(lookout: Lookout, contacts: Sequence[_Contact]) -> None:
 
 
 def _endpoint(member: Member, contacts: Sequence[_Contact]) -> Endpoint:
-    """A balancer of single calls shows its members within one connection."""
+    """Summarizes the connections to one endpoint: the members that responded, and the latency.
+
+    A load balancer that routes each call separately shows several members within one connection.
+    """
     own = [contact for contact in contacts if contact.endpoint == member.name]
     responders: dict[tuple[int, int], Responder] = {}
     sightings = [sighting for contact in own for sighting in contact.sightings]
@@ -299,7 +314,10 @@ def _alarms(contacts: Sequence[_Contact]) -> dict[int, list[str]]:
 
 
 async def _why_not_serving(member: Member, contacts: Sequence[_Contact]) -> Problem | None:
-    """Returns the problem of one endpoint, with a cause that follows its name."""
+    """Returns why an endpoint does not serve on all of its connections, or None if it does.
+
+    The problem's cause is worded to follow the endpoint's name in a sentence.
+    """
     failed = [contact.first for contact in contacts if not contact.first.serves]
     if not failed:
         return None
@@ -320,7 +338,7 @@ async def _why_not_serving(member: Member, contacts: Sequence[_Contact]) -> Prob
 
 
 def _with_their_endpoints(found: Examination, failures: Sequence[Problem | None]) -> Iterator[Problem]:
-    """Endpoints with the same problem share one sentence."""
+    """Yields the endpoints' problems with their names and addresses added. Identical problems are merged."""
     alike: dict[Problem, list[Endpoint]] = {}
     for endpoint, failure in zip(found.endpoints, failures, strict=True):
         if failure is None:
@@ -352,7 +370,11 @@ def _is_no_member(found: Examination, endpoint: Endpoint) -> bool:
 
 
 def _several_clusters(found: Examination, contacts: Sequence[_Contact]) -> Iterator[Problem]:
-    """Members that were each started with --force-new-cluster keep one ID, but do not list each other."""
+    """Yields a fatal problem if the endpoints belong to more than one cluster.
+
+    That includes members that were each started with --force-new-cluster, which keep one cluster ID but do
+    not list each other.
+    """
     clusters: dict[int, list[str]] = {}
     for endpoint in found.endpoints:
         for responder in endpoint.responders:
@@ -376,7 +398,10 @@ def _several_clusters(found: Examination, contacts: Sequence[_Contact]) -> Itera
 
 
 async def _twins(found: Examination, lookout: Lookout, contacts: Sequence[_Contact]) -> list[Problem]:
-    """Keys are hashed only where there is a single voter, as after a restore, and the scans cost little."""
+    """Returns a fatal problem for each member ID that separate servers claim.
+
+    Keys are hashed only where there is a single voter, as after a restore, and the scans cost little.
+    """
 
     async def problem_of(member: ListedMember) -> Problem | None:
         claims = [contact for contact in contacts if contact.first.serves and contact.member_id == member.id]

@@ -1,4 +1,4 @@
-"""An examination as a small table."""
+"""Formats the examination of an external cluster as a table of its endpoints and members."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def _space(responder: Responder) -> str:
 
 
 def margin(found: Examination) -> str:
-    """Returns a sentence about how many members the cluster can lose, or nothing if it does not list them."""
+    """Returns a sentence about how many members the cluster can lose, or "" if its voters are not known."""
     if found.is_split or not found.voters:
         return ""
     serving, voters = len(found.voters_that(VoterState.SERVES)), len(found.voters)
@@ -90,7 +90,7 @@ def lines(found: Examination) -> list[str]:
 
 
 def advertised(found: Examination) -> str:
-    """Returns a sentence with the voters' own addresses, unless each is an endpoint already."""
+    """Returns a hint to use the voters' advertised addresses, or "" if each is already an endpoint."""
     urls = [member.client_urls[0] for member in found.voters if member.client_urls]
     all_serve = all(endpoint.serves for endpoint in found.endpoints)
     if not (urls and all_serve) or found.given >= {member.id for member in found.voters}:

@@ -80,11 +80,12 @@ def _unnamed(member: ListedMember) -> str:
 
 
 def missing_voters(found: Examination, before: Examination | None = None) -> dict[str, str]:
-    """Returns the voters that rule out a pass, each by its name and with a clause that says why.
+    """Returns the voters whose absence keeps the cluster from passing, by name, each with the reason.
 
-    A voter that does not serve is one. So is an unseen voter beside a load balancer, because that leaves out
-    the members that fail its health check. So is one that served in the examination `before`, unless its
-    address has only moved on to another member, as a virtual one does, and its peers still see it.
+    These are a voter that does not serve; an unseen voter when there is a load balancer, because that leaves
+    out the members that fail its health check; and an unseen voter that served in the examination `before`.
+    The last is excused if its peers still see it: then its address has only moved to another member, as a
+    virtual IP does.
     """
     before = before or Examination()
     has_a_balancer = any(endpoint.leads_to_several for endpoint in (*found.endpoints, *before.endpoints))

@@ -1,4 +1,4 @@
-"""Waits until an external cluster can be used, and says at once what is in the way."""
+"""Waits until an external cluster can be used, and promptly reports what prevents that."""
 
 from __future__ import annotations
 
@@ -16,10 +16,11 @@ _PAUSE: Final = 0.2
 
 
 async def examine_until_serving(target: Target) -> Examination:
-    """Returns the examination once every endpoint serves, with its comparison. The target says its table.
+    """Examines the cluster until every endpoint serves, and returns the result with the members compared.
 
-    Raises TargetError at once for a problem that waiting cannot solve. A member that is down may be starting,
-    so NotServing comes only after the target's `start_timeout`.
+    The table of endpoints is printed through the target's `say`. Raises TargetError at once for a problem
+    that waiting cannot solve. A member that is down may be starting, so NotServing comes only after the
+    target's `start_timeout`.
     """
     now, say = asyncio.get_running_loop().time, target.options.say
     began, timeout, shown = now(), target.options.start_timeout, False
@@ -50,7 +51,10 @@ async def examine_until_serving(target: Target) -> Examination:
 
 
 async def examine_again(target: Target) -> Examination:
-    """Returns the examination for a run. The first gets that of the start, and later ones a new one."""
+    """Returns an examination of the external cluster for a new run.
+
+    The first run reuses the examination from the target's start, and each later run gets a fresh one.
+    """
     if target._gauntlet_examination is None or target._gauntlet_examination_is_used:
         target._gauntlet_examination = await examine_until_serving(target)
     target._gauntlet_examination_is_used = True
@@ -58,6 +62,9 @@ async def examine_again(target: Target) -> Examination:
 
 
 async def _causes(target: Target, found: Examination) -> str:
-    """A fault command that was never undone explains more than its symptom does."""
+    """Returns one line that says why the cluster does not serve.
+
+    A fault command that was never undone is reported in place of the symptoms, because it explains more.
+    """
     notes = await asyncio.to_thread(needing_repair, list(target.direct_endpoints.values()))
     return in_a_line(notes or found.problems_of(Severity.TEMPORARY))
