@@ -1,4 +1,4 @@
-"""Every link of a cluster, and what is done to each at the moment.
+"""The proxied network links of a cluster, and the blocks and toxics that faults have put on each.
 
 A link is one Toxiproxy proxy: `client-m1` from the clients to m1, `peer-m1-m2` for connections that m1 dials
 to m2. Messages between members flow both ways on both (m1, m2) and (m2, m1): **the receiver dials**, so what
@@ -83,7 +83,7 @@ class Link:
 
 @dataclass(frozen=True, slots=True)
 class Toxic:
-    """A toxic to put on a link; units as in toxiproxy/toxics.py."""
+    """A Toxiproxy toxic, such as latency, to add to a link. Units are as in toxiproxy/toxics.py."""
 
     type: str
     stream: str
@@ -98,7 +98,7 @@ SWALLOW_DOWN = Toxic("timeout", DOWNSTREAM, {"timeout": 0})
 
 @dataclass(slots=True)
 class _Held:
-    """What one holder does to one link."""
+    """The effects that one holder, usually a fault, has on one link: a block, and toxics by name."""
 
     block: bool = False
     toxics: dict[str, Toxic] = field(default_factory=dict)
@@ -106,8 +106,11 @@ class _Held:
 
 @dataclass(frozen=True, slots=True)
 class Replacement:
-    """A hung server was replaced. From `start` until `end`, on the clock of `time.monotonic`, its `links` may
-    have been stalled, and their connections were cut. `reason` names the request that hung."""
+    """The record of a hung Toxiproxy server having been replaced.
+
+    From `start` until `end`, on the clock of `time.monotonic`, its `links` may have been stalled, and their
+    connections were cut. `reason` names the request that hung.
+    """
 
     start: float
     end: float
@@ -118,7 +121,10 @@ class Replacement:
 def _job(
     method: Callable[Concatenate[Links, P], R],
 ) -> Callable[Concatenate[Links, P], Coroutine[Any, Any, R]]:
-    """Has the method run on the links' thread, to its end even when nobody waits for it any more."""
+    """Makes a blocking method of `Links` a coroutine that runs on the links' worker thread.
+
+    The method runs to its end even if the caller is cancelled.
+    """
 
     @functools.wraps(method)
     async def on_the_thread(links: Links, /, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -140,12 +146,17 @@ class Links:
         tls: Tls | None = None,
         restart: Callable[[], Coroutine[Any, Any, None]] | None = None,
     ) -> None:
-        """tls: what members ask of those who connect to them. restart: puts an empty server in the place of
-        the one behind `api`, if that is ours."""
+        """Creates an empty set of links on the Toxiproxy server behind `api`.
+
+        `tls` is what members require of connections to them. `restart` replaces the server with an empty one,
+        and is given only if Gauntlet started the server.
+        """
         self.processes: list[int] = []
-        """Those that hold the ends of the links' connections, where they are ours."""
+        """The PIDs of Gauntlet's own processes that hold the ends of the links' connections."""
         self.lossy: set[Link] = set()
-        """Those on which a fault loses packets. A socket takes one filter."""
+        """The links on which a fault is dropping packets. They are tracked because a socket takes only one
+        filter.
+        """
         self.replacements: list[Replacement] = []
         """Each time that a hung Toxiproxy was replaced, which cut the connections of all links."""
         self._api = api
@@ -163,7 +174,9 @@ class Links:
 
     @_job
     def create(self, kind: str, dialer: str, target: str, upstream: str, listen: str) -> Link:
-        """Makes the proxy. Port 0 lets the server choose."""
+        """Creates a link's Toxiproxy proxy from `listen` to `upstream`. With port 0, the server picks a
+        port.
+        """
         name = self._prefix + (f"{dialer}-{target}" if kind == CLIENT else f"peer-{dialer}-{target}")
         state = self._request(self._api.create, name, upstream, listen)
         host, _, port = state.listen.rpartition(":")
@@ -175,7 +188,7 @@ class Links:
 
     @_job
     def redirect(self, link: Link, upstream: str, tls: Tls | None) -> None:
-        """Leads the link to another HOST:PORT, which asks for `tls`. Its connections are closed."""
+        """Points the link at another `HOST:PORT`, which requires `tls`. The link's connections are closed."""
         self._request(self._api.update, link.name, upstream=upstream)
         self._upstreams[link.name] = upstream
         self._redirected[link.name] = tls
@@ -187,7 +200,9 @@ class Links:
         self._links[link.name] = replace(link, listen=(link.listen[0], port))
 
     async def close(self, delete: bool = False) -> None:
-        """Ends our use of the server; `delete` takes our proxies away, for a server that lives on."""
+        """Closes the Toxiproxy client. With `delete`, first deletes the proxies, for a server that stays
+        up.
+        """
         try:
             await self._close(delete)
         finally:
@@ -212,7 +227,7 @@ class Links:
         return self._links[f"{self._prefix}peer-{dialer}-{target}"]
 
     def is_held(self, link: Link) -> bool:
-        """Returns whether any holder blocks the link, or has toxics on it."""
+        """Returns whether any holder, such as a fault, blocks the link or has toxics on it."""
         return bool(self._held[link.name])
 
     def all(self, kind: str | None = None) -> list[Link]:
@@ -243,17 +258,19 @@ class Links:
                 self._apply(self._add_toxic, link.name, name, toxic)
 
     async def cut(self, holder: str, first: str, second: str) -> None:
-        """Nothing passes between two members, either way."""
+        """Blocks all traffic between two members in both directions, until `holder` is released."""
         await self.block(holder, [self.peer(first, second), self.peer(second, first)])
 
     async def mute(self, holder: str, source: str, target: str) -> None:
-        """Nothing that `source` says reaches `target`; the other way stays open."""
+        """Drops all traffic from the member `source` to `target`. The other direction stays open."""
         await self.poison(holder, [self.peer(target, source)], [SWALLOW_DOWN])
         await self.poison(holder, [self.peer(source, target)], [SWALLOW_UP])
 
     @_job
     def bounce(self, holder: str, links: Iterable[Link]) -> None:
-        """Kills the connections of those links that nobody blocks; new ones are welcome at once."""
+        """Closes the connections of each of these links that is not blocked. New ones are accepted at
+        once.
+        """
         for link in links:
             if not self._is_blocked(link.name):
                 self._block(link.name, holder)
@@ -261,7 +278,7 @@ class Links:
 
     @_job
     def release(self, holder: str) -> None:
-        """Takes away whatever this holder does to any link. May be called again after an error."""
+        """Removes all blocks and toxics of this holder (a fault's ID). May be called again after an error."""
         for name in [name for name, held in self._held.items() if holder in held]:
             self._release(name, holder)
 
@@ -302,7 +319,7 @@ class Links:
             self._enable(name)
 
     def _enable(self, name: str) -> None:
-        """Listens again on the same port, which somebody may hold for a moment."""
+        """Enables the proxy again on its port, retrying while another socket briefly holds the port."""
         deadline = time.monotonic() + _ENABLE_SECONDS
         while True:
             try:
@@ -316,8 +333,10 @@ class Links:
     # A server that hangs.
 
     def _apply(self, change: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
-        """Makes a change that is noted already. If the server hangs, the new one gets the change from the
-        notes, while it has no connection that could hang it too."""
+        """Sends Toxiproxy a change that is already recorded in `_held`, and replaces the server if it hangs.
+
+        The new server gets the change from that record, while it has no connection that could hang it too.
+        """
         self._require_server()
         try:
             change(*args, **kwargs)
@@ -325,7 +344,7 @@ class Links:
             self._replace_server(hang)
 
     def _request(self, request: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Makes a request that changes no toxic. If the server hangs, the new one is asked."""
+        """Sends Toxiproxy a request that changes no toxic. If the server hangs, replaces it and retries."""
         self._require_server()
         try:
             return request(*args, **kwargs)
@@ -334,7 +353,10 @@ class Links:
         return request(*args, **kwargs)
 
     def _require_server(self) -> None:
-        """Fails promptly after a hang that was not repaired, unless somebody else's server has recovered."""
+        """Raises ToxiproxyUnreachable if the server has hung and could not be replaced.
+
+        A server that Gauntlet did not start is probed first, because it may have recovered.
+        """
         if self._failure and self._restart is None and self._responds():
             self._failure = ""
         if self._failure:
@@ -390,7 +412,9 @@ class Links:
 
     @_job
     def unclean(self) -> list[str]:
-        """What is wrong with our links as the server sees them; empty when all of them are plain."""
+        """Describes each link that Toxiproxy lacks, has disabled or has toxics on. Empty if all are
+        healthy.
+        """
         states = self._request(self._api.proxies)
         problems = []
         for name in self._links:
@@ -408,13 +432,18 @@ class Links:
         return await asyncio.shield(self._loop.run_in_executor(self._thread, job))
 
     async def counts(self) -> dict[tuple[str, str], LinkCount]:
-        """What members sent through each of their links; empty where nothing counts it."""
+        """Returns the traffic counters of the members' links by (dialer, target). Empty if nothing counts
+        them.
+        """
         counts = await self._switchboard.counts() if self._switchboard is not None else {}
         return {ends: count for ends, count in counts.items() if self._is_in_use(*ends)}
 
     async def probe(self, link: Link, timeout: float = 0.5) -> dict[str, Any]:
-        """One request through the link: answered, refused, closed or stalled; the ms it took, and the bytes
-        of the answer."""
+        """Sends one request through the link, and returns a dict that describes the outcome.
+
+        `result` is answered, refused, closed or stalled. `ms` is the time taken, and `bytes` the size of the
+        response.
+        """
         now = asyncio.get_running_loop().time
         begin = now()
         address, tls = "{}:{}".format(*link.listen), self._redirected.get(link.name, self._tls)
@@ -436,7 +465,7 @@ class Links:
         return result
 
     async def survives(self, link: Link, work: Callable[[], Awaitable[None]], timeout: float = 2.0) -> bool:
-        """Does the work, and says whether a connection that was open before is open afterwards."""
+        """Runs `work`, and returns whether a connection opened through the link beforehand is still open."""
         try:
             reader, writer = await asyncio.open_connection(*link.listen)
         except OSError:
@@ -488,12 +517,15 @@ def served_at(links: Links) -> float:
 
 
 def blockers_of(links: Links, link: Link) -> set[str]:
-    """Returns the holders that block the link."""
+    """Returns the holders, usually fault IDs, that block the link."""
     return {holder for holder, held in list(links._held[link.name].items()) if held.block}
 
 
 def with_spares(links: Links, kind: str | None = None) -> list[Link]:
-    """Returns `Links.all` and the links of all spares. One that joins under a partition would bridge it."""
+    """Returns the links of `Links.all`, and also those of spare members that have not joined yet.
+
+    Faults need those too, because a spare that joins during a partition would otherwise bridge it.
+    """
     return [link for link in links._links.values() if kind in (None, link.kind)]
 
 
@@ -510,8 +542,10 @@ def links_through(
     tls: Tls | None,
     say: Callable[[str], None],
 ) -> Links:
-    """Returns links, none yet created, on a server of `start_toxiproxy`. If it is ours, they replace it when
-    it hangs, and `say` that."""
+    """Returns an empty `Links` on a Toxiproxy server from `start_toxiproxy`.
+
+    If Gauntlet started the server, it is replaced when it hangs, which is reported through `say`.
+    """
     if server.child is None:
         return Links(server.client(), switchboard, server.new_prefix(), tls)
 

@@ -39,7 +39,10 @@ _PROGRESS_SECONDS: Final = 15.0
 
 @dataclass(frozen=True, slots=True)
 class Binary:
-    """`digest` tells apart binaries that may run differently. `help`: what it prints for --help."""
+    """An instrumented etcd binary in the cache, with the versions of etcd and Go that it was built from.
+
+    `digest` distinguishes binaries that may behave differently. `help` is the binary's output for --help.
+    """
 
     path: Path
     version: str
@@ -58,7 +61,7 @@ def can_build(word: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Build:
-    """`source`: a version, or the path of a checkout."""
+    """A configuration for building an instrumented etcd. `source` is a version, or the path of a checkout."""
 
     source: str
     simulated: bool = False
@@ -72,7 +75,7 @@ class Build:
         return f"etcd {self.source} {kind}{', counting coverage' * self.coverage}"
 
     def binary(self, say: Say) -> Binary:
-        """From the cache, where it is built first if need be. ToolError."""
+        """Returns the instrumented binary from the cache, building it first if needed. Raises ToolError."""
         key = self._key()
         if (root := self.checkout) and (ignored := _used_only_by_go_work(root)):
             say(
@@ -152,7 +155,10 @@ class Build:
 
     @contextmanager
     def module(self) -> Iterator[tuple[Go, list[str]]]:
-        """Go in a temporary module that has our files and requires etcd, and the flags for building it."""
+        """Creates a temporary Go module that has Gauntlet's hooks and requires etcd.
+
+        Yields a runner of the `go` command in that module, and the flags for building it.
+        """
         with tempfile.TemporaryDirectory(prefix="gauntlet-build-") as name:
             work = Path(name).resolve()
             go = Go(work, str(self))
@@ -182,8 +188,9 @@ class Build:
 
 
 class Go:
-    """The installed Go, and after `select` the toolchain that it has chosen. That one gets another path: Go
-    refuses overlays for a toolchain in its module cache.
+    """Runs the `go` command: the installed one, or after `select` the toolchain that Go has chosen.
+
+    That toolchain is linked to another path, because Go refuses overlays for one in its module cache.
 
     A Go that may download toolchains starts from a tested one. A toolchain that is newer than the tested ones
     is tried if GOTOOLCHAIN leaves no choice, or if etcd asks for it. An older one is refused.
@@ -213,7 +220,7 @@ class Go:
         return printed.partition(" ")[0]
 
     def select(self, module: Path) -> None:
-        """As Go would for building that module."""
+        """Switches to the toolchain that Go would choose for building this module."""
         self.version = self._version_in(module)
         self.root.symlink_to(self._in(module, "env", "GOROOT").strip())
         self._program = str(self.root / "bin" / "go")
@@ -226,7 +233,10 @@ def _series(go_version: str) -> list[int]:
 
 
 def _replacements(go: Go, server: Path) -> Iterator[str]:
-    """Go ignores those of a required module, so ours repeats them."""
+    """Yields `-replace` flags for `go mod edit`: for etcd's server module, and each `replace` in its go.mod.
+
+    Go ignores the replacements of a required module, so Gauntlet's module has to repeat them.
+    """
     yield f"-replace={SERVER}={server}"
     for each in json.loads(go("mod", "edit", "-json", str(server / "go.mod"))).get("Replace") or ():
         old, new = ("@".join(each[side].values()) for side in ("Old", "New"))
@@ -234,9 +244,9 @@ def _replacements(go: Go, server: Path) -> Iterator[str]:
 
 
 def _directives(file: Path, verb: str) -> Iterator[str]:
-    """Yields the arguments of each such directive of a go.mod or go.work, also of those in a block.
+    """Yields the arguments of each `verb` directive of a go.mod or go.work, also of those in a block.
 
-    Go could parse the file, but a build that is in the cache needs no Go.
+    The file is not parsed with Go, so that a build that is in the cache needs no Go installation.
     """
     text = re.sub(r"(^|\s)//.*", "", file.read_text(encoding="utf-8", errors="replace"))
     for block, line in re.findall(rf"^\s*{verb}\b\s*(?:\((.*?)^\s*\)|([^\n]*))", text, re.M | re.S):

@@ -41,7 +41,7 @@ class Profile:
 
     @classmethod
     def parse(cls, text: str) -> Profile:
-        """ValueError."""
+        """Parses the text of a Go coverage profile. Raises ValueError for a malformed line."""
         reached: dict[Block, bool] = {}
         for line in filter(None, text.splitlines()[1:]):
             description, _, count = line.strip().rpartition(" ")
@@ -53,7 +53,7 @@ class Profile:
 
     @classmethod
     def read(cls, folder: Path) -> Profile:
-        """Empty if the folder has none."""
+        """Reads the coverage profile in this folder, or returns an empty one if the folder has none."""
         path = folder / PROFILE
         try:
             return cls.parse(path.read_text(encoding="utf-8") if path.exists() else "")
@@ -67,7 +67,7 @@ class Profile:
         write_lines(folder / PROFILE, [str(self)])
 
     def merged(self, later: Profile) -> Profile:
-        """If the source has changed, only the later one holds."""
+        """Returns the union of the two profiles' coverage, or only `later` if etcd's source has changed."""
         if later.reached.keys() != self.reached.keys():
             return later if later.reached else self
         return Profile({block: hit or later.reached[block] for block, hit in self.reached.items()})
@@ -78,7 +78,9 @@ class Profile:
         return f"{hit:,} of {total:,} statements of the server and raft reached ({hit / (total or 1):.0%})"
 
     def by_package(self) -> Iterator[tuple[str, int, int]]:
-        """Each with its statements: those reached, and all."""
+        """Yields each Go package's path with the number of its statements that were reached, and their
+        total.
+        """
         packages = defaultdict(list)
         for block in self.reached:
             packages[dirname(block.file)].append(block)
@@ -91,14 +93,17 @@ class Profile:
 
 
 class Coverage:
-    """Adds up what the members of several clusters have reached, all with one source of etcd."""
+    """Accumulates the statement coverage of several clusters, which all run the same source of etcd."""
 
     def __init__(self) -> None:
         self.profile = Profile({})
 
     def add(self, profile: Profile) -> None:
-        """A build with failpoints has further blocks, since each failpoint splits one. Then the blocks of the
-        other build are kept, and each is reached if a block that begins at the same place was."""
+        """Merges a coverage profile into the total, even if only one of the two builds has failpoints.
+
+        A build with failpoints has more blocks, since each failpoint splits one. The blocks of the other
+        build are then kept, and each counts as reached if a block that begins at the same place was.
+        """
         if not (self.profile.reached and profile.reached):
             self.profile = self.profile.merged(profile)
             return
@@ -108,13 +113,16 @@ class Coverage:
 
 
 def _beginning(block: Block) -> str:
-    """Returns its file, line and column."""
+    """Returns the file, line and column at which a coverage block begins."""
     return block.text.rpartition(",")[0]
 
 
 @cache  # a hunt reads the same blocks after every run
 def _block(description: str) -> Block | None:
-    """Returns None for a block that is generated or not etcd's. ValueError."""
+    """Parses a block of a coverage profile, or returns None if its code is generated or not etcd's.
+
+    Raises ValueError if the text is malformed.
+    """
     if (found := _BLOCK.fullmatch(description)) is None:
         raise ValueError(f"{description[:80]!r} is not a block of a coverage profile")
     if not found[1].startswith("go.etcd.io/") or found[1].endswith(_GENERATED):
@@ -123,7 +131,10 @@ def _block(description: str) -> Block | None:
 
 
 def _source_file(import_path: str) -> str:
-    """Returns the path in the repository. The major version in a module's path is usually no folder."""
+    """Converts a file's Go import path to its path in etcd's repository.
+
+    The major version in a module's path, such as `/v3`, is usually not a folder there.
+    """
     path = import_path.removeprefix("go.etcd.io/").removeprefix("etcd/")
     module = _VERSIONED_MODULE.match(path)
     if module is None or module[1] in _FOLDERS_FOR_VERSIONS:

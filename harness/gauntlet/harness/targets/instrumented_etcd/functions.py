@@ -41,7 +41,7 @@ class Function:
 
 
 def package_name(path: str) -> str:
-    """Returns the name that sites have for the package with this folder or import path."""
+    """Returns the short name of a Go package, such as `mvcc`, from its folder or import path."""
     return basename(path.removesuffix("/v3"))
 
 
@@ -78,7 +78,7 @@ class CallGraph:
         return [function for function in self._mentioning.get(identifier, ()) if function.sees(file)]
 
     def neighbors(self, function: Function) -> Iterator[Function]:
-        """Yields the functions that it may call, and those that may call it."""
+        """Yields the functions that `function` may call, and those that may call it."""
         for identifier in function.identifiers:
             yield from (other for other in self._named.get(identifier, ()) if self._calls(function, other))
         callers = self._mentioning.get(function.short_name, ())

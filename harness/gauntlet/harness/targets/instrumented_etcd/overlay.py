@@ -68,7 +68,7 @@ _HOOKED: Final = {
 
 
 def fits(version: str) -> bool:
-    """version: as Go spells it, `go1.26.8`."""
+    """Returns whether the overlay supports this version of Go, which is spelled like `go1.26.8`."""
     return ".".join(re.findall(r"\d+", version)[:2]) in SUPPORTED
 
 
@@ -79,7 +79,10 @@ def unsupported(version: str) -> ToolError:
 
 
 def write_overlay(files: Mapping[str, Sequence[Path]], simulated: bool, folder: Path) -> Path:
-    """The argument of `-overlay`. files: those that Go compiles for each of PACKAGES."""
+    """Writes the patched files of Go's library into `folder`, and returns the file for `go build -overlay`.
+
+    `files` has the source files that Go compiles for each of PACKAGES.
+    """
     library = _Library(files)
     library.add("sync")
     for kind in ("Mutex", "RWMutex"):
@@ -121,7 +124,10 @@ def _simulate(library: _Library) -> None:
 
 
 class _Library:
-    """Edits keep the line numbers, so stack traces match the installed source."""
+    """Patches the source files of Go's standard library in memory.
+
+    Edits keep the line numbers, so stack traces match the installed source.
+    """
 
     def __init__(self, files: Mapping[str, Sequence[Path]]) -> None:
         self._files = files
@@ -147,7 +153,10 @@ class _Library:
         self.edit(package, _head(function), rf"\g<0> if {condition} {{ {code} }};")
 
     def hook(self, package: str, function: str) -> None:
-        """The function calls the variable HookName if that is set. Its body becomes RealName."""
+        """Patches a Go function `Name` to call the variable `HookName` if that is set.
+
+        The function's original body becomes `RealName`.
+        """
         receiver, name, parameters, results = self._find(package, _head(function))[1].groups()
         name, parameters = name[0].upper() + name[1:], ", ".join(filter(None, (receiver, parameters)))
         arguments = ", ".join(each.split()[0] + "..." * ("..." in each) for each in parameters.split(","))
@@ -161,7 +170,10 @@ class _Library:
 
 
 def _head(function: str) -> str:
-    """Matches `func` up to the brace. The groups are receiver, name, parameters and results."""
+    """Returns a regular expression that matches this Go function's declaration, up to the opening brace.
+
+    Its groups are the receiver, name, parameters and results.
+    """
     kind, _, name = function.rpartition(".")
     receiver = rf"\((\w+ \*{kind})\) " if kind else "()"
     return rf"^func {receiver}({name})\(([^)]*)\)([^{{\n]*) \{{"

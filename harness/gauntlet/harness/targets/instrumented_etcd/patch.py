@@ -1,4 +1,4 @@
-"""What has changed in a checkout of etcd since a git ref, what is near that, and what was not reached."""
+"""Finds the changes in an etcd checkout since a git ref, the code near them, and their missing coverage."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _PLAIN_DIFF: Final = (
 
 
 class Distance(IntEnum):
-    """How far a function is from a patch."""
+    """How closely a Go function is related to a patch, from changed by it to merely in the same package."""
 
     CHANGED = 0
     ONE_CALL = 1  # it calls a changed function, or one calls it or did so before the patch
@@ -57,11 +57,14 @@ class Patch:
     functions: Sequence[Function] = ()
     """The functions that have a changed line, or use a constant, variable or type that has one."""
     distances: Mapping[str, Distance] = field(default_factory=dict)
-    """By the name of a function. One that is missing is far from the patch."""
+    """Each function's distance from the patch, by its name. A function that is missing is far from it."""
 
     @classmethod
     def since(cls, checkout: Path, ref: str) -> Patch:
-        """From where the checkout branched off the ref, with uncommitted and untracked files. ToolError."""
+        """Returns the checkout's changes since it branched off `ref`, with uncommitted and untracked files.
+
+        Raises ToolError if git fails.
+        """
         git = ["git", "-C", str(checkout), "-c", "core.quotePath=false"]
         try:
             base = ask([*git, "merge-base", "--end-of-options", ref, "HEAD"]).split()[0]
@@ -92,8 +95,10 @@ class Patch:
         return cls(dict(lines), base, changed, _distances(changed, everything, graph))
 
     def report(self, profile: Profile) -> Iterator[str]:
-        """A summary, then the lines that were missed. An `if` is reached even if its body is not, unless
-        that stands on the same line."""
+        """Yields the lines of a coverage report for the patch: a summary, then the changed lines not reached.
+
+        An `if` counts as reached even if its body is not, unless the body is on the same line.
+        """
         reached: dict[tuple[str, int], bool] = {}
         for block in sorted(profile.reached, key=lambda each: each.first == each.last):
             for at in range(block.first, block.last + 1):

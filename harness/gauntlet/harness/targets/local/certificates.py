@@ -1,7 +1,7 @@
-"""Certificates for one cluster: an authority of its own, and one certificate for everybody on this machine.
+"""Creates TLS certificates for one cluster: a CA of its own, and one certificate for this machine.
 
-Members and clients show the same one. It has no common name, because a member would take that for the user
-of every call that has no token.
+Members and clients present the same certificate. It has no common name, because a member would take that for
+the user of every call that has no token.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _SIGNS_CERTIFICATES = x509.KeyUsage(
 
 @dataclass(frozen=True, slots=True)
 class Certificates:
-    """Where they lie, as PEM."""
+    """The paths of a cluster's PEM files: the CA certificate, and the shared certificate and its key."""
 
     authority: Path
     certificate: Path
@@ -47,11 +47,11 @@ class Certificates:
         return cls(folder / "ca.pem", folder / "cert.pem", folder / "key.pem")
 
     def tls(self) -> Tls:
-        """For a client."""
+        """Returns the TLS settings with which a client connects using these certificates."""
         return Tls(self.authority.read_bytes(), self.certificate.read_bytes(), self.key.read_bytes())
 
     def etcd_flags(self) -> list[str]:
-        """Everybody has to show a certificate, clients and members."""
+        """Returns the etcd flags that turn on mutual TLS with these certificates, for clients and peers."""
         return [
             f"--{prefix}{flag}"
             for prefix in ("", "peer-")
@@ -65,7 +65,10 @@ class Certificates:
 
 
 def make_certificates(folder: Path) -> Certificates:
-    """Good from yesterday on for ten years, so that clocks may be wrong."""
+    """Creates a CA, and a certificate with its key for localhost, as PEM files in the folder.
+
+    They are valid from yesterday for ten years, so that clocks may be wrong.
+    """
     folder.mkdir(parents=True, exist_ok=True)
     made = Certificates.within(folder)
     authority_key, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))

@@ -6,11 +6,11 @@ Who listens where, for a member m1 of m1..m3 (all on 127.0.0.1):
 - the switchboard's port for m1: its advertised peer URL, the same for every member that dials it;
 - proxies peer-m2-m1 and peer-m3-m1, each with m1's peer port as upstream;
 - for a command with a backend, a port of the switchboard that only m1 dials, and proxy peer-m1-backend.
-Where nobody wants to break links (`TargetOptions.proxied`) the first line is all there is. With
+If `TargetOptions.proxied` is false, there are only the members' own ports, and no proxies. With
 `TargetOptions.unlinked`, the proxies of clients or of peers are left out.
 
-Order of the start: ports, Toxiproxy, proxies, switchboard, members, then wait until each serves. When a
-stranger took one of our ports in between, everything is stopped and started again with other ports.
+Order of the start: ports, Toxiproxy, proxies, switchboard, members, then wait until each serves. If another
+process took one of the ports in between, everything is stopped and started again with other ports.
 """
 
 from __future__ import annotations
@@ -110,7 +110,7 @@ _LISTENS_WHERE_IT_ADVERTISES = (
 
 
 class _PortTaken(TargetError):
-    """Somebody took a port between our trying it and the member's binding it."""
+    """Another process took a port between Gauntlet's reserving it and the member's binding it."""
 
 
 def _host_and_port(address: str) -> tuple[str, int]:
@@ -122,10 +122,10 @@ class LocalCluster(Target):
     parts = (LocalProcess, LocalDisk, LocalClock)
     member_kind = LocalMember
     one_port = False
-    """Do members come to each other where clients come?"""
+    """Whether members serve their peers on the same port as their clients."""
 
     def __init__(self, name: str, options: TargetOptions, programs: Sequence[Program]) -> None:
-        """programs: one for each member, then those that stand by."""
+        """Creates the cluster without starting it. `programs` has one per member, then any for upgrades."""
         super().__init__(name, options)
         if options.nodes < 1:
             raise TargetError(f"a cluster has at least one member, not {options.nodes}")
@@ -179,7 +179,9 @@ class LocalCluster(Target):
         return tuple(self._programs)
 
     def command(self, plan: MemberPlan) -> Sequence[str]:
-        """What starts the first member, without flags of the user's, after `prepare`."""
+        """Returns the command line that starts the first member, without the user's flags. Call `prepare`
+        first.
+        """
         return self._given[0].command(plan)
 
     def launch_of(self, member: LocalMember) -> Launch:
@@ -199,7 +201,9 @@ class LocalCluster(Target):
         return port
 
     def offer(self, name: str) -> None:
-        """Adds a version or a path to the `programs` of the running cluster. It may take long."""
+        """Adds a version or path to the `programs` that members can be switched to. Finding it may take
+        long.
+        """
         if name not in self._programs:
             new = program_named(name, self.options.mutant)
             self._find(new)
@@ -211,7 +215,10 @@ class LocalCluster(Target):
             program.take_failpoints(self.options.say)
 
     def program_for(self, member: LocalMember, name: str) -> Program:
-        """TargetError when the member cannot go on with it, beside the others as they are."""
+        """Returns the program `name`, to which the member is to be upgraded or downgraded.
+
+        Raises TargetError if the member cannot switch to it, given the programs that the other members run.
+        """
         others = (self._local[each].runs for each in self.members if each != member.name)
         return successor(member.runs, name, self._programs, others, self.name)
 
@@ -227,7 +234,7 @@ class LocalCluster(Target):
             (self.options.directory / DELAYING).unlink(missing_ok=True)
 
     def prepare(self) -> None:
-        """Finds the programs."""
+        """Finds the members' programs, and checks that their versions can form one cluster."""
         for program in self._programs.values():
             self._find(program)
         check_together(self._given[: self.options.nodes])  # of a path the version is known only now
@@ -271,7 +278,9 @@ class LocalCluster(Target):
             await self._switchboard.set_pids({name: pid for name, pid in pids.items() if pid is not None})
 
     async def switchboard_lookups(self) -> dict[str, int]:
-        """How often and how long the switchboard looked for dialers (us)."""
+        """Returns how often, and for how many microseconds, the switchboard proxy looked up who had dialed
+        it.
+        """
         return await self._switchboard.lookups() if self._switchboard is not None else {}
 
     async def _start(self) -> None:
@@ -343,7 +352,11 @@ class LocalCluster(Target):
         return tuple(zip(self.spec.backends, linked or self.spec.backends, strict=True))
 
     def _recover_start(self, error: MemberDied) -> None:
-        """Restarts a member without the variable of Gauntlet's that it has refused, or raises the cause."""
+        """Handles a member that died at startup: restarts it if that can help, or else raises the cause.
+
+        The member is restarted if it refused an environment variable that Gauntlet set, without that
+        variable.
+        """
         member = next(member for member in self._local.values() if member.died)
         log = "\n".join(member.log_tail())
         if variable := colliding_variable(log):
@@ -383,8 +396,10 @@ class LocalCluster(Target):
     async def _interpose(
         self, clients: Mapping[str, str], peers: Mapping[str, str], ports: PortPool, tls: Tls | None
     ) -> tuple[dict[str, str], dict[str, str]]:
-        """Proxies before every member. Returns where clients then reach each member, and where the
-        others do."""
+        """Starts Toxiproxy, and creates the proxies in front of every member.
+
+        Returns two maps by member: the addresses that clients dial, and those that the other members dial.
+        """
         directory, names = self.options.directory, list(clients)
         server = await start_toxiproxy(self.options.toxiproxy, directory / "toxiproxy.log")
         self.toxiproxy = server
@@ -411,9 +426,13 @@ class LocalCluster(Target):
         return reached, shared
 
     async def _start_switchboard(self, advertised: Mapping[str, str]) -> None:
-        """This usually follows the start of the members. A new etcd member first asks each peer whether
-        the cluster exists. It goes on at once if that is refused, but waits a second for a peer that is
-        starting too."""
+        """Starts the switchboard, which routes each connection to a peer URL through the dialing member's
+        link.
+
+        This usually follows the start of the members. A new etcd member first asks each peer whether the
+        cluster exists. It goes on at once if that is refused, but waits a second for a peer that is starting
+        too.
+        """
         if self._switchboard is not None:
             listen = {name: _host_and_port(address) for name, address in advertised.items()}
             routes = {(link.dialer, link.target): link.listen for link in with_spares(self.links, PEER)}
@@ -452,7 +471,7 @@ class LocalCluster(Target):
         return make_certificates(self.options.directory / "tls")
 
     async def _halt(self, grace: float) -> None:
-        """Stops everything. Each step is tried whatever became of the others.
+        """Stops the members and all proxies. Each step is tried even if an earlier one has failed.
 
         The links go before the members. Otherwise a leader waits to hand over to a member that is stopping
         too, and gRPC waits a second for connections that Toxiproxy has kept after their clients left. Only a

@@ -18,7 +18,7 @@ Every member runs it, with these filled in:
     {state}           new, or existing for a member that joins
     {flags}           all that etcd would be given
 
-It must answer gRPC, or etcd's JSON gateway. What it does not offer is no fault of its; that it ends is.
+The program must serve gRPC, or etcd's JSON gateway. A call that it lacks is no failure, but an exit is.
 """
 
 from __future__ import annotations
@@ -56,10 +56,10 @@ _HEAD_START = 5.0  # seconds in which the first member may set a backend up alon
 
 
 class Command(Program):
-    """A command line with fields."""
+    """The program of a `command:` target: a command line with placeholders such as `{port}` and `{data}`."""
 
     def __init__(self, line: str) -> None:
-        """TargetSpecError for one that cannot be."""
+        """Parses the command line. Raises TargetSpecError if it is invalid."""
         super().__init__(line)
         try:
             self._words = shlex.split(line)
@@ -129,7 +129,7 @@ class Command(Program):
 
 
 class CommandMember(ApiOnlyMember, LocalMember):
-    """A process of ours, of which we know little."""
+    """A member of a `command:` target: a local process of any program that serves etcd's API."""
 
 
 class CommandCluster(LocalCluster):
@@ -192,8 +192,11 @@ class CommandCluster(LocalCluster):
                 ) from error
 
     async def _start_members(self) -> None:
-        """Members that create their tables or their bucket at the same moment often collide. So the first
-        gets a head start, unless it is told of the others, and may wait for them."""
+        """Starts the members. If they share a backend, the first gets a head start to set it up.
+
+        Members that create their tables or their bucket at the same moment often collide. There is no head
+        start if the first member is given the others' addresses, because it may wait for them.
+        """
         first = next(iter(self.members.values()))
         if self.spec.shares_a_backend and not self._command.fields & {"cluster", "flags"}:
             self._local[first.name].start()
@@ -222,7 +225,10 @@ class CommandCluster(LocalCluster):
         await self._warn_of_old_keys()
 
     async def _warn_of_old_keys(self) -> None:
-        """A store that keeps its data elsewhere may still have that of an earlier cluster."""
+        """Prints a warning if the new cluster already has keys below the prefix.
+
+        A store that keeps its data elsewhere may still have that of an earlier cluster.
+        """
         prefix = self.options.prefix
         with suppress(RpcError):
             async with self.connect(next(iter(self.members.values())).direct, _DIAL_SECONDS) as client:
@@ -233,7 +239,9 @@ class CommandCluster(LocalCluster):
                     )
 
     async def _find_protocol(self) -> None:
-        """gRPC, or the JSON gateway where only that is answered."""
+        """Waits for the first member to serve, and selects gRPC, or the JSON gateway if only that
+        responds.
+        """
         now = asyncio.get_running_loop().time
         deadline = now() + self.options.start_timeout
         first = next(iter(self.members.values()))

@@ -32,9 +32,11 @@ WITHOUT_A_KEY: Final = ("raft-read-timeout", "raft-write-timeout")
 
 
 def read_config(name: str, directory: Path) -> tuple[dict[str, Any], list[str]]:
-    """Returns the entries of the file that members get, and the keys of the others. Raises TargetSpecError.
+    """Reads a user's etcd config file, and returns the entries that members get and the keys that are
+    dropped.
 
-    `directory` is the members' working directory.
+    Keys specific to one deployment, such as its URLs, are dropped. `directory` is the members' working
+    directory. Raises TargetSpecError if the file is missing or invalid.
     """
     import yaml  # It is slow to import, and few runs have a config file.
 

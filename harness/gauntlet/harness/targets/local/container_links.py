@@ -1,7 +1,7 @@
-"""The links of members in containers, which no switchboard counts.
+"""The links between members in containers, whose traffic is counted from metrics, not by a proxy.
 
-Their networks leave the members no other way to each other, so all that they report as sent to a peer has
-gone through these links.
+The containers' networks leave the members no other route to each other, so all that they report as sent to a
+peer has gone through these links.
 """
 
 from __future__ import annotations
@@ -36,8 +36,11 @@ class ContainerLinks(Links):
         self._sent_after: dict[tuple[str, str], float] = {}
 
     async def counts(self) -> dict[tuple[str, str], LinkCount]:
-        """Counts a message on the link that its receiver has dialed, as etcd streams it. Connections are not
-        counted. The result is empty if the members do not have etcd's metrics."""
+        """Returns the bytes sent over each peer link, by (dialer, target), from the members' metrics.
+
+        A message counts on the link that its receiver has dialed, as etcd streams it. Connections are not
+        counted. The result is empty if the members do not have etcd's metrics.
+        """
         await asyncio.gather(*(self._read(member) for member in self._members.values() if member.running))
         if not self._ids:
             return {}
