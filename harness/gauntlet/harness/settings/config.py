@@ -59,7 +59,9 @@ class Config:
             type(value) in kinds and not (isinstance(value, list) and {*map(type, value)} - {str})
         ):
             return value
-        due = _KINDS[kinds[0]] + ", or a list of such" * (list in kinds)
+        due = _KINDS[kinds[0]]
+        if list in kinds:
+            due += ", or a list of such"
         found = "a table" if isinstance(value, dict) else json.dumps(value, default=str)[:80]
         raise ConfigError(f"{self.path}: {name} takes {due}, not {found}")
 

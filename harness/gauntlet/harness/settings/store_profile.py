@@ -97,7 +97,8 @@ class Profile(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         lines += (f"{name} = [{items}\n]" for name, items in (("traits", traits), ("lacks", lacks)) if items)
         for name, table in (("accepted", self.accepted), ("known", self.known)):
             entries = [f"{_quoted(key)} = {_quoted(reason)}" for key, reason in table.items()]
-            lines += ["", f"[{name}]", *entries] * bool(entries)
+            if entries:
+                lines += ["", f"[{name}]", *entries]
         return "\n".join(lines) + "\n"
 
 
@@ -120,7 +121,8 @@ def read_profile(name: str) -> Profile:
         profile = msgspec.convert(read_toml(Path(name)), Profile)
     except (OSError, ValueError, msgspec.ValidationError) as error:
         dotted = "`$.accepted[" in str(error) and "got `object`" in str(error)
-        raise ConfigError(f"{name}: {error}{'; put the name of a case in quotes' * dotted}") from error
+        hint = "; put the name of a case in quotes" if dotted else ""
+        raise ConfigError(f"{name}: {error}{hint}") from error
     for kind, given, known in (
         ("API", [profile.api], [*APIS]),
         ("trait", profile.traits, [*map(str, Trait)]),

@@ -305,7 +305,8 @@ class TargetSpec:
         forms = ["reference", "simulated", f"etcd:{rest or 'VERSION'}", "etcd:/path/to/etcd"]
         forms += ["command:PROGRAM ... {port} ... {data}", "docker:IMAGE", "proxy:TARGET"]
         forms += ["module:Class", *registered_targets()]
-        forms += ["simulated:etcd:RELEASE"] * (not rest)
+        if not rest:
+            forms.append("simulated:etcd:RELEASE")
         return unknown("target", self.members, [*forms, f"endpoints:{rest or 'HOST:PORT,...'}"])
 
 

@@ -72,7 +72,9 @@ class Build:
         kind = "for the simulator" if self.simulated else "with lock hooks"
         if self.failpoints:
             kind += " and failpoints"
-        return f"etcd {self.source} {kind}{', counting coverage' * self.coverage}"
+        if self.coverage:
+            kind += ", counting coverage"
+        return f"etcd {self.source} {kind}"
 
     def binary(self, say: Say) -> Binary:
         """Returns the instrumented binary from the cache, building it first if needed. Raises ToolError."""

@@ -159,8 +159,11 @@ class _Library:
         """
         receiver, name, parameters, results = self._find(package, _head(function))[1].groups()
         name, parameters = name[0].upper() + name[1:], ", ".join(filter(None, (receiver, parameters)))
-        arguments = ", ".join(each.split()[0] + "..." * ("..." in each) for each in parameters.split(","))
-        hook, real = (f"{'return ' * bool(results)}{kind}{name}({arguments})" for kind in ("Hook", "Real"))
+        arguments = ", ".join(
+            each.split()[0] + ("..." if "..." in each else "") for each in parameters.split(",")
+        )
+        prefix = "return " if results else ""
+        hook, real = (f"{prefix}{kind}{name}({arguments})" for kind in ("Hook", "Real"))
         self.edit(
             package,
             _head(function),
