@@ -1,4 +1,4 @@
-"""A member of a cluster: its addresses, what it reports, and what its parts let a fault do to it."""
+"""A member of a cluster: its addresses, its status, and the operations with which faults act on it."""
 
 # Parts are looked up by their abstract classes.
 # mypy: disable-error-code="type-abstract"
@@ -61,11 +61,11 @@ class Member:
 
     connect: Callable[[str, float], EtcdClient]  # that of its target
     process: Process | None = None
-    """The part that is killed, paused and restarted. The target assigns it."""
+    """The member's process, which faults kill, pause and restart. The target assigns it."""
     disk: Disk | None = None
-    """The part whose writes fail or are slow. The target assigns it."""
+    """The member's disk, whose writes faults make fail or slow down. The target assigns it."""
     clock: Clock | None = None
-    """The part that shows a wrong time. The target assigns it."""
+    """The member's clock, which faults set to a wrong time. The target assigns it."""
 
     # These names have a prefix so that they cannot collide with those of a user's subclass.
     _gauntlet_dial: Dial | None = None  # the `wire` of its target
@@ -91,7 +91,9 @@ class Member:
 
     @property
     def program(self) -> str:
-        """What it runs, in the words of `Target.programs`; "" where that is not ours to know."""
+        """The program that the member runs, as named in `Target.programs`, or "" if Gauntlet does not
+        know.
+        """
         process = find_part(self, UpgradableProcess)
         return process.program if process else ""
 
@@ -116,7 +118,7 @@ class Member:
 
     @property
     def running(self) -> bool:
-        """Has a process that is not paused, as far as we know."""
+        """Whether the member is up and not paused. True if Gauntlet does not control its process."""
         process = find_part(self, Process)
         return process is None or (process.pid is not None and not process.paused)
 
@@ -128,14 +130,18 @@ class Member:
 
     @property
     def turned_away(self) -> bool:
-        """Has it ended because the cluster that it was to `join` has other members by now, has not heard
-        of it yet, or did not answer? That is what etcd does, and no death of its own."""
+        """Whether the member exited because the cluster that it tried to `join` rejected it.
+
+        That happens if the cluster's members have changed, or it does not know the new member yet, or it did
+        not respond. It is normal for etcd, and does not count as a crash.
+        """
         process = find_part(self, JoiningProcess)
         return process.turned_away if process else False
 
     def state(self, pid: int) -> str | None:
-        """What the system says of this member's process of that id: R, S, T (stopped) ...; None: it is
-        gone."""
+        """Returns the state of the member's process `pid`, such as R, S or T (stopped), or None if it is
+        gone.
+        """
         if inspectable := find_part(self, InspectableProcess):
             return inspectable.state(pid)
         process = find_part(self, Process)
@@ -144,40 +150,41 @@ class Member:
         return "T" if process.paused else "S"
 
     async def kill(self) -> None:
-        """SIGKILL; returns when the process is gone."""
+        """Kills the member with SIGKILL, and returns when the process is gone."""
         process = self.__living(Process)
         self._gauntlet_may_be_down = True
         await process.kill()
 
     async def restart(self) -> None:
-        """Starts it again with the same data; does not wait until it serves."""
+        """Starts the member again with the same data. Does not wait until it serves."""
         await self.__stopped(Process).restart()
         self._gauntlet_may_be_down = False
 
     def install(self, program: str) -> None:
-        """From its next start on it runs this one of `Target.programs`, on the data that it has:
+        """Makes a stopped member run this one of `Target.programs` from its next start on, with the same
+        data:
 
             await member.terminate()        # or kill
             member.install("3.7.4")
             await member.restart()
 
-        What holds for etcd holds here. Upgrades go one minor release at a time. The way back is open while a
+        etcd's upgrade rules apply. Upgrades go one minor release at a time. A rollback is possible while a
         member of the older release is in the cluster; once all run the newer one, it takes a
-        `Maintenance/Downgrade` first (VALIDATE, then ENABLE; since 3.6). TargetError, and nothing done, when
-        the program cannot be with the other members, or cannot read the data.
+        `Maintenance/Downgrade` first (VALIDATE, then ENABLE; since 3.6). Raises TargetError, and changes
+        nothing, if the program is incompatible with the other members or cannot read the data.
         """
         self.__stopped(UpgradableProcess).install(program)
 
     async def pause(self) -> None:
-        """SIGSTOP; returns when the process has stopped."""
+        """Freezes the member with SIGSTOP, and returns when the process has stopped."""
         await self.__living(Process).pause()
 
     async def resume(self) -> None:
-        """SIGCONT."""
+        """Resumes a paused member with SIGCONT."""
         await self.__living(Process).resume()
 
     async def terminate(self, grace: float = 10.0) -> int:
-        """SIGTERM, and the return code; SIGKILL after the grace (seconds)."""
+        """Stops the member with SIGTERM, or SIGKILL after `grace` seconds, and returns its return code."""
         process = self.__living(Process)
         self._gauntlet_may_be_down = True
         if type(process).__module__.startswith("gauntlet."):  # Built-in parts keep to the grace themselves.
@@ -189,99 +196,130 @@ class Member:
         return _KILLED
 
     async def join(self, cluster: str) -> None:
-        """Starts a spare with an empty disk in a cluster that has added it. cluster: all members, its own URL
-        too, as --initial-cluster has it. It ends by itself when it is removed, or `turned_away`."""
+        """Starts a spare member with an empty disk, to join a cluster that has already added it.
+
+        `cluster` lists all members, including this one, as in --initial-cluster. The member exits by itself
+        when it is removed or `turned_away`.
+        """
         process = self.__part(JoiningProcess)
         await self.leave()
         await process.join(cluster)
 
     async def leave(self) -> None:
-        """SIGKILL, unless it has ended."""
+        """Kills the member with SIGKILL, unless it has already exited."""
         if self.__part(Process).pid is not None:
             await self.kill()
 
     @property
     def failpoints(self) -> Failpoints:
-        """Its failpoints, on a target that was started with them."""
+        """The interface to the member's failpoints. Raises TargetError if it was not started with them."""
         return self.__part(FailpointProcess).failpoints
 
     async def crash_at(self, point: str, passes: int) -> None:
-        """It is to end at this failpoint, after it has passed so many times. That is then no death of its
-        own. Raises as `Failpoints.arm` does."""
+        """Arms the failpoint so that the member panics there after passing it `passes` times.
+
+        That exit does not count as an unexpected crash. Raises the same errors as `Failpoints.arm`.
+        """
         self.__part(FailpointProcess).expect_panic()
         await self.failpoints.arm(point, f'{passes}*off->panic("{point}")')
 
     def crashed_at(self) -> str:
-        """The failpoint at which its last process ended; empty if there is none."""
+        """Returns the failpoint at which the member's last process crashed, or an empty string."""
         process = find_part(self, FailpointProcess)
         return process.crashed_at() if process else ""
 
     async def lose_power(self, syncs: int) -> str:
-        """The machine goes off as the member syncs its files, after so many more times or soon if there are
-        none, and stays off until `restart`. It keeps for certain only what was synced. Says what became of
-        the rest."""
+        """Simulates a power loss, and returns a description of what happened to the unsynced writes.
+
+        The power fails during a sync, after `syncs` syncs have passed, or soon if the member does not sync.
+        Only synced data is certain to survive. The member stays down until `restart`.
+        """
         return await self.__part(VolatileDisk).lose_power(syncs)
 
     async def break_disk(self, error: int) -> None:
-        """Every write and sync fails with this errno until `mend_disk`; the member may end by itself."""
+        """Makes every write and sync fail with this errno until `mend_disk`. The member may exit as a
+        result.
+        """
         disk = self.__part(Disk)
         self._gauntlet_may_be_down = True
         await disk.break_disk(error)
 
     async def flip_bit(self) -> str:
-        """Turns over one bit of the files of a member that is down, and says where; it may refuse to
-        start."""
+        """Flips one bit in the files of a member that is down, and returns a description of where.
+
+        The member may then refuse to start.
+        """
         return await self.__part(CorruptibleDisk).flip_bit()
 
     async def tear_file(self, which: str) -> str:
-        """Tears the `log`, the newest `snapshot` or the `database` of a member that is down, and says how;
-        nothing if it has none. It has to start with a torn log, and may refuse the others."""
+        """Simulates a torn write in the `log` (WAL), newest `snapshot` or `database` of a member that is
+        down.
+
+        Returns a description of the damage, or "" if there is no such file. The member must start with a torn
+        WAL, but may refuse to start with the other two.
+        """
         return await self.__part(HostDisk).tear_file(which)
 
     async def mend_disk(self) -> bool:
-        """Ends what `break_disk` and `stall_disk` did; puts a damaged file back, unless the member runs with
-        it. False for one that has gone on with it and ended then: nobody can say what it promised, so it has
-        to be replaced."""
+        """Ends `break_disk` and `stall_disk`, and restores a damaged file unless the member is running with
+        it.
+
+        Returns whether the member's data is usable. It is not if the member continued with the damaged file
+        and then exited: what it acknowledged is unknown, so it has to be replaced.
+        """
         usable = await self.__part(Disk).mend_disk()
         self._gauntlet_may_be_down = self.pid is None
         return usable
 
     async def slow_disk(self, ms: int) -> None:
-        """Every write takes up to so much longer; 0 ends it."""
+        """Delays every write by up to `ms` milliseconds. Zero ends the delays."""
         await self.__part(Disk).slow_disk(ms)
 
     async def stall_disk(self, but_database: bool = False) -> None:
-        """No sync returns until `mend_disk`; with `but_database`, none but those of its database."""
+        """Blocks all syncs until `mend_disk`. With `but_database`, syncs of the database file still
+        complete.
+        """
         await self.__part(StallingDisk).stall_disk(but_database)
 
     async def stall_database(self, ms: int) -> bool:
-        """Every sync of its database waits so long, until `mend_disk`. False where it has none."""
+        """Delays every sync of the database file by `ms` until `mend_disk`. Returns False if there is
+        none.
+        """
         return await self.__part(StallingDisk).stall_database(ms)
 
     async def hold_log(self, held: bool) -> None:
-        """Nobody takes what the member prints while it is held; it waits with the first line."""
+        """Blocks or unblocks the member's log output. While it is `held`, the member hangs on its first log
+        line.
+        """
         await self.__part(StallingDisk).hold_log(held)
 
     def disk_counts(self) -> DiskCounts:
-        """The counters of disk faults. An error if the target does not control the member's disk."""
+        """Returns the counters of disk faults. Raises TargetError if the target does not control the disk."""
         return self.__part(Disk).disk_counts()
 
     def log_mark(self) -> object:
-        """Changes whenever it writes its write-ahead log; None where that cannot be seen."""
+        """Returns a value that changes whenever the member writes its WAL, or None if that cannot be
+        observed.
+        """
         disk = find_part(self, CorruptibleDisk)
         return disk.log_mark() if disk else None
 
     def open_files(self) -> int:
-        """How many files and connections its processes hold now; 0 if it has ended."""
+        """Returns how many files and connections the member's processes have open, or 0 if it has exited."""
         return self.__part(InspectableProcess).open_files()
 
     async def set_clock(self, ahead: float, rate: float) -> None:
-        """Moves the wall clock by so many seconds; `rate`: seconds that the clocks count in a second."""
+        """Moves the wall clock by `ahead` seconds, and makes the clocks advance `rate` seconds per real
+        second.
+        """
         await self.__part(Clock).set_clock(ahead, rate)
 
     async def wall_clock(self) -> float:
-        """Seconds since 1970, as the member reads them: by its answers, to the second. OSError when it does
-        not say."""
+        """Returns the member's wall-clock time in seconds since 1970, from the Date header of an HTTP
+        response.
+
+        It is accurate to a second. Raises OSError if the member does not report it.
+        """
         answer = await get_page(self, "/version")
         date = parsedate_tz(answer.headers.get("date", ""))
         if date is None:
@@ -293,7 +331,9 @@ class Member:
         return tail(self.log, lines) if self.log is not None else []
 
     async def is_healthy(self, timeout: float = 3.0, through_link: bool = False) -> bool:
-        """Says whether it has a leader, completes a linearizable read, and has no alarm but NOSPACE."""
+        """Returns whether the member has a leader, serves a linearizable read, and has no alarm but
+        NOSPACE.
+        """
         address = self.endpoint if through_link else self.direct
         get = partial(get_page, self, timeout=timeout)
         try:
@@ -304,19 +344,21 @@ class Member:
         return note_health(self, health)
 
     async def received_snapshots(self) -> int:
-        """How many snapshots this process has had from other members; 0 when it does not say."""
+        """Returns how many snapshots the current process has received from other members, or 0 if
+        unreported.
+        """
         return await self.metric(b"etcd_network_snapshot_receive_success")
 
     async def defragmentations(self) -> int:
-        """How often this process has written its database anew; 0 when it does not say."""
+        """Returns how often the current process has defragmented its database, or 0 if unreported."""
         return await self.metric(b"etcd_disk_backend_defrag_duration_seconds_count")
 
     async def applied_index(self) -> int:
-        """The last entry of the log that it has carried out; 0 when it does not say."""
+        """Returns the index of the last Raft entry that the member has applied, or 0 if unreported."""
         return await self.metric(b"etcd_server_proposals_applied_total")
 
     async def metric(self, name: bytes) -> int:
-        """The value of a metric, summed over all labels; 0 when it does not say."""
+        """Returns the value of a metric, summed over all labels, or 0 if the member does not report it."""
         try:
             page = (await get_page(self, "/metrics")).body
         except OSError:
@@ -324,7 +366,7 @@ class Member:
         return round(sum(map(float, re.findall(rb"^%b\S* (\S+)$" % name, page, re.MULTILINE))))
 
     async def ask_version(self) -> str:
-        """Returns the version that it reports, or an empty string."""
+        """Returns the version that the member reports, or an empty string."""
         version = ""
         async with self.__client(self.direct, _ASK_SECONDS) as client:
             with suppress(RpcError):  # with authentication on, only users may get the status
@@ -363,9 +405,9 @@ class Member:
 
 
 def find_part(member: Member, kind: type[Part]) -> Part | None:
-    """Returns the member's part of that class, or None.
+    """Returns the member's process, disk or clock if one is an instance of `kind`, or else None.
 
-    A user's subclass may use the names of the parts for values or properties of its own, which are ignored.
+    A user's subclass may use those attribute names for values or properties of its own, which are ignored.
     """
     for name in ("process", "disk", "clock"):
         if isinstance(part := vars(member).get(name), kind):
@@ -374,18 +416,18 @@ def find_part(member: Member, kind: type[Part]) -> Part | None:
 
 
 def has_crashed(member: Member) -> bool:
-    """Says whether the member's process has ended although no fault gave it a cause."""
+    """Returns whether the member's process has exited although no fault explains that."""
     return find_part(member, Process) is not None and member.pid is None and not member._gauntlet_may_be_down
 
 
 def note_health(member: Member, health: Health) -> bool:
-    """Returns whether the member serves, and keeps the reason against it for `last_failure`."""
+    """Returns whether `health` says that the member serves, and saves any failure for `last_failure`."""
     member._gauntlet_last_failure = health.failure
     return health.serves
 
 
 def last_failure(member: Member) -> str:
-    """Returns the end of a sentence about a wait that failed, with what the member did at the last look."""
+    """Returns ": REASON" for the member's last health check if it failed, or "", to end a timeout message."""
     return f": {printable(member._gauntlet_last_failure)}" if member._gauntlet_last_failure else ""
 
 

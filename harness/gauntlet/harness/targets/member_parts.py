@@ -85,18 +85,20 @@ class ConfigurableProcess(Process):
 
     @abstractmethod
     def reconfigure(self) -> None:
-        """Takes the flags that its target's options have now, for its next start. Raises TargetError."""
+        """Adopts the current flags of the target's options for the next start. Raises TargetError for bad
+        ones.
+        """
 
     @abstractmethod
     def may_refuse_to_start(self) -> AbstractContextManager[None]:
-        """Returns a block in which it is no crash if the process ends."""
+        """Returns a context manager within which an exit of the process does not count as a crash."""
 
 
 class FailpointProcess(Process):
     """A process that can crash or wait at named places of its code."""
 
     armed_at_start: dict[str, str]
-    """The terms with which its next start arms these points."""
+    """The failpoints to arm at the next start, each mapped to its gofail terms."""
 
     @property
     @abstractmethod
@@ -104,7 +106,9 @@ class FailpointProcess(Process):
 
     @abstractmethod
     def expect_panic(self) -> None:
-        """Makes it no crash if the running process ends at a failpoint."""
+        """Declares that a panic of the running process at a failpoint is expected, and not a crash to
+        report.
+        """
 
     @abstractmethod
     def crashed_at(self) -> str: ...
@@ -200,7 +204,7 @@ class RestorableDisk(Disk):
 
     @abstractmethod
     async def unpack(self, snapshot: Path, new: NewCluster, folder: Path, has_hash: bool = True) -> None:
-        """Makes the member's new data directory as `folder`. Raises TargetError."""
+        """Restores the snapshot into `folder`, as the member's future data directory. Raises TargetError."""
 
     @abstractmethod
     async def replace_data(self, new: NewCluster, folder: Path) -> None:
@@ -216,6 +220,9 @@ class Clock(ABC):
 
 
 def declared_parts(target_class: Any) -> list[type]:
-    """Returns the classes of parts in `parts`. An older subclass may use that name for anything else."""
+    """Returns the process, disk and clock classes that a target class lists in `parts`.
+
+    Other values are ignored, because an older subclass may use that attribute for something else.
+    """
     listed = target_class.parts if isinstance(target_class.parts, tuple | list) else ()
     return [part for part in listed if isinstance(part, type) and issubclass(part, Process | Disk | Clock)]

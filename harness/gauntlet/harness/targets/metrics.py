@@ -1,4 +1,4 @@
-"""A member's page /metrics."""
+"""Fetches and parses the Prometheus metrics on a member's page /metrics."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ _LABEL: Final = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
 
 class Metrics(NamedTuple):
-    """`page` is empty if the member serves none."""
+    """The text of a member's page /metrics, with look-ups by name. `page` is empty if it serves none."""
 
     page: str = ""
 
     @classmethod
     async def of(cls, member: Member) -> Self:
-        """Raises OSError if the member does not respond."""
+        """Fetches the member's metrics. Raises OSError if the member does not respond."""
         response = await get_page(member, "/metrics")
         return cls(response.body.decode(errors="replace") if response.status == HTTPStatus.OK else "")
 
@@ -38,7 +38,7 @@ class Metrics(NamedTuple):
 
 
 async def metrics_if_any(member: Member) -> Metrics:
-    """Returns empty ones if the member does not send them."""
+    """Fetches the member's metrics, or returns empty metrics if the member does not respond."""
     try:
         return await Metrics.of(member)
     except OSError:

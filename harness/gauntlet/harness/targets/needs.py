@@ -1,4 +1,4 @@
-"""What a fault, a workload, a conformance case or a benchmark load needs of a cluster's start."""
+"""The cluster setup that a fault, a workload, a conformance case or a benchmark load requires."""
 
 from __future__ import annotations
 
@@ -12,16 +12,18 @@ ALL_LINKS: Final = frozenset((CLIENT, PEER))
 
 @dataclass(frozen=True, slots=True)
 class Needs:
-    """`one | other` has the needs of both."""
+    """Requirements on how a cluster is started, such as flags and spare members. `a | b` combines two
+    sets.
+    """
 
     flags: tuple[str, ...] = ()
     """Flags for all members. The user's own settings win over them."""
     spares: int = 0
-    """How many members have to stand by, to be added later."""
+    """How many spare members must be prepared, to be added to the cluster later."""
     short_log: bool = False
-    """Members keep so little of their log that one that was away for seconds needs a snapshot."""
+    """Whether members keep so little Raft log that one that was away for seconds needs a snapshot."""
     few_files: bool = False
-    """Members start with a low limit of open files."""
+    """Whether members start with a low limit of open files."""
     links: frozenset[str] = frozenset()
     """The kinds of links that must be breakable. A target may leave out the proxies of the others."""
 

@@ -1,16 +1,17 @@
-"""Target `docker:IMAGE`: members of any image that has `etcd` on its PATH, by testcontainers.
+"""The target `docker:IMAGE`, which runs members in containers by means of testcontainers.
 
-`docker:/path/to/etcd` makes an image that holds this (static) binary and nothing else. Podman does as well,
-with its socket in DOCKER_HOST.
+The image must have `etcd` on its PATH. `docker:/path/to/etcd` builds an image that holds only this (static)
+binary. Podman works too, with its socket in DOCKER_HOST.
 
 Every member has a network of its own, and Toxiproxy's container is in all of them. In m1's network the names
-of the other members are Toxiproxy's, so m1 can reach m2 only through the proxy of that link:
+of the other members resolve to Toxiproxy, so m1 can reach m2 only through the proxy of that link:
 
     net m1:  m1 = the member     m2, m3 = Toxiproxy ---> peer-m1-m2, peer-m1-m3
     net m2:  m2 = the member     m1, m3 = Toxiproxy ---> peer-m2-m1, peer-m2-m3
 
-Toxiproxy reaches a member by the name that only the member has, `m1.member`. Clients come from outside, by
-ports on loopback. Its image is made of the toxiproxy-server on this machine, unless `--toxiproxy` names one.
+Toxiproxy reaches a member by a name that only the member has, `m1.member`. Clients connect from outside,
+through ports on loopback. Toxiproxy's image is built from the local toxiproxy-server, unless `--toxiproxy`
+names an image.
 """
 
 from __future__ import annotations
@@ -64,7 +65,7 @@ _API_SECONDS = 60.0  # for an answer of Toxiproxy: all containers together may g
 
 
 class ContainerMember(Member):
-    """A member in a container. Its only part is its process."""
+    """A member that runs in a container. Faults can act on its process, but not on its disk or clock."""
 
     process: ContainerProcess
 
@@ -75,7 +76,7 @@ class ContainerMember(Member):
         self._container = container
 
     async def begin(self) -> None:
-        """Starts to wait for the end of the container, which runs now."""
+        """Records that the container has started, and starts a task that waits for it to exit."""
         self.process.note_start(asyncio.create_task(self._until_ended(), name=f"container of {self.name}"))
 
     async def _until_ended(self) -> None:
@@ -88,7 +89,7 @@ class ContainerMember(Member):
         await asyncio.to_thread(self.keep_log)
 
     def keep_log(self) -> None:
-        """Of all its lives."""
+        """Writes the container's output, across all restarts, to the member's log file."""
         assert self.log is not None
         self.log.write_bytes(self._container.logs())
 
@@ -109,7 +110,7 @@ class ContainerProcess(Process):
 
     @property
     def pid(self) -> int | None:
-        """Of this life; each has its own."""
+        """A stand-in for the process ID, which changes with each start. None while the container is down."""
         return self._lives if self._state is not None else None
 
     @property
@@ -117,13 +118,13 @@ class ContainerProcess(Process):
         return self._state == "T"
 
     def note_start(self, watch: asyncio.Task[None]) -> None:
-        """Records that the container runs. `watch` finishes when its end has been dealt with."""
+        """Records that the container runs. The task `watch` finishes once its exit has been handled."""
         self._lives += 1
         self._state, self._told_to_end = "S", False
         self._watch = watch
 
     def note_end(self) -> bool:
-        """Records that the container has ended, and returns whether it was told to."""
+        """Records that the container has exited, and returns whether Gauntlet had stopped or killed it."""
         self._state = None
         return self._told_to_end
 
@@ -153,7 +154,7 @@ class ContainerProcess(Process):
         self._state = state
 
     async def end(self) -> None:
-        """At the end of the run: whatever state it is in."""
+        """Kills the container at the end of the run, unless it is already down."""
         if self._state is not None:
             await self._end(self._kill_unless_ended)
 
@@ -329,7 +330,7 @@ class ContainerCluster(Target):
             await member.begin()
 
     async def _in_thread(self, work: Callable[..., T], *arguments: Any) -> T:
-        """To its end, so that `stop` finds everything that was made."""
+        """Runs `work` in a thread, to completion even if cancelled, so that `stop` finds all it created."""
         return await shielded(asyncio.to_thread(work, *arguments))
 
     def _make_networks(self, count: int) -> list[Any]:
@@ -349,8 +350,10 @@ class ContainerCluster(Target):
         aliases: Sequence[str],
         environment: Mapping[str, str | None] | None = None,
     ) -> Any:
-        """A container that runs a program of the image, or the one that the image is for; its ports are on
-        loopback here. Gives docker's own object."""
+        """Starts a container with its ports published on loopback, and returns docker's object for it.
+
+        The container runs `program`, or the image's own entrypoint if `program` is None.
+        """
         from testcontainers.core.container import DockerContainer
 
         container = DockerContainer(image, entrypoint=program).with_command(list(arguments))
@@ -390,14 +393,19 @@ class ContainerCluster(Target):
 
 
 def _for_linux(flag: str) -> str:
-    """Replaces the key file of the host, which the workload `auth` may name, by one that containers have."""
+    """Returns the flag for use in a container. A key file of the host, which the workload `auth` may name, is
+    replaced by a file that containers have.
+    """
     from gauntlet.workloads.auth import SIGNED_TOKENS, signed_tokens_flag  # loads all workloads
 
     return SIGNED_TOKENS if flag == signed_tokens_flag() else flag
 
 
 def _require_local_daemon() -> None:
-    """Members and Toxiproxy have no authentication, so their ports are published on loopback only."""
+    """Raises TargetError if the Docker daemon is on another machine.
+
+    Members and Toxiproxy have no authentication, so their ports are published on loopback only.
+    """
     from testcontainers.core.docker_client import get_docker_host
 
     host = get_docker_host() or "unix://"
@@ -410,7 +418,7 @@ def _require_local_daemon() -> None:
 
 
 def _image_of(spec: str, program: str, say: Callable[[str], None]) -> str:
-    """The name of the image; of a path that of a new one, with just this file in it."""
+    """Returns the name of the image for `spec`. If `spec` is a path, builds an image of just that file."""
     from testcontainers.core.config import testcontainers_config
     from testcontainers.core.docker_client import DockerClient
     from testcontainers.core.image import DockerImage
@@ -440,7 +448,7 @@ def _image_of(spec: str, program: str, say: Callable[[str], None]) -> str:
 
 
 def _version_of(image: str) -> str:
-    """Of the etcd in it, as that says itself."""
+    """Returns the version that the etcd in the image reports, or an empty string."""
     from testcontainers.core.docker_client import DockerClient
 
     said = DockerClient().client.containers.run(
@@ -450,7 +458,7 @@ def _version_of(image: str) -> str:
 
 
 def _toxiproxy(spec: str) -> str:
-    """The image, or the program to make it of, that `--toxiproxy` means."""
+    """Resolves `--toxiproxy` to an image name, or to the path of a binary to build an image from."""
     if spec == "embedded" or "://" in spec:
         raise TargetSpecError(f"with docker: Toxiproxy is a container too: --toxiproxy {spec} cannot be one")
     if spec not in ("auto", "real"):
@@ -482,7 +490,7 @@ def _until_it_answers(api: Toxiproxy) -> None:
 
 @contextmanager
 def _in_a_line(name: str) -> Iterator[None]:
-    """What docker cannot do is said as a TargetError."""
+    """Turns docker's exceptions, and a missing docker package, into one-line TargetErrors."""
     try:
         from docker.errors import DockerException
     except ModuleNotFoundError as error:

@@ -54,7 +54,11 @@ _OWN_SETTINGS = ("max-concurrent-streams", "experimental-serializable-ordering")
 
 
 def _is_for_the_proxy(flag: Flag) -> bool:
-    """Leasing counts only as LEASING spells it, because that is what a run within a key prefix refuses."""
+    """Returns whether the flag goes to the gRPC proxies instead of the members.
+
+    The leasing flag counts only as LEASING spells it, because a run within a key prefix refuses that
+    spelling.
+    """
     return flag.setting in _OWN_SETTINGS or flag.words[0].startswith(LEASING)
 
 
@@ -148,7 +152,9 @@ class ProxiedTarget(Target):
                 raise MemberDied(f"the proxy of {name} died with status {child.returncode}", log)
 
     async def start(self) -> None:
-        """The members first: etcd's gRPC proxy exits if it finds none."""
+        """Starts the members and then their proxies, because etcd's gRPC proxy exits if it finds no
+        member.
+        """
         from gauntlet.harness.transport.gateway import GatewayChannel  # loads grpcio
 
         await asyncio.to_thread(self._proxy.find, self.options.say)
@@ -189,8 +195,10 @@ class ProxiedTarget(Target):
         self._started.push_async_callback(self._children[name].stop, _GRACE_SECONDS)
 
     def _secure(self, inner: Tls) -> tuple[list[str], Tls]:
-        """The flags of a gRPC proxy whose member asks for `inner`, and what its own clients need. The files
-        stay out of the run's directory, because the key may be the user's."""
+        """Returns the TLS flags of a gRPC proxy whose member requires `inner`, and the TLS settings for the
+        proxy's clients. The certificate files stay out of the run's directory, because the key may be the
+        user's.
+        """
         from gauntlet.harness.targets.local.certificates import make_certificates  # takes time to load
 
         folder = Path(self._started.enter_context(TemporaryDirectory(prefix="gauntlet-proxy-")))
@@ -205,7 +213,9 @@ class ProxiedTarget(Target):
         return flags, outer
 
     async def _serves(self, member: Member, through_link: bool) -> bool:
-        """The proxy is asked for a key: with authentication on, /health of etcd's always fails."""
+        """Returns whether the member is healthy. With `through_link`, this reads a key through its proxy,
+        because /health of etcd's proxy always fails when authentication is on.
+        """
         if not through_link:
             return await super()._serves(member, through_link)
         async with self.connect(member.endpoint, 3.0) as client:

@@ -1,4 +1,4 @@
-"""A member that is a process of this machine, and its three parts."""
+"""A member that runs as a local process, and its three parts: process, disk and clock."""
 
 from __future__ import annotations
 
@@ -83,7 +83,10 @@ class Cluster(Protocol):
 
 
 class LocalMember(Member):
-    """`plan` and `runs` say where it listens and which program it runs, from its next start on."""
+    """A member that runs as a local process.
+
+    `plan` says where it listens and `runs` which program it runs. Changes apply from its next start.
+    """
 
     process: LocalProcess
     disk: LocalDisk
@@ -103,7 +106,7 @@ class LocalMember(Member):
 
     @property
     def died(self) -> str | None:
-        """How its process ended by itself, if it did."""
+        """A description of how the member's process crashed or exited by itself, or None if it did not."""
         return self.process.died
 
     def start(self) -> None:
@@ -226,13 +229,15 @@ class LocalProcess(
         child.ended.add_done_callback(lambda _ended: self.note_end())
 
     def retry_start(self) -> None:
-        """Starts it again after it refused a variable of Gauntlet's, which must not count as a crash."""
+        """Starts the process again after it rejected one of Gauntlet's environment variables. The failed
+        attempt is removed from the log and does not count as a crash.
+        """
         os.truncate(self._log, self._log_start)
         self.died = None
         self.start()
 
     def log_tail(self, lines: int = 20) -> list[str]:
-        """Of the process that runs now or ran last: how it began and where it stands."""
+        """Returns the first three and the last log lines of the current or most recent process."""
         return tail(self._log, lines, start=self._log_start, first=3)
 
     async def kill(self) -> None:
@@ -298,14 +303,14 @@ class LocalProcess(
         return found[1] if found else ""
 
     async def stop(self, grace: float) -> None:
-        """At the end of the run: whatever state it is in."""
+        """Stops the process at the end of the run, whatever state it is in."""
         self._told_to_end = True
         await self._member.disk.release()
         if self._child is not None:
             await self._child.stop(grace)
 
     def expect_end(self) -> Child:
-        """Returns the running process, whose end will not count as a crash."""
+        """Returns the running process, and records that its exit will not count as a crash."""
         child = self.living()
         self._told_to_end = True
         self._paused = False
@@ -317,8 +322,11 @@ class LocalProcess(
         return self._child
 
     def note_end(self) -> None:
-        """Once for each process. `pid` can show its end before the event loop does, and then a fault may
-        restart it or end its excuse."""
+        """Sets `died` if the process has exited unexpectedly. Each process is examined only once.
+
+        `pid` can show the exit before the event loop reports it, and a fault may then restart the member or
+        stop excusing its exit.
+        """
         child = self._child
         if child is None or child is self._noted or (code := child.returncode) is None:
             return
@@ -435,7 +443,7 @@ class LocalDisk(SharedPowerDisk, StallingDisk, HostDisk, RestorableDisk):
 
 
 class LocalClock(Clock, Stops):
-    """The clock that a local process reads. It stays wrong across restarts."""
+    """The clock that a local process reads. An injected clock error persists across restarts."""
 
     def __init__(self, process: LocalProcess) -> None:
         self._process = process
@@ -454,12 +462,14 @@ class LocalClock(Clock, Stops):
             raise
 
     async def restore(self) -> None:
-        """Gives a new process the wrong time that its predecessor had."""
+        """Applies the clock error of the previous process to a restarted one."""
         if not self._clock.right:
             await shielded(self._show_clock(self._process.living()))
 
     async def _show_clock(self, child: Child) -> None:
-        """Patches the process, unless it ends meanwhile."""
+        """Patches the process so that it reads the altered clock. It is no error if the process exits
+        meanwhile.
+        """
         await child.begun()
         try:
             async with self._process.suspension:

@@ -74,10 +74,13 @@ class Launch:
 
 
 class Launcher:
-    """Makes the launches of one cluster. `withheld` has the variables that a hidden flag collides with."""
+    """Computes the flags and environment with which each member of a cluster is started.
+
+    `withheld` holds the variables to omit because they collide with a flag that Gauntlet cannot see.
+    """
 
     def __init__(self, options: TargetOptions, names: Sequence[str]) -> None:
-        """`names` are those of all members, spares included."""
+        """`names` lists all members of the cluster, spares included."""
         self.withheld: set[str] = set()
         self._options = options
         self._names = names
@@ -101,7 +104,10 @@ class Launcher:
         return self._with_short_log(Launch(flags, env, settings), version)
 
     def on_this_machine(self, plan: MemberPlan, program: Program, new_address: Callable[[], str]) -> Launch:
-        """`new_address` reserves a `HOST:PORT`. Raises TargetSpecError for settings that cannot work."""
+        """Returns the flags and environment for a member that runs as a local process.
+
+        `new_address` reserves a `HOST:PORT`. Raises TargetSpecError for settings that cannot work.
+        """
         flags = as_spelled(self._options.flags_of(plan.name), program.release)
         env = self._options.env_of(plan.name)
         if not program.follows_plan:
@@ -174,10 +180,12 @@ class Launcher:
 
 
 def without_planned_variables(options: TargetOptions) -> TargetOptions:
-    """Returns the options without the variables for what Gauntlet sets by flags, and says which those are.
+    """Returns the options without the environment variables for settings that Gauntlet passes as flags, and
+    tells the user which were dropped.
 
-    Such a variable shows that the environment is that of a deployed member. So the others that describe its
-    deployment go too, as in a config file: a run must not write into that member's WAL or log.
+    Such a variable shows that the environment is that of a deployed member. So the other variables that
+    describe its deployment are dropped too, as in a config file: a run must not write into that member's WAL
+    or log.
     """
     planned = {*_PLANNED, *_PLANNED_WITH_TLS} if options.tls else set(_PLANNED)
     names = {name for env in (options.env, *options.member_env.values()) for name in env}

@@ -1,13 +1,13 @@
-"""What members run, and which programs can be in one cluster or follow each other on one member's data.
+"""The programs that members run, and which of them can share a cluster or a member's data.
 
-    etcd:3.7.4                          every member runs this one
-    etcd:3.6.17,3.7.4,reference         one for each member
-    etcd:3.6.17,3.6.17,3.6.17,3.7.4     what is named beyond the members stands by: a fault can `install` it
+    etcd:3.7.4                          every member runs this program
+    etcd:3.6.17,3.7.4,reference         one program for each member
+    etcd:3.6.17,3.6.17,3.6.17,3.7.4     programs beyond the members are standbys, which a fault can `install`
 
 Rules:
-1. Members of one cluster are of one minor release of etcd, or of two that follow each other: that is what
-   etcd promises.
-2. Our node counts as the release that it follows. It and etcd read each other's data and snapshots.
+1. Members of one cluster run one minor release of etcd, or two consecutive ones, which is what etcd
+   guarantees to work.
+2. Our node counts as the etcd release that it imitates. It and etcd read each other's data and snapshots.
 """
 
 from __future__ import annotations
@@ -43,7 +43,9 @@ FOLLOWS = 3, 7  # the release of etcd that our node is
 
 @dataclass(frozen=True, slots=True)
 class MemberPlan:
-    """Where one member listens and what it tells the others."""
+    """The startup configuration of one member: its data directory, its listen and advertised URLs, and its
+    cluster.
+    """
 
     name: str
     data: Path
@@ -61,7 +63,7 @@ class MemberPlan:
     backends: tuple[tuple[str, str], ...] = ()  # each backend's HOST:PORT, and where this member dials it
 
     def restore_flags(self) -> list[str]:
-        """Those of its flags that `etcdutl snapshot restore` takes."""
+        """Returns the subset of the member's flags that `etcdutl snapshot restore` takes."""
         names = (
             "name",
             "data-dir",
@@ -72,7 +74,7 @@ class MemberPlan:
         return [flag.words[0] for flag in parse_flags(self.etcd_flags()) if flag.setting in names]
 
     def etcd_flags(self) -> list[str]:
-        """Flags that every etcd since 3.4 knows, and whatever claims to be one."""
+        """Returns the plan as flags that every etcd since 3.4, and any compatible server, accepts."""
         flags = [
             f"--name={self.name}",
             f"--data-dir={self.data}",
@@ -89,11 +91,13 @@ class MemberPlan:
 
 
 class Program(ABC):
-    """Something that members can run. `name`: the word for it in --target. `version`: as it says itself; ""
-    while that is not known."""
+    """A server program that members can run.
+
+    `name` is how --target names it. `version` is the version that it reports, or "" while that is unknown.
+    """
 
     line = ""
-    """The user's command line, if the program is one."""
+    """The user's command line if the program was given as a command, and otherwise empty."""
     follows_plan = True
     """Whether etcd's flags from the `MemberPlan`, and nothing else, tell the program where to listen."""
 
@@ -107,22 +111,26 @@ class Program(ABC):
 
     @abstractmethod
     def find(self, say: Callable[[str], None]) -> None:
-        """Makes sure that it is there; may take long, and says so. Runs in a thread."""
+        """Locates the program, installing it if necessary. Reports slow work through `say`. Runs in a
+        thread.
+        """
 
     def take_failpoints(self, say: Callable[[str], None]) -> None:
-        """After `find`: from now on it is the build with failpoints, unless it is somebody's own."""
+        """Switches to a build with failpoints, unless the user supplied the binary. Call it after `find`."""
         return
 
     @abstractmethod
     def command(self, plan: MemberPlan) -> Sequence[str]:
-        """How one member is started, without the user's extra flags."""
+        """Returns the command that starts one member, without the user's extra flags."""
 
     def command_with(self, plan: MemberPlan, flags: Sequence[str]) -> list[str]:
         """Returns the command with further flags, which override those of the plan."""
         return [*self.command(plan), *flags]
 
     def later_flags(self, plan: MemberPlan | None) -> list[str]:
-        """Returns the words that a user's command line adds to the plan's flags. A plan fills in fields."""
+        """Returns the arguments that a user's command line adds after the plan's flags. If `plan` is given,
+        their placeholders are filled in from it.
+        """
         return []
 
     @property
@@ -131,7 +139,7 @@ class Program(ABC):
 
 
 def release(version: str) -> tuple[int, int] | None:
-    """(3, 7) of version 3.7.4."""
+    """Returns the major and minor version, such as (3, 7) for 3.7.4, or None if there is no version."""
     found = Version.find(version)
     return found and found[:2]
 
@@ -215,9 +223,9 @@ class Instrumented(Etcd):
 
 
 def programs_of(spec: TargetSpec, options: TargetOptions) -> list[Program]:
-    """One for each member, then those that stand by.
+    """Returns the program of each member, followed by the standby programs that a fault can install.
 
-    TargetSpecError for words that are no program, and for releases that cannot be together.
+    Raises TargetSpecError for names that are not programs, and for releases that cannot share a cluster.
     """
     words, members = spec.programs, options.nodes
     if 1 < len(words) < members:
@@ -238,8 +246,11 @@ def programs_of(spec: TargetSpec, options: TargetOptions) -> list[Program]:
 
 
 def installed_instead(word: str, spec: TargetSpec) -> str:
-    """Returns this program of the target, unless the target names only its series, and the machine has only
-    the release that the series stood for before. So `etcd:3.7` needs no new download after an upgrade."""
+    """Returns the program `word`, or an older patch release that is already installed in its place.
+
+    The older release is used if the target names only the series, and the machine has only the release that
+    the series meant in an earlier Gauntlet. So `etcd:3.7` needs no new download after an upgrade.
+    """
     if word not in FORMERLY_NEWEST or word in spec.text:
         return word
     installed = {found.version for found in known_programs()}
@@ -265,7 +276,10 @@ def program(word: str, mutant: str = "") -> Program:
 def successor(
     running: Program, name: str, programs: Mapping[str, Program], others: Iterable[Program], target: str
 ) -> Program:
-    """TargetError when a member cannot go on with it, beside members that run the others."""
+    """Returns the program called `name`, for a member to switch to from `running`.
+
+    Raises TargetError if it is unknown, or incompatible with `running` or with the other members' programs.
+    """
     if name not in programs:
         raise TargetError(f"{name} is none of the programs of {target}")
     check_together((running, programs[name]))
@@ -274,7 +288,7 @@ def successor(
 
 
 def check_together(programs: Iterable[Program]) -> None:
-    """TargetSpecError unless members that run these can be in one cluster."""
+    """Raises TargetSpecError unless members that run these programs can be in one cluster."""
     there = {each.release: each for each in programs if each.release is not None}
     releases = sorted(release for release in there if release is not None)
     if not releases:
@@ -289,12 +303,12 @@ def check_together(programs: Iterable[Program]) -> None:
 
 @cache
 def flags_in(help: str) -> frozenset[str]:
-    """The names that a program's --help lists."""
+    """Returns the names of the flags that a program's --help output lists."""
     return frozenset(re.findall(r"(?m)^\s*--([a-z][\w-]+)", help))
 
 
 def respelled(flag: str, known: Collection[str]) -> str | None:
-    """With or without `experimental-`, as a program knows it; None if it does not."""
+    """Returns the flag with or without `experimental-`, whichever spelling is in `known`, or else None."""
     name, equals, value = flag.lstrip("-").partition("=")
     plain = name.removeprefix("experimental-")
     spellings = (name, plain, f"experimental-{plain}")
@@ -302,7 +316,10 @@ def respelled(flag: str, known: Collection[str]) -> str | None:
 
 
 def as_spelled(flags: Iterable[str], release: tuple[int, int] | None) -> list[str]:
-    """For that release. Workloads and tests name flags as today; some were experimental before 3.6."""
+    """Returns the flags as the given etcd release spells them.
+
+    Workloads and tests use the current names, some of which had the prefix `experimental-` before 3.6.
+    """
     words = list(flags)
     if release is not None and release < (3, 6):
         for flag in parse_flags(words):

@@ -1,7 +1,8 @@
-"""What a newcomer's log shows when the cluster turns it away.
+"""Recognizes in the log of a joining member that the cluster has rejected it.
 
-That happens when its list of members is not the cluster's, or when it gets no list or version. With
-ETCD_VERIFY, etcd never prints the reason: on its way out it fails to verify a log that it has not created.
+That happens when its list of members differs from the cluster's, or when it cannot fetch the list or the
+version. With ETCD_VERIFY, etcd never prints the reason: while exiting, it fails to verify a WAL that it has
+not created.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ _NOTHING_TO_VERIFY: Final = re.compile(r'"Verification failed".*wal: no such fil
 
 
 def with_rejections(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
-    """Each line, and whether it is the one with which a rejected newcomer ends."""
+    """Yields each log line, and whether it is the error with which a rejected joining member exits."""
     newcomer = False
     for line in lines:
         if _STARTS in line:
@@ -29,7 +30,7 @@ def with_rejections(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
 
 
 def was_turned_away(lines: Iterable[str]) -> bool:
-    """In the last start that these lines show."""
+    """Returns whether the cluster rejected the joining member in the last start that these log lines show."""
     turned_away = False
     for line, rejected in with_rejections(lines):
         turned_away = rejected or (turned_away and _STARTS not in line)

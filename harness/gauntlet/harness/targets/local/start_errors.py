@@ -49,14 +49,16 @@ def busy_port_error(port: str, log: str) -> MemberDied:
 
 
 class ListenerWatch:
-    """Ends the wait for a member that says that it serves, but not on the port that Gauntlet gave it."""
+    """Detects a starting member whose log shows that it serves on a different port than Gauntlet assigned."""
 
     def __init__(self) -> None:
         self._next_look: dict[str, float] = {}
         self._elsewhere: set[str] = set()
 
     def check(self, member: Member, port: str) -> None:
-        """Is called whenever the starting member is found unhealthy. Raises TargetError."""
+        """Raises TargetError if the member's log has shown for FORWARDING_SECONDS that it serves, but not on
+        `port`. Called whenever the starting member is found unhealthy.
+        """
         now = asyncio.get_running_loop().time()
         if now < self._next_look.setdefault(member.name, now + _LOOK_SECONDS):
             return

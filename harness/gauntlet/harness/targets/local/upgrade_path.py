@@ -1,4 +1,4 @@
-"""Which of a target's programs is the newer one, and from which release of etcd a target is upgraded to."""
+"""Orders a target's programs by age, and picks the etcd release from which to upgrade to a target."""
 
 from __future__ import annotations
 
@@ -53,8 +53,10 @@ def is_upgradable(spec: TargetSpec) -> bool:
 
 
 def previous_release(spec: TargetSpec, say: Callable[[str], None]) -> str:
-    """Returns a release of the minor series before that of an upgradable target, after it has installed or
-    built that. It prefers one that is on this machine. ToolError if none can be had."""
+    """Returns a release of the minor series before the target's, after installing or building it.
+
+    The target must be upgradable. Prefers an installed release. Raises ToolError if none is available.
+    """
     version = Version.find(version_of(spec.etcds[0]))
     if version is None:
         raise ToolError(f"the version of {spec.etcds[0]} is not known")
@@ -74,8 +76,9 @@ def previous_release(spec: TargetSpec, say: Callable[[str], None]) -> str:
 
 
 def _releases_of(series: str) -> list[str]:
-    """Returns the recent releases of a series, those that are installed first. An early one is no start for
-    an upgrade: etcd asks for the latest patch release."""
+    """Returns the recent releases of a series, installed ones first. Early releases are omitted, because etcd
+    requires an upgrade to start from the latest patch release.
+    """
     if series not in NEWEST:
         return []
     newest = NEWEST[series]

@@ -1,17 +1,17 @@
-"""The clocks of a process of ours: they can jump and run slow, for this process alone and while it runs.
+"""Makes the clocks of one running local process jump or run slow, by patching its vDSO.
 
-Programs read the time without a system call, from code that the kernel lends to every process (vdso(7)). The
-pages of it are a process's own as soon as somebody writes to them, as debuggers do for breakpoints. So the
-functions there get a jump to ours, which ask the kernel and change what it says. Programs in Go read their
-clocks there too. They have no libc, so libfaketime does nothing to them. A time namespace moves only the
-clocks that count from the boot, and only before a process starts.
+Programs read the time without a system call, from code that the kernel maps into every process (vdso(7)).
+Those pages become private to a process once they are written to, as debuggers do for breakpoints. So each
+time function there is overwritten with a jump to our replacement, which makes the system call and adjusts the
+result. Go programs read their clocks there too. They have no libc, so libfaketime does not affect them. A
+time namespace shifts only the clocks that count from boot, and only before a process starts.
 
 Rules:
-1. The time of day is moved. It and the clocks that count from the boot run slower, never faster: to go back
-   to what is right, those must not go back.
-2. What the kernel itself does for the process is not changed, like the times of files. A sleep takes as long
-   as it is told to; but who sleeps until a moment, as time.sleep does, by a slow clock, is woken too early.
-3. Nothing is left when the time is right again.
+1. Only the wall clock jumps. It and the clocks that count from boot can run slower, but never faster: the
+   latter would have to go backwards to return to the correct time, which they must not.
+2. Times that the kernel itself handles, such as file timestamps, are unchanged. A sleep for a duration takes
+   that long, but a sleep until a deadline on a slow clock, as in time.sleep, ends too early.
+3. The patch is undone when the time is correct again.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _SECONDS: Final = 5.0  # until all threads stand still
 
 
 class _Vdso(NamedTuple):
-    """The same in every process of a machine, but for where it lies."""
+    """The layout of the vDSO. It is the same in every process of a machine, apart from its base address."""
 
     functions: dict[int, int]  # where they begin, and which of our functions takes the place
     begins: dict[int, bytes]  # what stands there
@@ -59,7 +59,7 @@ class _Vdso(NamedTuple):
 
 @cache
 def _vdso() -> _Vdso | None:
-    """None where ours does not fit it, or may not be written."""
+    """Returns the layout of the vDSO, or None if our code does not fit into it or it cannot be written."""
     try:
         library = ctypes.CDLL("linux-vdso.so.1")
         start, end = _place(os.getpid())
@@ -92,7 +92,9 @@ def missing_for_clocks() -> str | None:
 
 
 class Clock:
-    """Of one machine: it goes wrong for whatever process runs there."""
+    """The offset and rate of one member's clock, which can be applied to whichever process the member
+    runs.
+    """
 
     def __init__(self) -> None:
         self.ahead = 0.0
@@ -104,8 +106,10 @@ class Clock:
         return (self.ahead, self.rate) == (0.0, 1.0)
 
     async def show(self, pid: int, paused: Callable[[], bool] = lambda: False) -> None:
-        """Makes the process read it; TargetError when that is gone. It stands still meanwhile, and afterwards
-        if somebody has it `paused` then."""
+        """Patches the process so that it reads this clock. Raises TargetError if the process is gone.
+
+        The process is stopped during the patch, and stays stopped afterwards if `paused()` is then true.
+        """
         if missing := missing_for_clocks():
             raise TargetError(f"changing a clock needs {missing}")
         vdso = _vdso()
@@ -138,27 +142,30 @@ class Clock:
 
 
 def _place(pid: int) -> tuple[int, int]:
-    """Where a process has it; StopIteration where it has none."""
+    """Returns the start and end address of the process's vDSO. Raises StopIteration if it has none."""
     maps = Path(f"/proc/{pid}/maps").read_text(encoding="utf-8", errors="replace").splitlines()
     start, _, end = next(line for line in maps if line.endswith("[vdso]")).split()[0].partition("-")
     return int(start, 16), int(end, 16)
 
 
 def stands(pid: int) -> bool:
-    """Do all of its threads? Under strace, which breaks its disk, they say so with a small letter."""
+    """Returns whether all threads of the process are stopped: in state T, or t under strace (disk faults)."""
     return all(stat.rpartition(")")[2].split()[0] in "Tt" for stat in of_threads(pid, "stat"))
 
 
 def of_threads(pid: int, file: str) -> Iterator[str]:
-    """What the system says of each, but for those that end meanwhile."""
+    """Yields the content of this /proc file for each thread of the process, skipping threads that exit."""
     for path in Path(f"/proc/{pid}/task").glob(f"*/{file}"):
         with suppress(OSError):
             yield path.read_text(encoding="utf-8", errors="replace")
 
 
 async def _until_outside(pid: int, vdso: _Vdso, rewritten: bool) -> None:
-    """Until all threads stand, and none within what is about to change. Unless our code is `rewritten` they
-    may stand in it: under strace they nearly always do, at its system call."""
+    """Stops the process at a moment when no thread is executing vDSO code that is about to be overwritten.
+
+    Unless our injected code is to be `rewritten`, threads may be stopped inside that code. Under strace they
+    nearly always are, at its system call.
+    """
     deadline = time.monotonic() + _SECONDS
     os.kill(pid, signal.SIGSTOP)
     while not stands(pid) or _within(pid, vdso, rewritten):

@@ -1,4 +1,4 @@
-"""What members have on the disk, DIRECTORY/NAME.data: how to make it small, and how to damage it."""
+"""Shrinks, deletes and corrupts the members' data directories, DIRECTORY/NAME.data."""
 
 from __future__ import annotations
 
@@ -35,21 +35,23 @@ def holds_data(folder: Path) -> bool:
 
 
 def remove_data(directory: Path) -> None:
-    """Of all members; their logs stay."""
+    """Deletes the data directories of all members. Their logs are kept."""
     for data in directory.glob("*.data"):
         shutil.rmtree(data, ignore_errors=True)
 
 
 def shorten_data(directory: Path) -> None:
-    """Cuts the space that etcd reserves behind the last record of its write-ahead log, 64 MB a file. Members
-    start on what is left, and tools read it: the length of zero that ends a log stays."""
+    """Truncates the space that etcd preallocates after the last record of each WAL file, 64 MB a file.
+
+    Members and tools can still use the files, because the zero length field that marks the end is kept.
+    """
     for log in (*directory.glob("*.data/member/wal/*.wal"), *directory.glob("*.data/member/wal/*.tmp")):
         os.truncate(log, _end_of_log(log))
 
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """What was done to a file while its member was down."""
+    """Corruption done to a member's file while the member was down, with the original content to undo it."""
 
     data: Path
     file: Path
@@ -61,7 +63,9 @@ class Damage:
         return f"{self.file.relative_to(self.data)}, {self.words}"
 
     def undo(self) -> bool:
-        """Unless the member has written to its log since then: False."""
+        """Restores the original file and returns True. Returns False instead if the member's WAL has
+        changed.
+        """
         if _log_checksums(self.data) != self.log:
             return False
         self.content.restore(self.file)
@@ -69,11 +73,15 @@ class Damage:
 
 
 def flip_bit(data: Path, random: Random, spare_lengths: bool = False) -> Damage | None:
-    """Flips a bit in what a member keeps with a checksum: a record of its log, a snapshot, or the older meta
-    page of its database. No etcd promises to notice a flip in the rest of a database.
+    """Flips a random bit in checksummed data of a member, and returns the damage, or None if there is no
+    data.
 
-    In a log it is as often in the length of a record as anywhere else: those few bytes say where the checksum
-    is, so it does not protect them. With `spare_lengths` it is never there."""
+    The bit is in a WAL record, a snapshot, or the older meta page of the database. No etcd guarantees to
+    detect a flip in the rest of a database.
+
+    In a WAL file, half of the flips hit the length field of a record: those few bytes say where the checksum
+    is, so it does not protect them. With `spare_lengths`, length fields are never hit.
+    """
     logs, snapshots = data.glob("member/wal/*.wal"), data.glob("member/snap/*.snap")
     in_a_log = _in_a_record if spare_lengths else _in_a_log
     places: dict[Path, Sequence[int]] = {log: in_a_log(log, random) for log in sorted(logs)}
@@ -91,8 +99,11 @@ def flip_bit(data: Path, random: Random, spare_lengths: bool = False) -> Damage 
 
 
 def cut_short(data: Path, which: str, random: Random) -> Damage | None:
-    """The newest `snapshot`, anywhere; or the `database`, at a page before its root. No etcd promises to
-    notice that half a page is missing, or free ones."""
+    """Truncates a member's newest `snapshot` at a random byte, or its `database` at a page before the root.
+
+    Returns the damage, or None if there is no such file to truncate. No etcd guarantees to detect that half a
+    page or free pages are missing.
+    """
     file = max(data.glob(DATABASE if which == "database" else "member/snap/*.snap"), default=None)
     if file is None:
         return None
@@ -110,8 +121,11 @@ def cut_short(data: Path, which: str, random: Random) -> Damage | None:
 
 
 def tear_log(data: Path, random: Random) -> str:
-    """Begins a record behind the last one, of which only the first sectors have reached the disk. Whole
-    records stay: a member that has lost what it acknowledged cannot know it, and raft allows for none."""
+    """Appends a torn record to the WAL, as if only its first sectors had reached the disk.
+
+    Returns a description, or "" if there is no WAL. Complete records are kept: a member cannot detect that it
+    has lost acknowledged entries, and Raft does not tolerate such a loss.
+    """
     log = max(data.glob("member/wal/*.wal"), default=None)
     if log is None:
         return ""
@@ -125,8 +139,11 @@ def tear_log(data: Path, random: Random) -> str:
 
 
 def _in_the_older_meta_page(database: Path) -> Sequence[int]:
-    """Without its newer meta page, bbolt would use the older one. A commit that the crash has interrupted may
-    have overwritten the pages to which that leads, and no checksum covers them."""
+    """Returns the byte offsets of the older of bbolt's two meta pages.
+
+    If the newer one were damaged, bbolt would use the older one. A commit that the crash interrupted may have
+    overwritten the pages to which that one points, and no checksum covers them.
+    """
     with database.open("rb") as file:
         commits = {page: os.pread(file.fileno(), 8, page + _COMMIT) for page in (0, mmap.PAGESIZE)}
     older = min(commits, key=lambda page: int.from_bytes(commits[page], "little"))
@@ -158,7 +175,9 @@ def log_of(data: Path) -> dict[Path, tuple[int, int]]:
 
 
 def _log_checksums(data: Path) -> dict[Path, list[tuple[int, int]]]:
-    """Of the records alone: a member that only opens its log may reserve the space behind them anew."""
+    """Returns checksums of the records in each WAL file. The preallocated space after them is ignored,
+    because a member that only opens its WAL may allocate it again.
+    """
     checksums = {}
     for log in data.glob("member/wal/*.wal"):
         with log.open("rb") as file:
@@ -172,7 +191,9 @@ def _end_of_log(log: Path) -> int:
 
 
 def _records(file: BinaryIO) -> Iterator[tuple[int, int]]:
-    """A record of no length, like the end of the file, is the end for everybody who reads a log."""
+    """Yields the offset and length of each WAL record's content. Like every WAL reader, it stops at a zero
+    length or at the end of the file.
+    """
     at, size = 0, os.fstat(file.fileno()).st_size
     while at + _LENGTH.size <= size:
         file.seek(at)

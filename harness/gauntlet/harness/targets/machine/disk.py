@@ -1,8 +1,8 @@
-"""The disk under a process of ours: strace makes its system calls on its files fail, or last longer, and
-knows what was not synced when the power fails.
+"""Injects disk faults into a local process with strace.
 
-Nothing else of the machine notices, and it needs neither root nor another kernel. Where strace may not do it
-(`missing_for_tracing`) the target does not offer it.
+strace makes system calls on the process's files fail or take longer, and records what was not synced before a
+power loss. Nothing else on the machine is affected, and neither root nor a special kernel is needed. Where
+strace is not permitted (`missing_for_tracing`), the target does not offer these faults.
 """
 
 from __future__ import annotations
@@ -42,7 +42,9 @@ def missing_for_tracing() -> str | None:
 
 
 class Disk:
-    """Of one member. `data` is where its files are; `trace` is written by strace."""
+    """Injects disk faults into one member. `data` is its data directory, and `trace` is strace's output
+    file.
+    """
 
     def __init__(self, data: Path, trace: Path) -> None:
         self.stops: list[tuple[float, float]] = []  # as in `SharedPowerDisk`
@@ -55,24 +57,24 @@ class Disk:
         self._changing = asyncio.Lock()  # a process has one tracer, and faults overlap
 
     async def fail(self, pid: int, error: int) -> None:
-        """Every write and sync of the process gives this errno."""
+        """Makes every write and sync of the process's data files fail with this errno."""
         await self._inject(pid, self._refused, self._files(), _CALLS, f"error={errno.errorcode[error]}")
 
     async def slow(self, pid: int, ms: int) -> None:
-        """Every other write and sync takes so much longer."""
+        """Delays every second write or sync of the process's data files by `ms` milliseconds."""
         await self._inject(pid, self._trace, self._files(), _CALLS, f"delay_enter={ms * 1000}:when=1+2")
         self._slow = True
 
     async def stall(self, pid: int, spared: Path | None = None) -> None:
-        """No sync returns until `undisturbed` is called, except those of one file."""
+        """Blocks all syncs of the data files, except those of `spared`, until `undisturbed` is called."""
         await self._hold(pid, self._files(spared), "fsync,fdatasync")
 
     async def delay_syncs(self, pid: int, file: Path, ms: int) -> None:
-        """Of this file alone."""
+        """Delays every sync of this one file by `ms` milliseconds."""
         await self._hold(pid, [file], "fsync,fdatasync", ms * 1000)
 
     async def hold_log(self, pid: int, log: Path) -> None:
-        """What the process prints into this file is taken when `not_slow` is called: until then it waits."""
+        """Blocks the process's writes to this log file until `not_slow` is called."""
         await self._hold(pid, [log], "write,writev")
         self._slow = True
 
@@ -80,7 +82,7 @@ class Disk:
         await self._inject(pid, self._held, files, calls, f"delay_enter={us}")
 
     async def not_slow(self) -> None:
-        """Whatever else is wrong with it stays."""
+        """Ends the effect of `slow` or `hold_log`. Any other disk fault stays in place."""
         if self._slow:
             await self.undisturbed()
 
@@ -96,9 +98,12 @@ class Disk:
     async def lose_power(
         self, child: Child, syncs: int, random: Random, failure: PowerFailure | None = None
     ) -> str:
-        """Ends the process as it begins to sync a file, after so many more times, or soon if there are none.
-        It ends earlier if another member of the failure does. Says what became of changes that were not
-        synced."""
+        """Simulates a power loss: kills the process, and discards some or all of its unsynced writes.
+
+        The process is killed as it begins a sync, after `syncs` syncs have passed, or soon if it does not
+        sync. It is killed earlier if another member that shares the `failure` is. Returns a description of
+        what happened to the unsynced writes.
+        """
         failure = failure or PowerFailure()
         if failure.immediate:
             await self.undisturbed()
@@ -136,8 +141,11 @@ class Disk:
         await self.undisturbed()
 
     def counts(self) -> DiskCounts:
-        """Since the start. A call is refused once it has begun: if strace lets go in the middle of it, it
-        fails with ENOSYS, and strace writes down no result."""
+        """Returns how many system calls have been failed, delayed and blocked since the start.
+
+        A call counts as refused once it has begun: if strace detaches in the middle of it, it fails with
+        ENOSYS, and strace records no result.
+        """
         refused, slowed, held = map(_read, (self._refused, self._trace, self._held))
         return DiskCounts(len(_BEGUN.findall(refused)), slowed.count("(DELAYED)"), len(_BEGUN.findall(held)))
 
@@ -146,7 +154,7 @@ class Disk:
         await self._attach(pid, files, *options, "-e", f"inject={calls}:{what}")
 
     def _files(self, spared: Path | None = None) -> list[Path]:
-        """That the process has now: what it opens later is left alone."""
+        """Returns the files now in the data directory, except `spared`. Faults do not affect later files."""
         but = spared and spared.resolve()
         return [path for path in self._data.resolve().rglob("*") if path.is_file() and path != but]
 
@@ -170,7 +178,7 @@ def _read(record: Path) -> str:
 
 
 def _only(files: Sequence[Path]) -> list[str]:
-    """By the names that the system has for them."""
+    """Returns the strace options that restrict tracing to these files, by their resolved paths."""
     return [word for file in files for word in ("-P", str(file.resolve()))]
 
 
@@ -183,6 +191,6 @@ async def _until(condition: Callable[[], bool], otherwise: str) -> None:
 
 
 def _is_traced(pid: int) -> bool:
-    """Are all of its threads?"""
+    """Returns whether a tracer is attached to every thread of the process."""
     statuses = [*of_threads(pid, "status")]
     return bool(statuses) and not any("\nTracerPid:\t0\n" in status for status in statuses)

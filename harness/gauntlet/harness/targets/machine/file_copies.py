@@ -18,8 +18,9 @@ _ZEROS = bytes(_CHUNK)
 
 
 def chunks(file: BinaryIO, end: int) -> Iterator[tuple[int, bytes]]:
-    """What it holds before `end`, by offset. Zeros at the end of a chunk are left out: space that was only
-    reserved yields nothing."""
+    """Yields the file's content before `end` as (offset, data) chunks. Trailing zeros of a chunk are omitted,
+    so preallocated space yields nothing.
+    """
     for at in range(0, min(end, _end_of_data(file, end)), _CHUNK):
         data = os.pread(file.fileno(), min(_CHUNK, end - at), at)
         if data != _ZEROS and (data := data.rstrip(b"\0")):  # comparing is a hundred times as fast
@@ -46,21 +47,23 @@ def _end_of_data(file: BinaryIO, size: int) -> int:
 
 
 class Copy:
-    """It lies beside the original, without a name, and is gone with this object."""
+    """A copy of a file, kept as an unnamed temporary file beside the original and deleted with this
+    object.
+    """
 
     def __init__(self, original: Path, source: BinaryIO | None = None) -> None:
-        """source: the content, if it is not the original's."""
+        """Copies the file `original`, or the content of `source` if that is given."""
         self._file = TemporaryFile(dir=original.parent)  # noqa: SIM115 - it lives as long as this object
         weakref.finalize(self, self._file.close)
         with nullcontext(source) if source else original.open("rb") as content:
             _copy(content, self._file)
 
     def beside(self, original: Path) -> Copy:
-        """A copy of this one."""
+        """Returns a duplicate of this copy, stored in the directory of `original`."""
         return Copy(original, self._file)
 
     def change(self, offset: int, data: bytes | None) -> None:
-        """Writes there; without data, that is its new size."""
+        """Writes `data` at `offset`. If `data` is None, resizes the copy to `offset` bytes instead."""
         if data is None:
             self._file.truncate(offset)
         else:

@@ -1,4 +1,4 @@
-"""When the harness made a member stand still, in order to inject or heal a fault."""
+"""The intervals in which the harness briefly stopped a member's process to inject or heal a fault."""
 
 # A part is found by its abstract class.
 # mypy: disable-error-code="type-abstract"
@@ -12,10 +12,10 @@ from gauntlet.harness.targets.member_parts import Clock, Disk
 
 
 class Stops:
-    """A part of a member that stops its process for a moment."""
+    """A mixin for a member's disk or clock that briefly stops the member's process, and records when."""
 
     stops: Sequence[tuple[float, float]] = ()
-    """From each SIGSTOP until the SIGCONT, in the event loop's time."""
+    """The intervals from each SIGSTOP to the following SIGCONT, in the event loop's time."""
 
 
 def stops_of(member: Member) -> list[tuple[float, float]]:

@@ -17,9 +17,9 @@ from gauntlet.harness.targets.member_parts import VolatileDisk
 class PowerFailure:
     """One loss of power, shared by the members that it hits.
 
-    Each member is armed to end at one of its syncs. As soon as one has ended, the others end too, wherever
-    they are. If the failure is `immediate`, nobody waits for a sync. `of_a_quorum` says that it hits several
-    members, which are a majority.
+    Each member is armed to be killed at one of its syncs. As soon as one is killed, the others are killed
+    too, whatever they are doing. If the failure is `immediate`, no member waits for a sync. `of_a_quorum`
+    says that it hits several members, which form a majority.
     """
 
     def __init__(self, immediate: bool = False, of_a_quorum: bool = False) -> None:
@@ -31,7 +31,10 @@ class PowerFailure:
 
     @contextmanager
     def arming(self, has_ended: Callable[[], bool]) -> Iterator[None]:
-        """Adds a member, which the block arms. `has_ended` says whether its process has ended."""
+        """Adds a member to the power failure, and counts it as armed when the `with` block ends.
+
+        `has_ended` returns whether the member's process has exited.
+        """
         self._has_ended.append(has_ended)
         self._unarmed += 1
         self._all_armed.clear()
@@ -46,7 +49,9 @@ class PowerFailure:
         await self._all_armed.wait()
 
     async def wait(self, seconds: float) -> None:
-        """Returns when the caller's member has to end: once any member has, or after so many seconds."""
+        """Waits until the caller's member must be killed: until any member has exited, or for at most
+        `seconds`.
+        """
         now = asyncio.get_running_loop().time
         deadline = now() + seconds
         while not self.immediate and now() < deadline:
@@ -63,11 +68,16 @@ class SharedPowerDisk(VolatileDisk, Stops):
 
     @abstractmethod
     async def lose_power_in(self, failure: PowerFailure, syncs: int) -> str:
-        """Does what `Member.lose_power` says, unless the failure comes earlier for another member's sync."""
+        """Cuts the power like `Member.lose_power`, but earlier if another member of `failure` loses it
+        first.
+        """
 
 
 async def lose_power_in(failure: PowerFailure, member: Member, syncs: int) -> str:
-    """Cuts the member's power, and says what became of its files. A user's target chooses its own moment."""
+    """Cuts the member's power as part of `failure`, and describes what happened to its unsynced writes.
+
+    A user-defined target chooses its own moment instead.
+    """
     disk = find_part(member, SharedPowerDisk)
     if disk is None or type(member).lose_power is not Member.lose_power:
         return await member.lose_power(syncs)

@@ -1,7 +1,7 @@
-"""What a process has written to its files, and what of it the disk has for certain, from strace's record.
+"""Works out from strace's output what a process has written to its files, and which writes are durable.
 
-It never guesses. Whatever may have made a write durable counts as having done so. A file is left alone if the
-record does not explain its content, or if it can be synced in a way that strace does not see.
+It never guesses. Anything that may have made a write durable counts as having done so. A file is left alone
+if the trace does not explain its content, or if it can be synced in a way that strace does not see.
 """
 
 from __future__ import annotations
@@ -47,7 +47,9 @@ def _bytes(text: str) -> bytes:
 
 @dataclass(slots=True)
 class _Begun:
-    """A call that another one was told of before its end."""
+    """A system call that strace has reported as `<unfinished ...>`, and whose result follows on a later
+    line.
+    """
 
     text: str
     changes: dict[Path, int]  # of each file, before
@@ -55,7 +57,7 @@ class _Begun:
 
 @dataclass(slots=True)
 class _Opened:
-    """What duplicates of a file descriptor share."""
+    """The state of an open file, which duplicates of a file descriptor share."""
 
     path: Path
     position: int
@@ -64,8 +66,11 @@ class _Opened:
 
 
 class _File(Changes):
-    """`safe`: the content that the disk has for certain. `size`: as the process sees it. `doubt`: why it
-    has to be left alone."""
+    """The durable content and the unsynced changes of one traced file.
+
+    `safe` is the content that is certainly on disk. `size` is the size that the process sees. `doubt`, if not
+    empty, says why a power loss must leave the file alone.
+    """
 
     def __init__(self, path: Path, held: BinaryIO) -> None:
         import fcntl  # Windows lacks it, and must be able to import this module.
@@ -82,7 +87,7 @@ class _File(Changes):
         return self.always_synced or not self._unsynced
 
     def explains(self, path: Path) -> bool:
-        """Is its content what the safe one and the changes since give?"""
+        """Returns whether the file at `path` equals the durable content plus the traced, unsynced changes."""
         expected = self.safe.beside(path)
         for offset, data in self._unsynced:
             expected.change(offset, data)
@@ -102,7 +107,9 @@ class _File(Changes):
 
 @dataclass(slots=True)
 class Files:
-    """Of one process, from a moment on at which all was safe."""
+    """Tracks the writes and syncs of one process's files, from a moment at which all content counts as
+    durable.
+    """
 
     files: dict[Path, _File]
     opened: dict[int, _Opened]  # by file descriptor
@@ -110,7 +117,9 @@ class Files:
 
     @classmethod
     def of(cls, pid: int, paths: Iterable[Path]) -> Files:
-        """As they are now; the process stands still."""
+        """Captures the current content of the files and the process's descriptors. The process must be
+        stopped.
+        """
         held: dict[Path, BinaryIO] = {path: path.open("rb") for path in paths}
         found, process = cls({path: _File(path, held[path]) for path in held}, {}, held), Path(f"/proc/{pid}")
         for link in (process / "fd").iterdir():
@@ -133,8 +142,11 @@ class Files:
             file.close()
 
     def follow(self, record: str) -> None:
-        """record: what strace wrote with OPTIONS until the process ended. A call that never ended is left
-        out, as if it was lost: of a process that dies, strace may tell one call again for other threads."""
+        """Replays the writes and syncs in `record`, which strace wrote with OPTIONS until the process exited.
+
+        A call that never finished is ignored, as if it was lost: when a process dies, strace may report one
+        call again for other threads.
+        """
         begun: dict[str, _Begun] = {}
         for line in record.splitlines():
             thread, _, said = line.partition(" ")
@@ -149,8 +161,11 @@ class Files:
                 self._call(said, {})
 
     def lose_power(self, record: str, random: Random, only: str = "") -> Counter[str]:
-        """Writes what is left of them after what `record` tells (see `follow`). Gives what became of those
-        with changes that were not safe, which is one of the `possible` fates."""
+        """Rewrites the files as a power loss could leave them after the calls in `record` (see `follow`).
+
+        Returns how many of the files with unsynced changes had each outcome, such as "lost" or "torn". The
+        outcome is random unless `only` names it.
+        """
         self.follow(record)
         fates: Counter[str] = Counter()
         for path, file in self.files.items():
@@ -169,7 +184,11 @@ class Files:
         return {path: file.changes for path, file in self.files.items()}
 
     def _call(self, text: str, seen: dict[Path, int]) -> None:
-        """seen: how many changes of each file a sync has certainly seen; all, if that is not said."""
+        """Applies one system call from strace's output to the tracked files and descriptors.
+
+        `seen` says how many changes of each file a sync certainly covers. For a file not in it, a sync covers
+        all.
+        """
         call = _CALL.match(text)
         if call is None or call[3].startswith("-"):
             return
@@ -203,7 +222,7 @@ class Files:
 
 
 def _open_below(process: Path) -> Iterator[Path]:
-    """The files that its descendants have open."""
+    """Yields the files that the descendants of the process have open."""
     with suppress(OSError):  # one has ended
         for children in process.glob("task/*/children"):
             for child in (process.with_name(pid) for pid in children.read_text().split()):

@@ -1,7 +1,7 @@
-"""A file as a disk has it, which keeps for certain only what was synced.
+"""A model of a file on a disk, in which only synced writes are certain to survive a power loss.
 
-Of the rest a loss of power loses all, keeps all, cuts it (what came later is lost) or tears it: each sector
-on its own is as it was after some of its writes.
+The unsynced writes are all lost, all kept, cut (those after some point are lost) or torn (each sector
+independently keeps its first few writes).
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ FATES = (LOST, "kept", "cut", "torn")
 
 
 class Changes(ABC):
-    """Those of a file that are not safe yet. A subclass holds the content that is."""
+    """Tracks the changes to a file that are not synced yet. A subclass holds the durable content."""
 
     def __init__(self) -> None:
         self.changes = 0  # so far
         self._unsynced: list[tuple[int, bytes | None]] = []  # (offset, data), or (size, None)
 
     def sync(self, changes: int | None = None) -> None:
-        """Makes so many of the changes safe, or all."""
+        """Makes the file's first `changes` changes durable, or all of them if None."""
         safe = len(self._unsynced) if changes is None else len(self._unsynced) - self.changes + changes
         for change in self._unsynced[: max(0, safe)]:
             self._keep(*change)
@@ -36,9 +36,10 @@ class Changes(ABC):
         return any(data and offset % SECTOR + len(data) > SECTOR for offset, data in self._unsynced)
 
     def lose_power(self, random: Random, fates: Counter[str], only: str = "") -> None:
-        """The system's cache has one copy of a sector: it is stored as it was after some of its writes.
+        """Simulates a power loss: keeps some, all or none of the unsynced writes, and counts that in `fates`.
 
-        The fate of the unsynced writes is drawn, unless `only` names it.
+        The outcome is random unless `only` names it. The system's cache has one copy of each sector, so a
+        sector is stored as it was after its first few writes.
         """
         pieces = [piece for change in self._unsynced for piece in _by_sector(*change)]
         self._unsynced.clear()
@@ -60,14 +61,14 @@ class Changes(ABC):
 
     @abstractmethod
     def _keep(self, offset: int, data: bytes | None) -> None:
-        """Makes a change safe."""
+        """Applies one change to the durable content: a write, or a resize to `offset` if `data` is None."""
 
 
 class File(Changes):
-    """The content now and the content that is safe; behind both of them stand zeros up to their sizes."""
+    """An in-memory file with a current and a durable content. Trailing zeros of both need not be stored."""
 
     def __init__(self, content: bytes = b"") -> None:
-        """content: all of it safe."""
+        """Creates a file whose initial `content` is all durable."""
         super().__init__()
         self.data = bytearray(content.rstrip(b"\0"))
         self.size = len(content)
@@ -85,7 +86,7 @@ class File(Changes):
         self._change(size, None)
 
     def read(self, offset: int = 0, length: int | None = None) -> bytes:
-        """So many bytes from an offset on, or up to the end."""
+        """Returns `length` bytes from `offset` on, or everything up to the end if `length` is None."""
         end = self.size if length is None else min(offset + length, self.size)
         return bytes(self.data[offset:end]).ljust(end - offset, b"\0")
 
@@ -94,7 +95,9 @@ class File(Changes):
         self.data, self.size = bytearray(self._safe), self._safe_size
 
     def flip(self, at: int, bit: int) -> None:
-        """Turns over bits of one byte."""
+        """Flips the bits of the mask `bit` in the byte at `at`, in both the current and the durable
+        content.
+        """
         for data in (self._safe, self.data):
             if at < len(data):
                 data[at] ^= bit
@@ -109,16 +112,16 @@ class File(Changes):
 
 
 def in_words(fates: Counter[str]) -> str:
-    """What became of files whose changes were not all safe."""
+    """Describes what a power loss did to the files with unsynced changes, such as "1 lost, 2 torn"."""
     return ", ".join(f"{count} {fate}" for fate, count in sorted(fates.items())) or "all was synced"
 
 
 Piece = tuple[int, int, bytes | None]
-"""A write as far as it is about one sector: (sector, offset, data), or (-1, size, None)."""
+"""The part of a write that falls into one sector, (sector, offset, data), or a resize, (-1, size, None)."""
 
 
 def _some_of_each_sector(pieces: list[Piece], random: Random) -> list[Piece]:
-    """The first few writes of every sector, each as many as chance has it."""
+    """Returns the writes that survive tearing: for each sector, a random number of its first writes."""
     left = {
         sector: random.randint(0, count)
         for sector, count in Counter(sector for sector, _, _ in pieces).items()

@@ -1,1 +1,1 @@
-"""What Toxiproxy cannot do for the links: telling which member has dialed, and dropping packets."""
+"""Network features that Toxiproxy lacks: identifying which member dialed, and dropping packets."""

@@ -1,11 +1,12 @@
-"""Lost packets: the kernel drops a share of what arrives at a TCP socket, and TCP sends it again.
+"""Injects packet loss: the kernel drops a share of what arrives at a TCP socket, and TCP retransmits it.
 
 A filter on the socket itself does that (socket(7)), so no firewall is changed, and nothing outlives the
-connection. The sockets are those of our own processes, which Linux lends for a moment (pidfd_getfd(2)).
+connection. The sockets belong to our own processes, and are borrowed briefly with pidfd_getfd(2).
 
 Rules:
-1. A socket is given back at once: as long as somebody holds it, its owner cannot close the connection.
-2. Listening sockets are left alone. What they accept would inherit the filter, and could be missed.
+1. A borrowed socket is closed at once: while it is held, its owner cannot close the connection.
+2. Listening sockets are left alone. Connections that they accept would inherit the filter, and could be
+   missed.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _GONE: Final = (errno.ENOENT, errno.ESRCH, errno.EBADF, errno.ENOTSOCK)
 
 
 class End(NamedTuple):
-    """Of all connections to an address: the ends that accepted them, or those that dialled."""
+    """One side of all TCP connections to an address: the sockets that accepted them, or those that dialed."""
 
     address: Address
     accepted: bool
@@ -47,15 +48,18 @@ class End(NamedTuple):
 
 
 class Sender(NamedTuple):
-    """What a socket knows of the packets that it has sent."""
+    """The retransmission statistics of one TCP socket."""
 
     lost: int  # in its life: they had to be sent again
     waits: bool  # to send one again; TCP waits twice as long after each loss
 
 
 def lose(processes: Iterable[int], ends: Collection[End], percent: float) -> None:
-    """Of the packets that arrive at these ends, in the connections that there are now. OSError, here and
-    below, when the sockets cannot be had."""
+    """Drops `percent` of the packets that arrive at these connection ends in the given processes.
+
+    Only existing connections are affected. Like the other functions of this module, it raises OSError if the
+    sockets cannot be accessed.
+    """
     for each in _sockets(processes, ends):
         _filter(each, percent)
 
@@ -67,7 +71,7 @@ def lose_none(processes: Iterable[int], ends: Collection[End]) -> None:
 
 
 def senders(processes: Iterable[int], ends: Collection[End]) -> dict[int, Sender]:
-    """The sockets at these ends, by their inodes."""
+    """Returns the retransmission statistics of the processes' sockets at these connection ends, by inode."""
     found = {}
     for each in _sockets(processes, ends):
         waits, again, needless = _INFO.unpack(
@@ -123,7 +127,10 @@ def _sockets(processes: Iterable[int], ends: Collection[End]) -> Iterator[socket
 
 
 def _could_be(connected: socket.socket) -> tuple[End, ...]:
-    """gRPC reaches IPv4 addresses from sockets of IPv6."""
+    """Returns the `End`s that a TCP socket may be: accepted at its own address, or dialed to its peer's.
+
+    IPv4-mapped addresses are converted, because gRPC reaches IPv4 addresses from IPv6 sockets.
+    """
     if connected.family not in (socket.AF_INET, socket.AF_INET6):
         return ()
     try:

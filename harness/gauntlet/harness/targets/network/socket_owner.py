@@ -40,7 +40,7 @@ Address = tuple[str, int]
 
 
 class DialerLookup:
-    """Looks up connections that this process has accepted. Several threads may use it at once."""
+    """Finds which process opened a connection that this process has accepted. It is thread-safe."""
 
     def __init__(self) -> None:
         self._netlink = _open_netlink()
@@ -82,8 +82,11 @@ class DialerLookup:
         return self._holder_by_inode(pids, inode)
 
     def _holder_by_inode(self, pids: Collection[int], inode: int) -> int:
-        """A member that dials again and again gets the same few descriptors, so those come first. Then it
-        takes one of each process in turn, because one of the processes may hold thousands."""
+        """Returns which of the processes holds the socket with this inode, or 0.
+
+        A member that dials repeatedly gets the same few descriptors, so those are tried first. The rest are
+        tried one per process in turn, because a process may hold thousands.
+        """
         recent = [(pid, path) for pid, path in tuple(self._recent) if pid in pids]
         in_turn = chain.from_iterable(zip_longest(*map(_descriptors, pids)))
         for pid, path in chain(recent, filter(None, in_turn)):
@@ -121,7 +124,10 @@ def _list_connections(pid: int, kind: Literal["tcp4", "tcp6"]) -> list[tuple[Add
 
 
 def _same_address(listed: Address, wanted: Address) -> bool:
-    """gRPC and Java dial IPv4 addresses from IPv6 sockets, which have them in their last four bytes."""
+    """Returns whether a socket's listed address is the wanted one, also in its IPv4-mapped form.
+
+    gRPC and Java dial IPv4 addresses from IPv6 sockets, which have them in their last four bytes.
+    """
     if listed[1] != wanted[1]:
         return False
     return ip_address(listed[0]).packed.endswith(ip_address(wanted[0]).packed)
