@@ -1,16 +1,18 @@
-"""Runs for test suites: what the pytest plugin gives to tests, usable without pytest as well.
+"""The API for making runs from test suites. The pytest plugin provides it, but it works without pytest too.
 
     result = run_once(Settings(plan=Plan(faults="cut,kill", duration=5)), Path("out"))
+
     with ClusterUnderTest(Settings(), Path("out")) as cluster:
         cluster.run(faults="network").assert_valid()
         with cluster.scenario() as scenario, scenario.fault("kill", "follower"):
             scenario.client().put("k", "1")
+
     with SharedCluster(Path("members")) as shared:
-        shared.run(Settings(plan), Path("out"))       # many plans, as few clusters as they can do with
+        shared.run(Settings(plan), Path("out"))       # many plans, on as few clusters as possible
 
 `check()` and `assert_valid()` raise RunFailed unless the verdict is valid: its first line says what is wrong.
 What the harness cannot do (a target that does not start, a fault that it does not allow) is a HarnessError.
-Call everything on the thread that made it. Calls block, in an event loop too; to keep your loop running, use
+Use each object on the thread that made it. Calls block, in an event loop too; to keep your loop running, use
 `async with`, `arun` and `acall` of ClusterUnderTest.
 """
 
@@ -93,12 +95,18 @@ SCENARIO_DEFAULTS = {"workload": NO_WORKLOAD, "rate": 50.0, "clients": 6, "unatt
 
 
 class UnmetNeedWarning(HarnessError, UserWarning):
-    """A user's workload or fault runs without something that it declared."""
+    """Warns that a user's workload or fault runs on a cluster that lacks something that it declared to
+    need.
+    """
 
 
 class _TestObserver(Observer):
     def unmet_need(self, sentence: str, of_the_user: bool) -> None:
-        """Built-in workloads draw their flags, so a warning would fail strict suites at random."""
+        """Reports an unmet requirement: as a warning for a user's workload or fault, and otherwise in the
+        log.
+
+        Built-in workloads choose their flags at random, so a warning would fail strict suites at random.
+        """
         if of_the_user:
             _warn_of_unmet_need(sentence)
         else:
@@ -106,8 +114,10 @@ class _TestObserver(Observer):
 
 
 def _warn_of_unmet_need(sentence: str) -> None:
-    """Only a filter that names `UnmetNeedWarning` makes it an error. A suite in which all warnings are errors
-    may be older than this warning, and has to keep passing."""
+    """Issues an `UnmetNeedWarning`, which becomes an error only under a filter that names that class.
+
+    A suite in which all warnings are errors may be older than this warning, and has to keep passing.
+    """
     try:
         warnings.warn(UnmetNeedWarning(sentence), stacklevel=1)
     except UnmetNeedWarning as warning:
@@ -118,7 +128,10 @@ def _warn_of_unmet_need(sentence: str) -> None:
 
 
 def plan_values(given: Mapping[str, Any]) -> dict[str, Any]:
-    """For `Plan.changed`. Tests give workload, faults and checks as a name, a class or a list of both."""
+    """Converts the options given in a test to values for `Plan.changed`.
+
+    Tests give workload, faults and checks as a name, a class or a list of both.
+    """
     values = dict(given)
     if isinstance(given.get("phases"), list | tuple):
         raise PlanError("phases is the path of a schedule file; to write faults in the test, use scenario()")
@@ -145,23 +158,30 @@ def _import_name(kind: type) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """The default plan, which each run can override. Where no seed is fixed each run draws its own."""
+    """The default plan of a test's runs, which each run can override. Unless a seed is fixed, each run gets a
+    random one.
+    """
 
     plan: Plan = field(default_factory=lambda: Plan(duration=DURATION))
     draws_seed: bool = False
     given: frozenset[str] = field(default=frozenset(), compare=False)
-    """The values that somebody has chosen, although they may equal the defaults."""
+    """The names of the options that were set explicitly, even if to their default values."""
     owner: Owner | None = field(default=None, compare=False, repr=False)
     """The test that the runs belong to. The pytest plugin sets it."""
 
     @classmethod
     def of(cls, given: Mapping[str, Any]) -> Self:
-        """From named values as in Plan. PlanError for names and values that make none."""
+        """Creates settings from options named like Plan's fields. Raises PlanError for invalid names or
+        values.
+        """
         plan = Plan(duration=DURATION).changed(plan_values(given))
         return cls(plan, draws_seed="seed" not in given, given=frozenset(given))
 
     def changed(self, changes: Mapping[str, Any]) -> Plan:
-        """The plan of one run. Permissions for an external cluster do not carry over to another target."""
+        """Returns the plan of one run: the default plan with these changes.
+
+        Permissions for an external cluster do not carry over to another target.
+        """
         if "target" in changes and not self.plan.spec.features.managed:
             permissions = {name: getattr(self.plan, name) for name in names_in(Scope.PERMISSION)}
             resolved = resolve([from_code(permissions, given_for=self.plan.target), from_code(changes)])
@@ -191,7 +211,9 @@ def run_once(settings: Settings, parent: Path) -> RunResult:
 
 
 def cluster_directory(plan: Plan, parent: Path) -> Path:
-    """Returns a new name for the folder of a running cluster, which has no one workload to be named after."""
+    """Returns a new directory path below `parent` for a cluster that serves several runs. It is named
+    "cluster" instead of after a workload.
+    """
     return default_directory(Plan(workload="cluster", seed=plan.seed), parent)
 
 
@@ -203,8 +225,9 @@ def _directory_for(owner: Owner | None, plan: Plan, parent: Path) -> Path:
 
 
 def _conclude_for(owner: Owner | None, directory: RunDirectory) -> RunResult:
-    """Checks the run, with a report that names its test. The pytest plugin learns of a verdict that is not
-    valid."""
+    """Checks the recorded run and returns its result, with a report that names its test. The pytest plugin is
+    notified if the verdict is not valid.
+    """
     if owner is not None:
         directory.update_plan(**{"test": owner.name, TEST_COMMAND: owner.command})
     result = conclude(directory, just_recorded=True)
@@ -222,10 +245,11 @@ class ClusterUnderTest:
     """A cluster that stays up throughout a `with` block, for any number of runs.
 
     endpoints: member -> HOST:PORT through the links that faults break.
-    direct_endpoints: the same members past them.
-    runs: where the directories of runs go; may be changed between two of them.
-    The members' data goes at the end, unless a run was not valid, a member crashed, the `with` ends in an
-    error, or the plan keeps it.
+    direct_endpoints: member -> HOST:PORT bypassing those links.
+    runs: the parent directory of the runs' directories; may be changed between runs.
+
+    The members' data is deleted at the end, unless a run was not valid, a member crashed, the `with` ends in
+    an error, or the plan keeps it.
     """
 
     def __init__(self, settings: Settings, parent: Path) -> None:
@@ -256,23 +280,30 @@ class ClusterUnderTest:
         return self.target.direct_endpoints
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
-        """Does something to the cluster: `cluster.call(cluster.target.members["m1"].kill())`."""
+        """Runs a coroutine on the cluster's event loop, and returns its result.
+
+        For example: `cluster.call(cluster.target.members["m1"].kill())`.
+        """
         if self._driver is not None:
             return self._driver.call(work)
         return self._runner.run(work)
 
     def run(self, **changes: Unpack[RunOptions]) -> RunResult:
-        """A workload under faults on this cluster; named values as in Plan, but target, nodes and what
-        belongs to the members' start stay as they are. The cluster is healed afterwards. Other clients may
-        write and compact meanwhile, unless `shared=False` says that there are none. A member that the test
-        has taken down or removed takes no part."""
+        """Runs a workload under faults on this cluster, and returns the checked result.
+
+        The keyword arguments are fields of Plan, but target, nodes and the members' startup options cannot
+        change. The cluster is healed afterwards. Other clients may write and compact meanwhile, unless
+        `shared=False` says that there are none. A member that the test has taken down or removed takes no
+        part.
+        """
         prepared = self._prepare(changes)
         work = self._record(prepared, _TestObserver(), Stop())
         return self._conclude(self._runner.blocking(lambda: _play(prepared.plan, work, self._runner)))
 
     def up(self, **changes: Unpack[RunOptions]) -> Standing:
-        """`gauntlet up` for the time of a `with` or `async with` block: faults are injected, and the requests
-        of your own clients are recorded and checked. Named values as for `run`."""
+        """Returns a `with` or `async with` block that works like `gauntlet up`: faults are injected, and the
+        requests of your own clients are recorded and checked. It takes the keyword arguments of `run`.
+        """
         if self.target.spec.features.virtual_time:
             raise NotPossible(f"{why_no_relay(self.settings.plan)}, or scenario() with its own client")
         return Standing(self, self._prepare({**changes, "standing": True}))
@@ -347,12 +378,14 @@ class ClusterUnderTest:
         return result
 
     async def arun(self, **changes: Unpack[RunOptions]) -> RunResult:
-        """`run` for async tests: your other tasks keep running. Cancelling it ends the run."""
+        """The async form of `run`, during which your other tasks keep running. Cancelling it ends the run."""
         self._require_idle()
         return await self._runner.awaiting(lambda: self.run(**changes))
 
     async def acall(self, work: Coroutine[Any, Any, T]) -> T:
-        """`call` for async tests. Calls and runs on one cluster take turns."""
+        """Awaits a coroutine on the cluster's event loop: the async form of `call`. Calls and runs on one
+        cluster execute one at a time.
+        """
         if self._driver is not None:
             return await self._driver.acall(work)
         return await self._runner.awaiting(lambda: self.call(work))
@@ -371,7 +404,7 @@ class ClusterUnderTest:
         return directory
 
     def assert_valid(self) -> None:
-        """Every run so far was valid, and there was one."""
+        """Raises RunFailed unless there has been at least one run, and every run so far was valid."""
         if not self.results:
             raise RunFailed("nothing has been run on this cluster")
         for result in self.results:
@@ -427,9 +460,10 @@ class ClusterUnderTest:
 
 
 def crash_of(cluster: ClusterUnderTest) -> MemberDied | None:
-    """Returns the error that describes a member's crash, if one has ended without being told to.
+    """Returns the error that describes a member's unexpected exit, or None if there was none.
 
-    A scenario that is still open, as one of a fixture may be, will report that itself.
+    Also returns None while a scenario is open, as a fixture's may be, because the scenario reports crashes
+    itself.
     """
     if cluster._runner.closed or cluster._driver is not None:
         return None
@@ -440,7 +474,9 @@ def crash_of(cluster: ClusterUnderTest) -> MemberDied | None:
 
 
 def open_scenario(cluster: ClusterUnderTest) -> RunDirectory | None:
-    """Makes a scenario that is still open readable as far as it has come, and returns its directory."""
+    """Saves what the open scenario has recorded so far and returns its run directory. None if none is
+    open.
+    """
     if (live := cluster._gauntlet_scenario_run) is None:
         return None
 
@@ -476,7 +512,7 @@ class Standing:
     environment: dict[str, str]
     """The endpoints and credentials as etcdctl's environment variables."""
     result: RunResult
-    """The checked run, after the block."""
+    """The result of the checked run, available after the block has ended."""
 
     def __init__(self, cluster: ClusterUnderTest, prepared: PreparedRun) -> None:
         if not prepared.plan.unlimited or prepared.plan.until:
@@ -542,7 +578,9 @@ class Standing:
 
 
 class _ScenarioHost:
-    """What one scenario needs of its cluster."""
+    """Connects one scenario to its `ClusterUnderTest`: lends it the event loop, and records and checks its
+    runs.
+    """
 
     def __init__(self, cluster: ClusterUnderTest, changes: Mapping[str, Any]) -> None:
         self._cluster = cluster
@@ -582,19 +620,22 @@ class _ScenarioHost:
 class SharedCluster:
     """Reuses one cluster for successive runs, each with its own plan.
 
-    A run gets the cluster that stands when it was started as this run wants it. There is a new one after a
-    run that was not valid, because what that left behind could be held against the next; and for workloads
-    that need a cluster for themselves. A simulated run always has its own, so that it repeats exactly.
+    A run reuses the current cluster if that was started with the settings that the run needs. A new cluster
+    is started after a run that was not valid, whose leftovers could fail the next run, and for workloads that
+    need a cluster to themselves. A simulated run always has its own, so that it repeats exactly.
     """
 
     def __init__(self, folder: Path) -> None:
-        """folder: where members have their data while they stand."""
+        """`folder` holds the members' data while a cluster is running."""
         self._folder = folder
         self._standing: ClusterUnderTest | None = None
 
     def run(self, settings: Settings, parent: Path) -> RunResult:
-        """Judged, in a new directory below `parent`. The members' data is in it unless the run was valid.
-        NotPossible, too, for workloads that need all of an external cluster that is not disposable."""
+        """Makes and checks one run, saves it in a new directory below `parent`, and returns the result.
+
+        The members' data is moved there unless the run was valid. Raises NotPossible, among other cases, for
+        workloads that need the whole of an external cluster that is not disposable.
+        """
         plan = settings.changed({})
         alone = not all(kind.mixes for kind in plan.workloads())
         if (

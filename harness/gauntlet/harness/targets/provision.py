@@ -3,8 +3,8 @@
     async with provide(options, needs, directory) as target:
         ...
 
-`provide` meets the needs as far as the target allows. Before the load, the caller asks `lacks` for each need
-that it depends on, and names those that are not met.
+`provide` sets up what faults and workloads need (`Needs`) as far as the target allows. Before the load, the
+caller checks each need that it depends on with `lacks`, and reports those that are not met.
 """
 
 from __future__ import annotations
@@ -46,9 +46,9 @@ _STARTED_WITHOUT: Final = "the cluster was started without that"
 def provide(options: Options, needs: Needs = _NO_NEEDS, directory: Path = _NOWHERE, **manner: Any) -> Target:
     """Returns the cluster that the options describe. It is not started, and nothing is written yet.
 
-    With options alone, the result serves to ask what such a cluster can do. `directory` is for the members'
-    data and logs. `manner` has the fields of `TargetOptions` that are the caller's choice and not the
-    user's, such as `say`. Raises PlanError or TargetSpecError for a wrong description.
+    Given only the options, the result can be asked what such a cluster can do. `directory` is for the
+    members' data and logs. `manner` has the fields of `TargetOptions` that are the caller's choice and not
+    the user's, such as `say`. Raises PlanError or TargetSpecError for a wrong description.
     """
     return create_target(options.target, replace(target_options(options, needs, directory), **manner))
 
@@ -82,9 +82,9 @@ def target_options(options: Options, needs: Needs = _NO_NEEDS, directory: Path =
 
 
 def attach(target: str, terms: Terms, **manner: Any) -> EndpointsTarget:
-    """Returns an external cluster at its members' own addresses, without proxies and without a request.
+    """Returns a target for an external cluster, at its members' own addresses and without proxies.
 
-    `manner` is as for `provide`.
+    No request is sent. `manner` overrides fields of `TargetOptions`, as in `provide`.
     """
     members = TargetSpec.parse(target).members
     cluster = provide(Options(members, credentials=terms.credentials, prefix=terms.prefix), **manner)
@@ -94,7 +94,10 @@ def attach(target: str, terms: Terms, **manner: Any) -> EndpointsTarget:
 
 
 def lacks(target: Target, needs: Needs) -> str | None:
-    """Returns what is not met and why, in words that follow the name of whoever needs it; or None."""
+    """Returns the first requirement that the target does not meet and why, or None if it meets all.
+
+    The text begins with "needs", to follow the name of the fault or workload.
+    """
     if len(target.spare_names) < needs.spares:
         return f"needs {counted(needs.spares, 'spare member')}: {_why_no_spares(target, needs)}"
     for flag in parse_flags(needs.flags):
@@ -108,7 +111,7 @@ def lacks(target: Target, needs: Needs) -> str | None:
 
 
 def settings_of(target: Target, member: str) -> MemberSettings:
-    """Returns the settings that Gauntlet sees a member get."""
+    """Returns a member's etcd settings, as far as Gauntlet sees its flags, variables and config file."""
     features, options = target.spec.features, target.options
     if not features.takes_flags:
         return read_settings()
@@ -122,7 +125,9 @@ def settings_of(target: Target, member: str) -> MemberSettings:
 
 
 def can_replace(running: Target, wanted: Target) -> bool:
-    """Returns whether a running cluster was started as the wanted one would be, or with a shorter log."""
+    """Returns whether the running cluster can be reused for the wanted one: it was started with the same
+    options, or differs only in keeping a shorter Raft log.
+    """
     if running.name != wanted.name or (wanted.options.short_log and not running.options.short_log):
         return False
     ignored = {name: getattr(wanted.options, name) for name in ("directory", "seed", "short_log", "say")}

@@ -13,11 +13,17 @@ from gauntlet.harness.targets.member_parts import NewCluster, RestorableDisk
 
 
 class Restoration:
-    """Call `unpack`, take all members down, and call `start_members`."""
+    """A restore of all members from one snapshot, as a new cluster.
+
+    Call `unpack`, take all members down, and call `start_members`.
+    """
 
     def __init__(self, target: Target, token: str, scratch: Path) -> None:
-        """`token` tells the new cluster from the old one. `scratch` is an empty folder beside the members'
-        data. Raises TargetError if Gauntlet cannot replace that data."""
+        """Prepares a restore. Raises TargetError if Gauntlet cannot replace the members' data.
+
+        `token` is the new cluster's token, which distinguishes it from the old one. `scratch` is an empty
+        folder beside the members' data.
+        """
         self._members, self._scratch = dict(target.members), scratch
         urls = ",".join(f"{name}={member.peer_url}" for name, member in self._members.items())
         self._new = NewCluster(urls, token)
@@ -29,7 +35,9 @@ class Restoration:
             self._disks[name] = disk
 
     async def unpack(self, snapshot: Path, has_hash: bool = True) -> None:
-        """Makes each member's new data, and leaves the old cluster as it is. Raises TargetError."""
+        """Builds each member's new data from the snapshot, leaving the old cluster as it is. Raises
+        TargetError.
+        """
         for name, disk in self._disks.items():
             await disk.unpack(snapshot, self._new, self._scratch / name, has_hash)
 

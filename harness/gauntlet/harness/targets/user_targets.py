@@ -1,4 +1,6 @@
-"""Makes a target of a user's own class: reports its mistakes in a line, and completes its start and stop."""
+"""Creates a target from a user-defined class, reports mistakes in the class as one-line errors, and wraps its
+`start` and `stop` with the steps that Gauntlet adds.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +44,9 @@ def create_own_target(spec: str, options: TargetOptions) -> Target:
 
 
 async def _start(target: Target, start: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    """Calls the user's `start`, checks the members, and does what the class has left to Gauntlet."""
+    """Calls the user's `start` and validates the members. Unless `start` has set their versions, it then
+    waits until they are healthy and asks for those.
+    """
     target.options.directory.mkdir(parents=True, exist_ok=True)
     with _blaming(type(target), "start"):
         await start()

@@ -1,1 +1,1 @@
-"""What is done to text before it is printed or saved."""
+"""Text processing for output and saved files: line wrapping, redaction, crash excerpts and target names."""

@@ -1,4 +1,4 @@
-"""How a crash shows in a member's log."""
+"""Finds the lines of a member's log that explain a crash."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _LONGEST_STACK: Final = 500  # lines
 def crash_excerpt(log_tail: Callable[[int], list[str]], count: int = 20) -> str:
     """Returns the lines that explain why the last process ended: the top of its panic, or the log's end.
 
-    log_tail: returns so many of the log's last lines.
+    `log_tail(n)` returns the last n lines of the log.
     """
     lines = log_tail(_LONGEST_STACK)
     last_start = max((number for number, line in enumerate(lines) if STARTED in line), default=0)

@@ -1,4 +1,4 @@
-"""Folds text at spaces, and shortens paths. A path that is longer than a line stays whole, to be copied."""
+"""Wraps text at spaces, and shortens paths. A path longer than a line stays whole, so it can be copied."""
 
 from __future__ import annotations
 
@@ -7,13 +7,15 @@ from pathlib import Path
 
 
 def near(path: Path) -> Path:
-    """From the working directory where it is below that: shorter, and as good to copy."""
+    """Returns the path relative to the working directory if it is below that, and otherwise unchanged."""
     here = Path.cwd()
     return path.relative_to(here) if path.is_relative_to(here) else path
 
 
 def folded(text: str, width: int | None, first: str = "", indent: str = "") -> str:
-    """`first` before the first line, `indent` before all others."""
+    """Wraps the text to `width` (None: not at all), with `first` before the first line and `indent` before
+    all others.
+    """
     if not text.isprintable():
         from porcupine.escape import printable  # loads the checker, which help must not wait for
 

@@ -1,13 +1,13 @@
 """Takes credentials out of text that Gauntlet prints or saves.
 
-A secret is known by its form:
+A secret is recognized by its form:
 
     the value of a variable, an option or a field whose name ends in password, secret, token or the like
     the password or token of a URL, and the password of --user NAME:PASSWORD
     an Authorization or Cookie header, a private key in PEM, a JWT, a simple token of etcd
 
-A secret that this process was given is remembered, and then found without a form too. Where it is removed
-depends on whether the same characters could be there by chance:
+A secret that this process was given is remembered, and then also found outside these forms. Where it is
+removed depends on whether the same characters could be there by chance:
 
 1. One that looks like nothing else is removed wherever it occurs.
 2. One that reads like a name is removed where it stands alone, and so not from a path, a URL, a key or a
@@ -215,7 +215,7 @@ def _stands_alone(text: str, start: int, end: int) -> bool:
 
 
 def _pieces(text: str, place: _Place = _Place.TEXT) -> Iterator[tuple[str, str]]:
-    """The text as pairs of what stays, and the secret that follows it; the last has none."""
+    """Splits the text into pairs of (text to keep, the secret that follows it). The last secret is empty."""
     spans = [*_by_form(text), *_remembered(text, place)]
     done = 0
     for start, end in sorted(spans, key=lambda span: (span[0], -span[1])):
@@ -226,7 +226,9 @@ def _pieces(text: str, place: _Place = _Place.TEXT) -> Iterator[tuple[str, str]]
 
 
 def remember(*secrets: str) -> None:
-    """From now on these are redacted without a form too, also as JSON and URLs spell them."""
+    """Registers secrets, so that they are redacted even where no pattern marks them as secret, also in their
+    JSON-escaped and URL-encoded spellings.
+    """
     global _known
     spellings = {
         _classified(spelling)
@@ -255,7 +257,9 @@ def _classified(secret: str) -> _Secret:
 
 @cache
 def _is_our_word(word: str) -> bool:
-    """Says whether Gauntlet's source has the word, as it has every verdict, option, fault and field name."""
+    """Returns whether the word occurs in Gauntlet's source, as every verdict, option, fault and field name
+    does.
+    """
     wanted = word.lower().encode()
     whole_word = re.compile(rb"\b%b\b" % re.escape(wanted))
     for folder in sys.modules["gauntlet"].__path__:
@@ -267,7 +271,7 @@ def _is_our_word(word: str) -> bool:
 
 
 def _names_a_directory_in_use(secret: str) -> bool:
-    """Says whether it is part of the path of the working directory, of the user's home or of Python."""
+    """Returns whether the secret is a component of the working, home or Python installation directory."""
     paths = [os.path.expanduser("~"), sys.prefix]
     with suppress(OSError):
         paths.append(os.getcwd())
@@ -275,14 +279,17 @@ def _names_a_directory_in_use(secret: str) -> bool:
 
 
 def remember_token(token: str) -> None:
-    """Most are known by their form, and a run can have thousands."""
+    """Registers an auth token for redaction, unless a pattern already recognizes it. Most tokens are
+    recognized, and a run can have thousands.
+    """
     if redact(token) != REDACTED:
         remember(token)
 
 
 def remember_arguments(words: Sequence[str]) -> None:
-    """Remembers the secrets among a program's arguments or variables, which it may print in any form, and
-    those of the environment, which the arguments may repeat."""
+    """Registers for redaction the secrets in a program's arguments or variables, which it may print in any
+    form, and those in the environment, which the arguments may repeat.
+    """
     inherited = (secret for name, value in os.environ.items() for secret in _secrets_of_variable(name, value))
     within = (word[start:end] for word in words for start, end in _by_form(word))
     remember(*inherited, *filter(None, _whole_values(words)), *within)
@@ -304,7 +311,10 @@ def _whole_values(words: Sequence[str]) -> list[str]:
 
 @lru_cache(maxsize=1024)
 def _whole_value(before: str, word: str) -> str:
-    """Where an argument is a secret or ends in one, that may hold spaces and quotes."""
+    """Returns the secret that the argument `word` is or ends in, which may hold spaces and quotes, or "".
+
+    `before` holds the preceding arguments, separated by NULs.
+    """
     for form in _ARGUMENTS:
         for found in _pattern(rf"{form}([^\0]+)\Z").finditer(f"{before}\0{word}"):
             if not _pattern(_HARMLESS).fullmatch(found[1]):
@@ -317,7 +327,7 @@ def redact(text: str) -> str:
 
 
 def redact_arguments(words: Sequence[str]) -> tuple[str, ...]:
-    """Of a command line, or a list of NAME=VALUE."""
+    """Returns a command line, or a list of NAME=VALUE, with its secrets redacted, and remembers them."""
     remember_arguments(words)
     return tuple(map(_redacted_argument, words, _whole_values(words)))
 
@@ -341,14 +351,19 @@ def redact_json(value: Any) -> Any:
 
 
 def _is_secret(field: object, value: object) -> bool:
-    """A value that begins with the name of its field is a sentence, such as why a fault is refused."""
+    """Returns whether the field's name marks its whole value as a secret.
+
+    A value that begins with the field's name is not one: it is a sentence, such as why a fault is refused.
+    """
     if not isinstance(value, str) or value.startswith(f"{field} "):
         return False
     return bool(value) and _whole_value("", f"{field}={value}") == value
 
 
 def redact_logs(paths: Iterable[Path]) -> None:
-    """Overwrites the secrets in members' logs with asterisks. Nothing moves, so one may still be writing."""
+    """Overwrites the secrets in members' logs with asterisks, in place. Offsets do not change, so a member
+    may still be writing.
+    """
     for path in paths:
         with suppress(FileNotFoundError), path.open("r+b") as file:
             while chunk := file.read(_CHUNK) + file.readline(_CHUNK):

@@ -22,10 +22,10 @@ _NAMES: Final = (
 
 
 def for_people(tested: str) -> str:
-    """Returns the words for a target as programs get it, such as `reference (3.7.4), mutant stale-reads`.
+    """Turns a machine-readable target, such as `reference (3.7.4), mutant stale-reads`, into a display name.
 
     The version of Gauntlet's node is left out, because it is only that of the etcd which the node imitates.
-    Several targets may be joined by semicolons. One of a benchmark may be followed by flags, or by `#2`.
+    Several targets may be joined by semicolons. A benchmark's target may be followed by flags, or by `#2`.
     """
     for pattern, name in _NAMES:
         tested = re.sub(rf"(?:^|(?<=; )){pattern}", name, tested)

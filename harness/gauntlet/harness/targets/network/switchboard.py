@@ -1,13 +1,15 @@
-"""The switchboard: lends every directed member link an address, though all members share one per target.
+"""The switchboard: a TCP relay that routes each peer connection to the proxy of its directed link.
 
 All members of a cluster must agree on each member's advertised peer URL, so a proxy in front of a member
 cannot tell who dials. The switchboard listens on the advertised addresses instead. Per connection:
-1. accept, and pass nothing on yet;
-2. find the dialing member (socket_owner.py); a stranger is disconnected;
-3. connect to the Toxiproxy proxy of the link (dialer, target); where that refuses, reset the dialer;
-4. pass bytes both ways, counting them, until either end goes; an abrupt end stays abrupt.
 
-A member's address for a backend is its own, so step 2 is left out there, and the switchboard only counts.
+1. accept, and forward nothing yet;
+2. find the dialing member (socket_owner.py); a dialer that is not a member is disconnected;
+3. connect to the Toxiproxy proxy of the link (dialer, target); if that refuses, reset the dialer;
+4. forward bytes both ways, counting them, until either end closes; a reset is passed on as a reset.
+
+Each member has an address of its own for a backend, so step 2 is left out there, and the switchboard only
+counts.
 
 It runs as a process of its own, so the harness's event loop never delays a heartbeat:
 
@@ -43,8 +45,9 @@ _HIGH_WATER = 256 * 1024
 
 @dataclass(slots=True)
 class LinkStats:
-    """Since the start: connections through, connections refused by the link, bytes from and to the dialer.
-    `used_at` is when the last bytes passed, on the clock of `time.monotonic`."""
+    """Counters of one directed link: connections opened, active and refused, and bytes from (`up`) and to
+    (`down`) the dialer. `used_at` is when the last bytes passed, on the clock of `time.monotonic`.
+    """
 
     opened: int = 0
     active: int = 0
@@ -135,9 +138,10 @@ class Switchboard:
         end.splice(far, stats)
 
     async def _identify(self, end: _End) -> str | None:
-        """Returns the member that dialed, which may do so before the harness has sent its process ID.
+        """Returns the member that opened the connection, or None if no member did.
 
-        It does not poll: looking again and again for dialers that gave up would make the next ones give up.
+        A member may dial before the harness has sent its process ID, so this waits for new IDs. It does not
+        poll: repeated look-ups for dialers that have timed out would make the next dialers time out too.
         """
         if dialer := self._look_up(end, end.created):
             return dialer
@@ -280,7 +284,9 @@ async def serve(control: socket.socket) -> None:
 
 
 def main() -> None:
-    """Every message between members passes here, and uvloop needs less CPU for one than asyncio does."""
+    """Runs the switchboard process. It uses uvloop, which needs less CPU per message than asyncio, because
+    all messages between members pass through it.
+    """
     import uvloop  # which Windows lacks, where this module may still be imported
 
     uvloop.run(serve(socket.socket(fileno=int(sys.argv[1]))))

@@ -1,4 +1,4 @@
-"""The harness's end of the switchboard process."""
+"""Starts and controls the switchboard, the process that routes peer connections to their links' proxies."""
 
 from __future__ import annotations
 
@@ -26,8 +26,11 @@ class SwitchboardError(ToolError):
 
 @dataclass(frozen=True, slots=True)
 class LinkCount:
-    """What went through one directed link since the start; up is from the dialer. `silent` is the
-    number of seconds since members last sent bytes over it."""
+    """The connections and bytes that have gone through one directed link since the start.
+
+    `up` counts bytes from the dialer. `silent` is the number of seconds since members last sent bytes over
+    it.
+    """
 
     opened: int
     active: int
@@ -61,8 +64,10 @@ class SwitchboardClient:
         links: Mapping[tuple[str, str], Address],
         own: Sequence[OwnAddress] = (),
     ) -> int:
-        """Listens on each member's advertised address; links maps (dialer, target) to the link's proxy. Gives
-        the id of its process."""
+        """Starts the switchboard process, listening on each member's advertised address, and returns its ID.
+
+        `links` maps (dialer, target) to the address of that link's proxy.
+        """
         if links and (missing := missing_for_inspecting()):
             raise SwitchboardError(f"a cluster of local processes needs {missing}")
         config = {
@@ -99,7 +104,9 @@ class SwitchboardClient:
         return counts
 
     async def lookups(self) -> dict[str, int]:
-        """How many dialers were looked up, how many were strangers, total and longest time in us."""
+        """Returns statistics on identifying dialers: the number of look-ups, of dialers that were not
+        members, and the total and longest time in microseconds.
+        """
         answer = await self._request("stats")
         return dict(answer["lookups"])
 
