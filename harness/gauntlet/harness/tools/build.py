@@ -41,7 +41,9 @@ _NO_SUCH_VERSION = ("unknown revision", "no matching versions", "not available",
 
 
 def install(spec: str, say: Say) -> Path:
-    """`etcd@VERSION`, or another of TOOLS with or without a version: its program's path."""
+    """Installs `etcd@VERSION`, or another of TOOLS with or without a version, and returns its binary's
+    path.
+    """
     tool, _, version = spec.partition("@")
     if tool in ("etcd", WITH_FAILPOINTS):
         if not version:
@@ -81,12 +83,12 @@ def install_etcd(version: str, say: Say) -> Path:
 
 
 def has_module(version: str) -> bool:
-    """Can Go build this etcd?"""
+    """Returns whether this etcd version can be built from Go modules, which holds from 3.5 on."""
     return not version.startswith(("2.", "3.0.", "3.1.", "3.2.", "3.3.", "3.4."))
 
 
 def install_with_failpoints(version: str, say: Say) -> Path:
-    """etcd as its own tests build it."""
+    """Builds etcd with gofail failpoints, as etcd's own tests do, unless it is cached. Returns its path."""
     version = check_version(version)
     purpose = f"etcd {version} with failpoints"
     if (found := cached(WITH_FAILPOINTS, version, "etcd")) is not None:
@@ -104,8 +106,11 @@ def install_with_failpoints(version: str, say: Say) -> Path:
 
 
 def enable_failpoints(go: Callable[..., str], module: Path, name: str) -> None:
-    """Gives a module that requires etcd's server a copy of it, in which gofail has turned comments into code.
-    Every line keeps its number. `go` runs Go in the module, and `name` is that etcd's, for a ToolError."""
+    """Makes a Go module that requires etcd's server use a copy of the server with failpoints enabled.
+
+    gofail turns comments into code there, and every line keeps its number. `go` runs Go in the module, and
+    `name` names this etcd in a ToolError.
+    """
     copy, source = module / "server", go("list", "-m", "-f", "{{.Dir}}", SERVER).strip()
     shutil.copytree(source, copy, copy_function=shutil.copyfile, ignore_dangling_symlinks=True)
     for folder in (copy, *copy.rglob("*/")):
@@ -119,18 +124,23 @@ def enable_failpoints(go: Callable[..., str], module: Path, name: str) -> None:
 
 
 def install_benchmark(version: str, say: Say) -> Path:
-    """etcd's own load generator, with the client of the release `version`."""
+    """Builds etcd's own load generator with the client of the release `version`, and returns its path."""
     return _install_tools("benchmark", version, ["benchmark"], "client", say)
 
 
 def install_dumps(version: str, say: Say) -> Path:
-    """etcd's programs that print a log and a database, with the storage of the release `version`."""
+    """Builds etcd-dump-db and etcd-dump-logs with the storage code of the release `version`, and returns the
+    path of the first.
+    """
     return _install_tools("dumps", version, ["etcd-dump-db", "etcd-dump-logs"], "server", say)
 
 
 def _install_tools(tool: str, version: str, programs: list[str], part: str, say: Say) -> Path:
-    """Programs of etcd's root module, of which proxies do not serve every release, unlike those of server and
-    client. So its newest release up to `version` is taken, and built with the `part` of `version` itself."""
+    """Builds programs from `tools/` of etcd's root module, and returns the path of the first.
+
+    Module proxies do not serve every release of the root module, unlike those of server and client. So its
+    newest release up to `version` is built, with the module `part` of `version` itself.
+    """
     version = check_version(version)
     if (found := cached(tool, version, programs[0])) is not None:
         say(f"{tool} {version} is there already: {found}")
@@ -173,7 +183,9 @@ def needed_tags(go: Callable[..., str]) -> list[str]:
 
 @contextmanager
 def _wrapper(go: str, queries: list[str], purpose: str, say: Say) -> Iterator[Path]:
-    """The folder of a module of our own that requires these, which are named as `go get` takes them."""
+    """Yields the folder of a temporary Go module that requires `queries`, which are arguments for `go
+    get`.
+    """
     with tempfile.TemporaryDirectory(prefix="gauntlet-build-") as work:
         say(f"{purpose}: fetching the modules")
         run_go([go, "mod", "init", "gauntlet.invalid/build"], Path(work), purpose)
@@ -199,7 +211,7 @@ def install_h2spec(version: str, say: Say) -> Path:
 
 
 def install_bbolt(version: str, say: Say) -> Path:
-    """The command line of etcd's database, which checks a file."""
+    """Builds the `bbolt` command, which checks etcd's database files, and returns its path."""
     module = "go.etcd.io/bbolt/cmd/bbolt"
     return _install_program("bbolt", check_version(version), module, "bbolt", "bbolt", say)
 

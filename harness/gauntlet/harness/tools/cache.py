@@ -1,8 +1,8 @@
-"""Where programs we built are kept: $GAUNTLET_CACHE, else $XDG_CACHE_HOME/gauntlet, else ~/.cache/gauntlet.
+"""The cache of built programs: $GAUNTLET_CACHE, else $XDG_CACHE_HOME/gauntlet, else ~/.cache/gauntlet.
 
     etcd/VERSION/{etcd,etcdctl,etcdutl}     toxiproxy/VERSION/toxiproxy-server     h2spec/VERSION/h2spec
 
-Rule: a folder VERSION is there only when everything in it is; it is built elsewhere and renamed into place.
+Rule: a folder VERSION exists only when it is complete; it is built elsewhere and renamed into place.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _ELSEWHERE = "set GAUNTLET_CACHE"
 
 
 class ToolError(HarnessError):
-    """A program cannot be found or built, said in one line."""
+    """A program cannot be found or built. The message is one line."""
 
 
 def cache_folder() -> Path:
@@ -56,7 +56,7 @@ def is_program(path: Path) -> bool:
 
 @contextmanager
 def one_at_a_time(tool: str, version: str) -> Iterator[None]:
-    """Makes parallel runs wait for one build."""
+    """Holds a file lock for this tool and version, so that parallel runs wait for a single build."""
     import fcntl  # Windows lacks it, and must be able to import this module.
 
     parent = cache_folder() / tool
@@ -72,7 +72,7 @@ def one_at_a_time(tool: str, version: str) -> Iterator[None]:
 
 @contextmanager
 def building(tool: str, version: str) -> Iterator[Path]:
-    """An empty folder that becomes tool/VERSION when the block ends well, and vanishes when it does not."""
+    """Yields an empty folder that becomes the cache's tool/VERSION, or is deleted if the block raises."""
     parent = cache_folder() / tool
     try:
         parent.mkdir(parents=True, exist_ok=True)
@@ -94,7 +94,7 @@ def building(tool: str, version: str) -> Iterator[Path]:
 
 
 def output_of(command: list[str], timeout: float = 20.0) -> str | None:
-    """What the program printed, or None when it cannot be run or failed."""
+    """Runs the command and returns its output, or None if it cannot be run or fails."""
     try:
         return ask(command, timeout)
     except ToolError:
@@ -102,7 +102,9 @@ def output_of(command: list[str], timeout: float = 20.0) -> str | None:
 
 
 def ask(command: list[str], timeout: float = 20.0) -> str:
-    """What the program printed; ToolError, with the end of that as its detail, when it failed."""
+    """Runs the command and returns its output. If it fails, raises ToolError with the last lines as
+    detail.
+    """
     words = " ".join(command)
     try:
         result = subprocess.run(command, capture_output=True, text=True, timeout=timeout, check=False)

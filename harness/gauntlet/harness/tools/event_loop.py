@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 class Runner:
     def __init__(self, real_time: bool = False) -> None:
-        """real_time: its work needs a clock that runs."""
+        """With `real_time`, `run` refuses to work while time.monotonic is frozen, as by freezegun."""
         self.closed, self._real_time = False, real_time
         self._runner = asyncio.Runner()
         self._thread = ThreadPoolExecutor(1, "gauntlet")
@@ -42,7 +42,9 @@ class Runner:
         return self.blocking(lambda: self._runner.run(self._cancellable(work)))
 
     def blocking(self, job: Callable[[], T]) -> T:
-        """Calls a function that uses `run`."""
+        """Calls `job`, a function that may use `run`, and returns its result. If the caller is inside another
+        event loop, the job runs in the runner's thread.
+        """
         if not self._in_another_loop():
             return job()
         # asyncio's own handler of Ctrl-C would wait for the loop that we block.
@@ -50,7 +52,10 @@ class Runner:
             return result.result()
 
     async def awaiting(self, job: Callable[[], T]) -> T:
-        """The same without blocking the caller's loop. If cancelled, it blocks for the job's cleanup."""
+        """Runs `job` in the runner's thread and returns its result, without blocking the caller's event loop.
+
+        If cancelled, it blocks until the job has cleaned up.
+        """
         with self.submitted(job) as result:
             return await asyncio.wrap_future(result)
 
@@ -67,7 +72,10 @@ class Runner:
 
     @contextmanager
     def submitted(self, job: Callable[[], T]) -> Iterator[Future[T]]:
-        """The job runs during the block. If it is not done by the end, it is cancelled and waited for."""
+        """Runs `job` in the runner's thread during the `with` block, and yields its future.
+
+        If the job is not done when the block ends, it is cancelled and waited for.
+        """
         abandoned: Future[None] = Future()
 
         def in_thread() -> T:
@@ -87,7 +95,10 @@ class Runner:
                 wait([result])
 
     async def _cancellable(self, work: Coroutine[Any, Any, T]) -> T:
-        """Only the first coroutine of a job is cancelled: later ones clean up."""
+        """Awaits `work`, and cancels it if the job's caller stops waiting or a signal handler raises.
+
+        An abandoned job has only its first coroutine cancelled, because later ones clean up.
+        """
         loop = self._loop = asyncio.get_running_loop()
         abandoned, self._abandoned = self._abandoned, None
         if abandoned is None:
@@ -111,8 +122,9 @@ def _gets_signals() -> bool:
 
 
 class _Signals:
-    """While the main thread waits for jobs, which may end in any order, SIGTERM raises KeyboardInterrupt as
-    Ctrl-C does. So a cancelled CI job still removes its keys from an external cluster."""
+    """Makes SIGTERM and SIGHUP raise KeyboardInterrupt while the main thread waits for jobs, which may end in
+    any order. So a cancelled CI job still removes its keys from an external cluster.
+    """
 
     def __init__(self) -> None:
         self._waiting = 0

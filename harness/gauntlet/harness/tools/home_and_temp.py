@@ -8,8 +8,9 @@ from pathlib import Path
 
 
 def home() -> Path:
-    """Returns the home folder. A user without HOME and without an entry in /etc/passwd gets `/`, as container
-    engines have it."""
+    """Returns the home folder. A user without HOME and without an entry in /etc/passwd gets `/`, as in
+    container engines.
+    """
     found = os.path.expanduser("~")
     return Path("/" if found == "~" else found)
 

@@ -1,12 +1,12 @@
-"""Ctrl-C, SIGTERM and SIGHUP: what they do depends on what there is to clean up.
+"""Handles Ctrl-C, SIGTERM and SIGHUP. Their effect depends on what there is to clean up.
 
-1. While modules are loaded and while a history is judged there is nothing: the process ends at once
-   (`leave`). An exception would be no way out there. It can come up in an import half done, or in a callback
+1. While modules are loaded or a history is checked, nothing needs cleanup, and the process exits at once
+   (`leave`). An exception would be unreliable there: it can be raised in a half-done import or in a callback
    of the garbage collector, and end as a traceback or be lost.
 2. While a cluster runs, the run is asked to stop (`observer.Stop`); a second signal changes nothing.
-3. Elsewhere they are KeyboardInterrupt (`interrupted`), so that every `finally` does its work.
+3. Elsewhere they raise KeyboardInterrupt (`interrupted`), so that every `finally` runs.
 
-A signal that whoever started us wants ignored (nohup, a background job) stays ignored.
+A signal that the parent process has set to be ignored (nohup, a background job) stays ignored.
 """
 
 from __future__ import annotations
@@ -28,8 +28,10 @@ if hasattr(signal, "SIGHUP"):  # Windows lacks it
 def answer(
     act: Callable[[], object], signals: Iterable[signal.Signals] = SIGNALS
 ) -> dict[signal.Signals, Any]:
-    """From now on `act` is called in the main thread, between any two steps of it, for each signal. Gives
-    what was done before."""
+    """Installs `act` as the handler of these signals, except ignored ones, and returns the previous handlers.
+
+    `act` is called in the main thread, and may interrupt it anywhere.
+    """
 
     def handle(_number: int, _frame: FrameType | None) -> None:
         act()
@@ -43,7 +45,9 @@ def answer(
 
 @contextmanager
 def answered_by(act: Callable[[], object], signals: Iterable[signal.Signals] = SIGNALS) -> Iterator[None]:
-    """The same for a while."""
+    """Makes `act` the handler of these signals during the `with` block, then restores the previous
+    handlers.
+    """
     before = answer(act, signals)
     try:
         yield
@@ -53,13 +57,16 @@ def answered_by(act: Callable[[], object], signals: Iterable[signal.Signals] = S
 
 
 def ignore() -> None:
-    """For processes that leave signals to their parent, and for the end of this one."""
+    """Ignores SIGINT, SIGTERM and SIGHUP, in a process that leaves them to its parent or is about to exit."""
     for number in SIGNALS:
         signal.signal(number, signal.SIG_IGN)
 
 
 def leave(words: str = "interrupted", terminal: str = "") -> Callable[[], None]:
-    """Ends the process with one line on stderr; `terminal` goes to stdout first, to set that right."""
+    """Returns a signal handler that exits the process at once, with `words` as one line on stderr.
+
+    `terminal` is written to stdout first, to restore the terminal's state.
+    """
     owner = os.getpid()
 
     def act() -> None:
@@ -73,7 +80,7 @@ def leave(words: str = "interrupted", terminal: str = "") -> Callable[[], None]:
 
 
 def _end_workers() -> None:
-    """Processes of a pool do not notice that their parent has gone."""
+    """Kills the multiprocessing workers, which would not notice that their parent has exited."""
     if "multiprocessing" in sys.modules:
         from multiprocessing import active_children
 

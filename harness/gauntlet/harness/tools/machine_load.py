@@ -1,4 +1,6 @@
-"""The machine that a run takes place on: what else it has to do decides how fast a cluster answers."""
+"""The cores, load and limits of the machine that a run is on. Its load affects how fast a cluster
+responds.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +15,14 @@ _USUAL_FILE_LIMIT = 1024
 
 
 def machine(now: datetime.datetime | None = None) -> dict[str, Any]:
-    """Of this moment: wall-clock time (UTC), cores we may use, load averages of 1, 5 and 15 minutes."""
+    """Returns the current UTC time, the number of usable cores, and the 1, 5 and 15 minute load averages."""
     now = now or datetime.datetime.now(datetime.UTC)
     load = [round(value, 2) for value in os.getloadavg()]
     return {"at": now.isoformat(timespec="microseconds"), "cores": cores(), "load": load}
 
 
 def cores() -> int:
-    """How many this process may use."""
+    """Returns the number of CPU cores that this process may use."""
     affinity = getattr(os, "sched_getaffinity", None)  # Linux only
     return len(affinity(0)) if affinity is not None else os.cpu_count() or 1
 

@@ -1,13 +1,13 @@
-"""Loopback ports that stay ours for the whole run.
+"""Reserves loopback ports for the whole of a run.
 
 Rules:
-1. Ports come from outside the range the system gives to outgoing connections, so that a port whose listener
-   is away for a while (a disabled proxy, a killed member) is not taken by somebody's connection.
+1. Ports come from outside the range that the system gives to outgoing connections, so that a port whose
+   listener is down for a while (a disabled proxy, a killed member) is not taken by such a connection.
 2. Each port is held by a lock on a small file until the run ends, so that runs side by side on one machine
    never choose the same one. The system drops the lock when the process dies. Where no file can be
    written, as in a read-only container, the ports are not locked.
-3. A port is tried by binding it before it is handed out. Between that and the member's own bind a stranger
-   could still take it; targets notice that and start again with other ports.
+3. A port is tried by binding it before it is handed out. Between that and the member's own bind, another
+   process could still take it; targets notice that and start again with other ports.
 """
 
 from __future__ import annotations
@@ -84,7 +84,9 @@ class PortPool:
 
 
 def _range() -> tuple[int, int]:
-    """The ports to choose from: below the system's own range for outgoing connections where it is known."""
+    """Returns the range of ports to choose from: below the system's range for outgoing connections, if
+    known.
+    """
     try:
         text = Path("/proc/sys/net/ipv4/ip_local_port_range").read_text(encoding="ascii")
         first = int(text.split()[0])

@@ -1,4 +1,4 @@
-"""Questions about the processes of this machine. A process may end at any time, which is not an error."""
+"""Inspects the processes of this machine. A process may end at any time, which is not an error."""
 
 from __future__ import annotations
 
@@ -44,8 +44,12 @@ def missing_for_attaching() -> str | None:
 
 
 def may_trace_children() -> bool:
-    """Does Yama let us and our strace attach to what we have spawned? Under scope 1 the launcher permits it.
-    Scope 2 requires a capability that root lacks in most containers, and 3 permits nothing."""
+    """Returns whether Yama's ptrace_scope lets the harness and its strace attach to processes that it
+    spawned.
+
+    Under scope 1 the launcher permits it. Scope 2 requires a capability that root lacks in most containers,
+    and 3 permits nothing.
+    """
     try:
         scope = int(_PTRACE_SCOPE.read_text())
     except OSError:

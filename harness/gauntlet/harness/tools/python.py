@@ -12,13 +12,18 @@ _OURS: Final = "gauntlet"  # as its value: the user has not set it
 
 
 def python_command(*arguments: str) -> list[str]:
-    """The command line of this interpreter with these arguments."""
+    """Returns the command that runs this interpreter with the arguments, and no working directory on its
+    path.
+    """
     return [sys.executable, "-P", *arguments]
 
 
 def start_fork_server() -> None:
-    """multiprocessing writes that command line itself, so here the environment has to say it. Processes that
-    are forked from the server call `restore_environment`."""
+    """Starts multiprocessing's fork server without the working directory on its import path.
+
+    multiprocessing builds that command line itself, so PYTHONSAFEPATH is set instead of `-P`. Processes that
+    are forked from the server call `restore_environment`.
+    """
     from multiprocessing import forkserver
 
     os.environ[_SAFE_PATH] = os.environ.get(_SAFE_PATH) or _OURS
@@ -29,6 +34,8 @@ def start_fork_server() -> None:
 
 
 def restore_environment() -> None:
-    """A user's script, started from here, expects its own folder on the path."""
+    """Unsets PYTHONSAFEPATH if Gauntlet set it, because a user's script expects its own folder on the
+    path.
+    """
     if os.environ.get(_SAFE_PATH) == _OURS:
         del os.environ[_SAFE_PATH]

@@ -42,7 +42,10 @@ class Release(NamedTuple):
 
 
 def release_of(tool: str, version: str) -> Release:
-    """For this machine. The names come from etcd's release.sh and Toxiproxy's .goreleaser.yml."""
+    """Returns the names of the tool's release files for this machine's platform.
+
+    The names come from etcd's release.sh and Toxiproxy's .goreleaser.yml.
+    """
     system, architecture = sys.platform, _ARCHITECTURES.get(platform.machine(), platform.machine())
     if tool == "toxiproxy":
         archive = f"toxiproxy_{version}_{system}_{architecture}.tar.gz"
@@ -52,7 +55,7 @@ def release_of(tool: str, version: str) -> Release:
 
 
 def should_download(buildable: bool = True) -> bool:
-    """A build with Go comes first, unless a mirror is set."""
+    """Returns whether to download a tool instead of building it. Go is preferred unless a mirror is set."""
     if mirror := os.environ.get(MIRROR):
         return mirror != "off"
     return not (buildable and shutil.which("go"))
@@ -61,7 +64,9 @@ def should_download(buildable: bool = True) -> bool:
 def built_or_downloaded(
     tool: str, version: str, build: Callable[[], Path], say: Callable[[str], None]
 ) -> Path:
-    """The release archive takes the place of a build that fails, as with a Go that is too old."""
+    """Returns the path that `build` produces. If the build fails, as with a Go that is too old, downloads the
+    release archive instead.
+    """
     try:
         return build()
     except ToolError as unbuilt:
@@ -75,7 +80,10 @@ def built_or_downloaded(
 
 
 def download(tool: str, version: str, say: Callable[[str], None]) -> Path:
-    """The main program of `etcd` or `toxiproxy`. After a ToolError the cache has nothing of this version."""
+    """Downloads a release of `etcd` or `toxiproxy` into the cache, and returns the path of its main program.
+
+    After a ToolError the cache has nothing of this version.
+    """
     release, mirror = release_of(tool, version), os.environ.get(MIRROR) or _OFFICIAL
     if not mirror.startswith(("https://", "http://")):
         raise ToolError(f"{MIRROR} must be `off` or a URL that begins with https:// or http://")
@@ -102,7 +110,9 @@ def _checksum(url: str, archive: str) -> str:
 
 
 def _get(url: str, limit: int, file: IO[bytes]) -> None:
-    """The bytes as the server has them, whatever encoding it names. Tries again after a passing failure."""
+    """Downloads the URL into `file`, retrying after transient failures. A `.gz` file is saved as the server
+    has it, whatever Content-Encoding the server names.
+    """
     import requests  # slow to load, and rarely needed
     import urllib3
 
@@ -134,12 +144,12 @@ def _get(url: str, limit: int, file: IO[bytes]) -> None:
 
 
 def _shown(text: str) -> str:
-    """Without the credentials that a mirror's URL may hold."""
+    """Returns the text without the credentials that a mirror's URL in it may hold."""
     return re.sub(r"://\S*@", "://", text)
 
 
 def _unpack(release: Release, archive: IO[bytes], folder: Path) -> None:
-    """Takes only the programs, and ignores the directories that the archive names."""
+    """Extracts the release's programs from the archive into `folder`, ignoring their directories in it."""
     try:
         for path, content in _files(archive, zipped=release.archive.endswith(".zip")):
             if (name := PurePosixPath(path).name) in release.programs:

@@ -1,13 +1,13 @@
-"""Brings an exception that a signal handler raises, such as pytest-timeout's, to whoever called Gauntlet.
+"""Delivers an exception that a signal handler raises, such as pytest-timeout's, to Gauntlet's caller.
 
 Python runs a handler between any two steps of the main thread. Its exception would surface in a simulated
-member, a workload or a check and be taken for theirs, or in a callback and only be logged. So the handlers
-are wrapped while a block of this module runs, and these rules apply:
+member, a workload or a check and be mistaken for their error, or in a callback and only be logged. So the
+handlers are wrapped while a `with` block of this module runs, and these rules apply:
 
-1. The exception is kept, and raised when the block ends, whatever else the block has come to.
+1. The exception is saved, and raised when the block ends, whatever the block's own outcome.
 2. The task of an asynchronous block is cancelled, so it cleans up as after Ctrl-C.
-3. If the event loop then does not turn for STUCK_SECONDS, CancelledError is raised in the code that holds it.
-4. A synchronous block is ended at once by KeyboardInterrupt, which no part of Gauntlet contains.
+3. If the event loop is then blocked for STUCK_SECONDS, CancelledError is raised in the code that blocks it.
+4. A synchronous block is ended at once by KeyboardInterrupt, which no part of Gauntlet swallows.
 5. A caller's own task that shares our loop gets the exception as it would without us.
 
 A handler that is installed inside a block is not wrapped. Only the main thread gets signals.
@@ -30,7 +30,9 @@ STUCK_SECONDS: Final = 3.0
 
 
 class _Block:
-    """One use of `interrupted_by_signal_errors`."""
+    """The state of one `with interrupted_by_signal_errors()` block: the exception that a signal handler
+    raised.
+    """
 
     def __init__(self) -> None:
         self.error: BaseException | None = None
@@ -39,11 +41,13 @@ class _Block:
         self.error = error
 
     def end(self) -> None:
-        """Is called before the block raises its error, if it has one."""
+        """A hook that is called when the `with` block exits, before any saved exception is raised."""
 
 
 class _AsyncBlock(_Block):
-    """One use of `cancelled_by_signal_errors`."""
+    """The state of one `with cancelled_by_signal_errors()` block, whose task is cancelled if a handler
+    raises.
+    """
 
     def __init__(self, task: asyncio.Task[object]) -> None:
         super().__init__()
@@ -68,7 +72,10 @@ class _AsyncBlock(_Block):
             self._task.uncancel()  # the caller may catch the error and go on
 
     def unblock(self) -> None:
-        """Answers the signal that `_watch` has sent."""
+        """Raises CancelledError in the code that blocks the event loop, unless the `with` block has ended.
+
+        It is called for the signal that `_watch` sends.
+        """
         self.stuck = False
         if not self._ended.is_set():
             raise asyncio.CancelledError
@@ -101,7 +108,9 @@ if hasattr(os, "register_at_fork"):  # Windows has no fork
 
 
 class _Handler:
-    """Stands in for a signal's handler."""
+    """Wraps a signal handler, and passes an exception that it raises to this module's active `with`
+    blocks.
+    """
 
     def __init__(self, original: Callable[[int, FrameType | None], object]) -> None:
         self.original = original
@@ -139,15 +148,18 @@ def _is_interrupted(block: _Block, frame: FrameType | None) -> bool:
 
 @contextmanager
 def interrupted_by_signal_errors() -> Iterator[None]:
-    """Ends the synchronous code of the block with the exception of any signal handler."""
+    """Aborts the synchronous `with` block if a signal handler raises, and re-raises that exception at its
+    end.
+    """
     with _running(_Block()):
         yield
 
 
 @contextmanager
 def cancelled_by_signal_errors() -> Iterator[None]:
-    """Ends the asynchronous code of the block with the exception of any signal handler, after its cleanup.
-    Inside another such block it leaves that to the outer one."""
+    """Cancels the current task if a signal handler raises, and re-raises that exception after the `with`
+    block has cleaned up. Nested in another such block, it does nothing.
+    """
     task = asyncio.current_task()
     if task is None or _enclosing.get() in _blocks:
         yield
@@ -181,7 +193,9 @@ def _running(block: _Block) -> Iterator[None]:
 
 
 def _wrap_handlers() -> None:
-    """Python's own handler of Ctrl-C stays, because asyncio replaces only that one by its orderly one."""
+    """Wraps every Python signal handler in a `_Handler`, except the default one for Ctrl-C: asyncio installs
+    its orderly handler only in place of that one.
+    """
     for number in signal.valid_signals():
         handler = signal.getsignal(number)
         if callable(handler) and handler is not signal.default_int_handler:

@@ -35,7 +35,7 @@ _LAUNCHER = Path(__file__).with_name("spawn_launcher.py")
 
 
 class Child:
-    """One process: its pid, how it ended, and a future that is done when it has."""
+    """A child process of the harness: its pid, its return code, and a future that completes when it exits."""
 
     _all: ClassVar[set[Child]] = set()
 
@@ -54,7 +54,7 @@ class Child:
 
     @property
     def returncode(self) -> int | None:
-        """None while it runs; minus the signal's number when a signal ended it."""
+        """The exit code: None while the process runs, and minus the signal's number if a signal killed it."""
         return self._process.poll()
 
     @property
@@ -62,21 +62,25 @@ class Child:
         return self._ended
 
     def signal(self, number: signal.Signals) -> None:
-        """To the whole process group; nothing happens when the child has ended."""
+        """Sends the signal to the child's whole process group. Does nothing if the child has exited."""
         if self._process.poll() is None:
             signal_group(self._process.pid, number)
 
     async def begun(self) -> None:
-        """Until the launcher has become the program, or has ended."""
+        """Waits until the launcher script has exec'd the real program, or has exited."""
         while self.returncode is None and launching(self.pid):  # noqa: ASYNC110
             await asyncio.sleep(0.002)
 
     async def wait(self, timeout: float) -> int:
-        """Its return code; TimeoutError when it still runs after so many seconds."""
+        """Waits for the process to exit and returns its return code. Raises TimeoutError after `timeout`
+        seconds.
+        """
         return await asyncio.wait_for(asyncio.shield(self._ended), timeout)
 
     async def stop(self, grace: float) -> None:
-        """SIGTERM, then SIGKILL after the grace (seconds); a stopped process is continued first."""
+        """Stops the process with SIGTERM, or SIGKILL after `grace` seconds. A paused process is resumed
+        first.
+        """
         if self.returncode is None and grace > 0:
             self.signal(signal.SIGCONT)
             self.signal(signal.SIGTERM)
@@ -88,7 +92,9 @@ class Child:
         await self.wait(10.0)
 
     async def _rest_of_group(self) -> None:
-        """A wrapper script ends before its program. Waits for that too, and kills it when cancelled."""
+        """Waits until the whole process group has exited, and kills it if cancelled. A wrapper script may
+        exit before the program that it started.
+        """
         try:
             while signal_group(self.pid, 0):  # noqa: ASYNC110 - they are not our children
                 await asyncio.sleep(0.02)
@@ -97,7 +103,9 @@ class Child:
             raise
 
     def kill_now(self) -> None:
-        """Without an event loop: at exit."""
+        """Kills the process group and reaps the child without an event loop, for use when the harness
+        exits.
+        """
         with contextlib.suppress(ProcessLookupError, PermissionError):
             if self._process.poll() is None:
                 os.killpg(self._process.pid, signal.SIGKILL)
@@ -118,7 +126,9 @@ class Child:
             self._poll()
 
     def _poll(self) -> None:
-        """By timer: an interrupted loop cancels its tasks while their cleanup still waits for children."""
+        """Checks every 20 ms whether the process has exited. It uses a timer instead of a task, because an
+        interrupted loop cancels its tasks while their cleanup still waits for children.
+        """
         if self._process.poll() is None:
             self._loop.call_later(0.02, self._poll)
         else:
@@ -137,7 +147,7 @@ class Child:
 
 
 def launching(pid: int) -> bool:
-    """Returns whether the process has yet to become its program."""
+    """Returns whether the process is still the launcher script, which has yet to exec the real program."""
     try:
         process = psutil.Process(pid)
         if arguments := process.cmdline():
@@ -182,10 +192,10 @@ def spawn(
 
 
 def tail(log: Path, lines: int = 20, width: int = 400, start: int = 0, first: int = 0) -> list[str]:
-    """The last lines of a log, each cut to a width; empty when there is no log.
+    """Returns the last lines of a log, redacted and cut to `width`, or an empty list if there is no log.
 
-    start: the byte to look from. first: so many lines from there come before the last ones, because a
-    program that is called wrongly says so first and explains its usage after.
+    Reading begins at byte `start`. The `first` lines from there precede the last ones, because a program that
+    is called wrongly prints the error first and its usage after it.
     """
     try:
         with log.open("rb") as file:

@@ -1,8 +1,8 @@
-"""Run as a script by spawn.py: asks to be killed when the harness dies, then becomes the program.
+"""A launcher script for spawn.py: arranges to be killed when the harness dies, then execs the program.
 
     python -I -S spawn_launcher.py PARENT_PID FILES PROGRAM ARGUMENT...
 
-It imports little, for it delays the start of every member.
+It imports little, because it delays the start of every member.
 """
 
 from __future__ import annotations

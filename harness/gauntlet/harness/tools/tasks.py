@@ -1,7 +1,7 @@
-"""Work that ends before its caller does, though the caller is cancelled.
+"""asyncio helpers that never leave work running behind, even if the caller is cancelled.
 
-`asyncio.shield` keeps work from being cancelled, but not its caller from leaving it behind: it may still
-be under way when the loop closes. Work given to these functions has ended when they return or raise.
+`asyncio.shield` protects work from cancellation, but its caller does not wait for it, so it may still be
+running when the loop closes. Work given to these functions has ended when they return or raise.
 """
 
 from __future__ import annotations
@@ -23,8 +23,10 @@ POLL_SECONDS = 0.05
 
 
 async def shielded(work: Coroutine[Any, Any, T]) -> T:
-    """The result of the work, which is done to its end however often the caller is cancelled meanwhile. Then
-    CancelledError is raised, with an error of the work as its cause."""
+    """Runs the coroutine to completion, however often the caller is cancelled, and returns its result.
+
+    If the caller was cancelled, CancelledError is raised afterwards, with any error of the work as its cause.
+    """
     task = asyncio.ensure_future(work)
     cancelled: asyncio.CancelledError | None = None
     while not task.done():
@@ -38,8 +40,9 @@ async def shielded(work: Coroutine[Any, Any, T]) -> T:
 
 
 async def in_thread(work: Callable[[], T]) -> T:
-    """The result of a computation that runs in a thread. If the caller is cancelled, the work gets
-    KeyboardInterrupt at its next line of Python, as it would from Ctrl-C in the main thread."""
+    """Runs `work` in a thread and returns its result. If the caller is cancelled, the work gets
+    KeyboardInterrupt at its next line of Python, as it would from Ctrl-C in the main thread.
+    """
     lock = threading.Lock()  # no exception may be sent to a thread that has left the work
     thread: int | None = None
     is_cancelled = False
@@ -73,7 +76,7 @@ async def in_thread(work: Callable[[], T]) -> T:
 
 
 async def ended(*tasks: asyncio.Future[Any]) -> None:
-    """Cancels what is not done yet and waits until all are; results and errors of theirs are dropped."""
+    """Cancels the unfinished tasks and waits until all are done. Their results and errors are discarded."""
     running = [task for task in tasks if task.cancel()]
     dropped = asyncio.gather(*tasks, return_exceptions=True)
     if running:  # else Python 3.11 would wait and later ones not, and simulated runs would differ
@@ -81,7 +84,7 @@ async def ended(*tasks: asyncio.Future[Any]) -> None:
 
 
 async def until_one_fails(*work: Coroutine[Any, Any, None]) -> None:
-    """Does all the work at once. When one part fails or is cancelled, none goes on."""
+    """Runs the coroutines concurrently. If one fails or is cancelled, the others are cancelled."""
     tasks = [asyncio.ensure_future(part) for part in work]
     try:
         await asyncio.gather(*tasks)
@@ -90,7 +93,7 @@ async def until_one_fails(*work: Coroutine[Any, Any, None]) -> None:
 
 
 async def wait_until(condition: Callable[[], object], seconds: float = math.inf) -> bool:
-    """Polls a condition that nothing announces. Returns whether it held within so many seconds."""
+    """Polls the condition, and returns whether it became true within `seconds`."""
     now = asyncio.get_running_loop().time
     deadline = now() + seconds
     while not condition():
@@ -101,7 +104,7 @@ async def wait_until(condition: Callable[[], object], seconds: float = math.inf)
 
 
 def raise_errors(tasks: Iterable[asyncio.Future[Any]]) -> None:
-    """That of the first of them that has failed."""
+    """Raises the exception of the first of the tasks that has failed, if any has."""
     for task in tasks:
         if task.done() and not task.cancelled():
             task.result()
@@ -110,8 +113,9 @@ def raise_errors(tasks: Iterable[asyncio.Future[Any]]) -> None:
 def run_until_interrupted(
     work: Coroutine[Any, Any, T], run: Callable[[Coroutine[Any, Any, T]], T] = asyncio.run
 ) -> T:
-    """`run`, where the first signal cancels the work and later ones do not disturb its cleanup. Then
-    KeyboardInterrupt is raised."""
+    """Runs the coroutine with `run` and returns its result. The first signal cancels it, later ones do not
+    disturb its cleanup, and KeyboardInterrupt is then raised.
+    """
     if threading.current_thread() is not threading.main_thread():  # which alone gets signals
         return run(work)
 
@@ -128,7 +132,7 @@ def run_until_interrupted(
 
 
 async def readable(pipe: Connection) -> None:
-    """Until another process has said something, or has ended."""
+    """Waits until the pipe is readable: the other process has sent something, or has exited."""
     loop = asyncio.get_running_loop()
     there = asyncio.Event()
     loop.add_reader(pipe.fileno(), there.set)

@@ -1,13 +1,14 @@
 """Keeps track of the user's `undo` commands that have not succeeded yet, beyond the life of this process.
 
 Rules:
-1. From before a `do` starts until its `undo` has succeeded, there is a note on disk, and the watchdog has the
-   `undo`. The watchdog runs it once this process has ended, however that came about.
+1. From before a fault's `do` command starts until its `undo` has succeeded, there is a note on disk, and the
+   `undo` is registered with the watchdog. The watchdog runs it once this process has ended, for whatever
+   reason.
 2. The note is a shell script that runs the `undo` and then deletes itself. It holds neither credentials nor
-   the environment. Whoever deletes it declares the fault repaired, and nobody tries the `undo` again.
-3. A run locks the note while the fault is meant to be in force. It lets go when the `undo` first fails, and
-   the system lets go when the run is killed. So a note without a lock means that a member needs repair.
-4. A process that ends with a note of its own says so last.
+   the environment. Deleting it declares the fault repaired, and the `undo` is not tried again.
+3. A run locks the note while the fault is meant to be in force. The lock is released when the `undo` first
+   fails, or when the run is killed. So a note without a lock means that a member needs repair.
+4. A process that exits while one of its notes remains reports that in its last line of output.
 """
 
 from __future__ import annotations
@@ -36,7 +37,10 @@ _unreported: list[Undo] = []
 
 @dataclass(frozen=True, slots=True)
 class Note:
-    """What a fault did to one member. `cluster` has the addresses of all members, as HOST:PORT."""
+    """The on-disk record of a fault on one member whose `undo` command has not succeeded yet.
+
+    `cluster` has the addresses of all members, as HOST:PORT.
+    """
 
     path: str
     fault: str
@@ -55,11 +59,16 @@ class Note:
 
 
 class Undo:
-    """The `undo` for one member, in the working directory and the environment that its `do` had."""
+    """A pending `undo` command that repairs a fault on one member, with the working directory and the
+    environment that the fault's `do` command had.
+    """
 
     def __init__(self, note: Note, line: str, seconds: float) -> None:
-        """`line` is the command with its credentials, and one try may take `seconds`. Raises OSError if the
-        note cannot be written."""
+        """Writes the note to disk and registers the command with the watchdog.
+
+        `line` is the command with its credentials, and one try may take `seconds`. Raises OSError if the note
+        cannot be written.
+        """
         self.note, self.line = note, line
         self.directory, self.environment = Path.cwd(), dict(os.environ)
         self.has_failed = False
@@ -69,16 +78,20 @@ class Undo:
 
     @property
     def is_needed(self) -> bool:
-        """Whether the note is still there."""
+        """Whether the `undo` command still has to be run, which is so while its note exists on disk."""
         return os.path.exists(self.note.path)
 
     def failed(self) -> None:
-        """Lets other processes see that the member needs repair."""
+        """Records that the `undo` failed, and unlocks its note so other processes see that the member needs
+        repair.
+        """
         self.has_failed = True
         self._file.close()
 
     def succeeded(self) -> None:
-        """Deletes the note, and takes the command back from the watchdog."""
+        """Records that the `undo` succeeded: deletes its note, and unregisters the command from the
+        watchdog.
+        """
         Path(self.note.path).unlink(missing_ok=True)
         self._unguard()
         self._file.close()
@@ -87,18 +100,21 @@ class Undo:
 
 
 def notes_folder() -> Path:
-    """Returns the folder in which the notes of all runs of this user are kept."""
+    """Returns the folder that holds the notes on pending `undo` commands, for all runs of this user."""
     state = os.environ.get("XDG_STATE_HOME") or home() / ".local" / "state"
     return Path(state).absolute() / "gauntlet" / "undo"
 
 
 def new_path(folder: Path, member: str) -> str:
-    """Returns a name for a note that no other run will choose."""
+    """Returns a unique path in `folder` for the note on a member's pending `undo` command."""
     return str(folder.absolute() / f"{member}-{secrets.token_hex(4)}.sh")
 
 
 def _write(note: Note, directory: Path) -> BinaryIO:
-    """Returns the open file, which holds the lock. The note gets its name once it is whole and locked."""
+    """Writes the note as a shell script, and returns the open file, which holds the lock on it.
+
+    The file is renamed into place once it is complete and locked.
+    """
     import fcntl  # Windows lacks it, and must be able to import this module.
 
     path = Path(note.path)
@@ -126,7 +142,9 @@ def _write(note: Note, directory: Path) -> BinaryIO:
 
 
 def needing_repair(addresses: Collection[str] | None = None) -> list[Note]:
-    """Returns the notes without a lock: all, or those of the cluster that has one of these addresses."""
+    """Returns the notes on faults that were not undone and that no run has locked: all of them, or those of
+    the cluster that has one of these addresses.
+    """
     notes: list[Note] = []
     with suppress(OSError):  # where there is no folder to be had, there are no notes
         notes = [note for path in sorted(notes_folder().glob("*.sh")) if (note := _read_unlocked(path))]
@@ -136,7 +154,10 @@ def needing_repair(addresses: Collection[str] | None = None) -> list[Note]:
 
 
 def _read_unlocked(path: Path) -> Note | None:
-    """A note that is damaged still counts, although it belongs to no cluster."""
+    """Returns the note in this file, or None if the file is locked or gone.
+
+    For an unreadable file, it returns a placeholder note that belongs to no cluster.
+    """
     try:
         with path.open("rb") as file:
             if _is_locked(file.fileno()) or not path.exists():  # a run deletes its note before it lets go
@@ -175,7 +196,9 @@ def unreported() -> list[str]:
 
 
 def mark_reported() -> None:
-    """The caller's last line has named them all, so nothing has to be said when the process ends."""
+    """Records that the caller has reported all pending `undo` commands, so that they are not printed at
+    exit.
+    """
     _unreported.clear()
 
 

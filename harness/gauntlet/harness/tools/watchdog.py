@@ -85,7 +85,7 @@ class _Watchdog:
             os.close(self._pipe)
 
     def after_fork(self) -> None:
-        """A forked process must not hold its parent's pipe open."""
+        """Resets the state in a forked child, which must not keep its parent's pipe to the watchdog open."""
         if self._process is not None:
             os.close(self._pipe)
             self._process.returncode = 0  # it is not this process's child
@@ -98,20 +98,26 @@ if hasattr(os, "register_at_fork"):  # Windows has no fork
 
 
 def guard_group(group: int) -> Callable[[], None]:
-    """The process group is killed if this process dies before the result is called."""
+    """Has the watchdog kill the process group if this process dies. Returns a function that cancels that."""
     return _WATCHDOG.register(group)
 
 
 def guard_directory(directory: Path, tidy: Callable[[Path], object]) -> Callable[[], None]:
-    """`tidy`, a module's function, gets the directory if this process dies before the result is called."""
+    """Has the watchdog call `tidy(directory)` if this process dies. Returns a function that cancels that.
+
+    `tidy` must be a module-level function.
+    """
     return _WATCHDOG.register((f"{tidy.__module__}:{tidy.__name__}", str(directory.absolute())))
 
 
 def guard_undo(
     line: str, directory: Path, environment: dict[str, str], note: Path, seconds: float
 ) -> Callable[[], None]:
-    """The shell command is run if this process ends before the result is called, unless the note is gone by
-    then. One try may take `seconds`. The note is deleted when the command has succeeded."""
+    """Has the watchdog run the shell command if this process exits. Returns a function that cancels that.
+
+    The command is skipped if the file `note` is gone by then, and that file is deleted when the command
+    succeeds. One try may take `seconds`.
+    """
     return _WATCHDOG.register(
         _Undo(line=line, directory=str(directory), environment=environment, note=str(note), seconds=seconds)
     )
@@ -137,7 +143,7 @@ def scratch(prefix: str = "gauntlet-", parent: Path | None = None) -> Iterator[P
 
 
 def signal_group(group: int, number: int) -> bool:
-    """False if the group has no process left."""
+    """Sends a signal to the process group. Returns False if the group has no process left."""
     try:
         os.killpg(group, number)
     except (ProcessLookupError, PermissionError):
@@ -146,7 +152,10 @@ def signal_group(group: int, number: int) -> bool:
 
 
 def _try(undo: _Undo) -> None:
-    """Its output is dropped, because only the harness knew which credentials to take out of it."""
+    """Runs an `undo` command once, and deletes its note if it succeeds.
+
+    Its output is discarded, because only the harness knew which credentials to redact from it.
+    """
     with suppress(OSError):
         process = subprocess.Popen(
             ["/bin/sh", "-c", undo["line"]],

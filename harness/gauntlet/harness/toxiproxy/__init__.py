@@ -1,4 +1,4 @@
-"""Toxiproxy, three ways behind one adapter: a real server, the embedded one, or one that runs already.
+"""One client for three kinds of Toxiproxy server: a real one, the embedded one, or one already running.
 
 server = await start_toxiproxy("auto", log=path)     # auto | real | embedded | http://HOST:PORT
 api = Toxiproxy("127.0.0.1", 8474)                   # validates first, reads back after; every call blocks
