@@ -13,7 +13,7 @@ from gauntlet.harness.toxiproxy.api import VERSION, Api
 
 
 async def serve(host: str, port: int, seed: str | None, metrics: bool) -> None:
-    """Until SIGINT or SIGTERM."""
+    """Runs the embedded Toxiproxy server on this address until SIGINT or SIGTERM."""
     loop = asyncio.get_running_loop()
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):

@@ -1,12 +1,12 @@
-"""A Toxiproxy server as the harness talks to it: the toxiproxy-python library behind checks of our own.
+"""The harness's client for a Toxiproxy server: the toxiproxy-python library, with checks of our own.
 
 What the library lacks and this adds:
 - a server per instance: the library keeps host and port on one class, so each adapter loads the library's
   modules once more under a private name, and the copies share nothing with each other or with the user's own;
-- time-outs, which say since when the server has hung, and 5xx answers taken for the errors they are;
+- timeouts, which report since when the server has hung, and 5xx responses raised as errors;
 - attributes, streams, toxicity and names checked before anything is sent (toxics.py);
 - updates of proxies and toxics;
-- every change read back from the server, StateMismatch when it is not what was asked for.
+- every change read back from the server, with StateMismatch if it differs from the request.
 
 All calls block; asyncio callers go through targets.links, which runs them on one thread.
 """
@@ -38,11 +38,11 @@ PROMPT_SECONDS = 1.0  # for the response to a request that waits for nothing
 
 
 class ToxiproxyError(HarnessError):
-    """Something about the Toxiproxy server went wrong, said in one line."""
+    """The base class of errors in talking to a Toxiproxy server. The message is one line."""
 
 
 class ToxiproxyUnreachable(ToxiproxyError):
-    """No answer in time."""
+    """The Toxiproxy server could not be reached, or did not respond in time."""
 
 
 class ToxiproxyHung(ToxiproxyUnreachable):
@@ -61,7 +61,7 @@ class ToxiproxyTooOld(ToxiproxyError):
 
 
 class ToxiproxyRefused(ToxiproxyError):
-    """The server said no."""
+    """The Toxiproxy server rejected a request with an HTTP error status."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(f"toxiproxy returned {status}: {message}")
@@ -70,7 +70,7 @@ class ToxiproxyRefused(ToxiproxyError):
 
 
 class StateMismatch(ToxiproxyError):
-    """The server said yes and did something else."""
+    """The Toxiproxy server accepted a change, but the state read back differs from what was requested."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,8 +104,10 @@ class ProxyState:
 
 
 class _TimedRequests:
-    """Stands in for the module `requests` in one private copy of the library. Loads the real one when it is
-    made: whoever only reads names of faults or targets does not wait for it."""
+    """Replaces the module `requests` in one private copy of toxiproxy-python, to add timeouts and errors.
+
+    The real module is imported only on construction, so that listing faults or targets does not wait for it.
+    """
 
     def __init__(self, timeout: float) -> None:
         import requests
@@ -149,8 +151,11 @@ class _TimedRequests:
         return response
 
     def _hung_since(self, url: str, sent: float) -> float:
-        """A server that still tells its version is stuck in the request that was `sent` then. One that does
-        not is frozen or starved as a whole, and may have been since its last response."""
+        """Returns the time from which the server may have hung, after a request has timed out.
+
+        A server that still responds to /version is stuck only in that request, so since `sent`. Otherwise it
+        is frozen or starved as a whole, and may have been since its last response.
+        """
         try:
             self._session.get(urljoin(url, "/version"), timeout=min(self._timeout, PROMPT_SECONDS))
         except self._failed:
@@ -159,7 +164,7 @@ class _TimedRequests:
 
 
 def _said_by_the_system(error: BaseException | None) -> str:
-    """What is behind an error of the library: `Connection refused`. Empty if the system said nothing."""
+    """Returns the OS error message among the exception's causes, such as `Connection refused`, or ""."""
     while error is not None:
         if isinstance(error, OSError) and error.strerror:
             return error.strerror
@@ -181,7 +186,7 @@ _copies = itertools.count(1)
 
 
 def _private_library() -> ModuleType:
-    """The toxiproxy-python package once more, under a name of its own."""
+    """Imports a fresh copy of the toxiproxy-python package under a unique name, and returns it."""
     public = importlib.util.find_spec("toxiproxy")
     if public is None or public.origin is None:
         raise ToxiproxyError("the package toxiproxy-python is not installed")
@@ -198,7 +203,10 @@ def _private_library() -> ModuleType:
 
 
 class Toxiproxy:
-    """One server. Methods raise ToxiproxyError (or InvalidToxic before anything is sent)."""
+    """A blocking client for one Toxiproxy server.
+
+    Methods raise ToxiproxyError, or InvalidToxic before anything is sent.
+    """
 
     def __init__(self, host: str, port: int, timeout: float = 10.0) -> None:
         if not 0 < port < 65536:
@@ -257,7 +265,7 @@ class Toxiproxy:
         listen: str | None = None,
         enabled: bool | None = None,
     ) -> ProxyState:
-        """Changes what is given; the server drops the proxy's connections when an address changes."""
+        """Changes the given fields of a proxy. The server drops its connections when an address changes."""
         change: dict[str, Any] = {}
         if upstream is not None:
             change["upstream"] = _check_address("upstream", upstream)
@@ -329,7 +337,7 @@ class Toxiproxy:
         toxicity: float | None = None,
         attributes: Mapping[str, object] | None = None,
     ) -> ToxicState:
-        """Attributes that are not given keep their values."""
+        """Changes a toxic and returns its new state. Attributes that are not given keep their values."""
         before = self.proxy(proxy).toxic(name)
         if before is None:
             raise ToxiproxyRefused(404, "toxic not found")
@@ -401,7 +409,9 @@ class Toxiproxy:
                 raise StateMismatch(f"proxy {state.name} is not clean after a reset")
 
     def _handle(self, name: str) -> Any:
-        """The library's proxy object; it builds its URLs from the name as it stands, so it gets it quoted."""
+        """Returns the library's object for this proxy. The name is URL-quoted, which the library does not
+        do.
+        """
         proxy = self._library.Proxy
         return proxy(name=_quoted(name), upstream="", enabled=True, listen="")
 

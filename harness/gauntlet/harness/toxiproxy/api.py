@@ -1,6 +1,6 @@
 """The embedded server's HTTP API: the paths, bodies, statuses and messages of Toxiproxy 2.12.
 
-Where the real server takes attributes that it cannot carry out, and dies of some, this one answers 400.
+It responds with 400 to attributes that the real server accepts but cannot apply, or even crashes on.
 """
 
 from __future__ import annotations
@@ -98,7 +98,9 @@ def _bad_body(error: Exception) -> ApiError:
 
 
 class Api:
-    """All state of the server. Requests that change something run one at a time."""
+    """The embedded Toxiproxy server's proxies and HTTP handlers. Requests that change state run one at a
+    time.
+    """
 
     def __init__(self, random: Random, metrics: bool = False) -> None:
         self.proxies: dict[str, Proxy] = {}
@@ -131,7 +133,9 @@ class Api:
             self._routes.append((("metrics",), {"GET": self._show_metrics}))
 
     def handle(self, request: HttpRequest, responder: HttpResponder) -> None:
-        """A complete request is carried out even if its client has gone."""
+        """Reads an HTTP request and responds to it. A complete request is executed even if its client has
+        gone.
+        """
 
         def start(payload: bytes) -> None:
             task = asyncio.create_task(self._respond(request, payload, responder))
@@ -381,7 +385,9 @@ class Api:
 
 
 def _populate_item(item: Any) -> dict[str, Any]:
-    """The real server lays a field `enabled` of its own over the proxy's; that shows in its messages."""
+    """Decodes one proxy of a /populate request. `enabled` is decoded separately, because the real server
+    shadows the proxy's field with one of its own, which shows in its error messages.
+    """
     of_proxy = {name: field for name, field in _PROXY_FIELDS.items() if name != "enabled"}
     given = gojson.fill(item, of_proxy, ".Proxy.", f"value of type {_POPULATE_TYPE}")
     over = gojson.fill(item, {"enabled": _PROXY_FIELDS["enabled"]}, ".", "")
@@ -402,7 +408,10 @@ async def _started(proxy: Proxy) -> None:
 
 
 def _attributes(kind: str, given: Any, present: Mapping[str, int], wanted: str) -> dict[str, int]:
-    """The attributes after the request; 400 for a wrong type, and for what the real server would die of."""
+    """Returns the toxic's `present` attributes, updated with those `given` in a request.
+
+    Raises ApiError 400 for a wrong type, and for values that would crash the real server.
+    """
     go_type = "int" if kind == "slicer" else "int64"
     fields = {attribute.name: Field(attribute.name, go_type) for attribute in TYPES[kind].attributes}
     try:
@@ -431,7 +440,9 @@ def _ok(body: Any, status: int = 200) -> Response:
 
 
 def _dump(body: Any) -> bytes:
-    """As Go writes it: no spaces, and HTML's special characters escaped."""
+    """Encodes the body as JSON the way Go does: without spaces, and with HTML's special characters
+    escaped.
+    """
     text = json.dumps(body, separators=(",", ":"), ensure_ascii=False)
     for letter in "<>&\u2028\u2029":
         text = text.replace(letter, f"\\u{ord(letter):04x}")

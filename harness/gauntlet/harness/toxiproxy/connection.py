@@ -1,11 +1,11 @@
-"""One proxied connection: two sides, two directions, and a chain of stages in each.
+"""One connection through the embedded Toxiproxy: two sockets, and a chain of toxic stages per direction.
 
 Rules:
 1. Without toxics, what one side reads is written to the other at once; nothing is queued here.
 2. A side stops reading while the other cannot take more, or while a stage of its direction is full.
 3. The end of a direction closes its destination, once everything before it is written; that ends the other
    direction in turn. There is no half-closed state, as in the real server.
-4. `kill` drops the connection at once, whatever is on its way.
+4. `kill` drops the connection at once, with any data in flight.
 """
 
 from __future__ import annotations
@@ -27,7 +27,9 @@ _HIGH_WATER = 256 * 1024
 
 @dataclass(slots=True)
 class ActiveToxic:
-    """A toxic as it stands on a proxy; stages of live connections follow it."""
+    """The current settings of a toxic on a proxy, which the stages of live connections are kept in step
+    with.
+    """
 
     name: str
     type: str
@@ -38,7 +40,9 @@ class ActiveToxic:
 
 
 class Direction(Next):
-    """From one side to the other; the last stage's output arrives here."""
+    """One direction of a proxied connection: passes the source's bytes through the toxics to the
+    destination.
+    """
 
     def __init__(self, connection: Connection, loop: asyncio.AbstractEventLoop, random: Random) -> None:
         self.source: asyncio.Transport | None = None
@@ -100,7 +104,9 @@ class Direction(Next):
         self._relink()
 
     def update(self, toxic: ActiveToxic) -> None:
-        """New attributes, and a new throw of the dice on whether they apply here."""
+        """Applies a toxic's new attributes, and draws again, by its toxicity, whether it affects this
+        connection.
+        """
         for at, (present, stage) in enumerate(self._chain):
             if present is not toxic or stage.done:
                 continue
@@ -155,7 +161,9 @@ class Direction(Next):
         self.plain = not self._chain
 
     def _regulate(self) -> None:
-        """Rule 2."""
+        """Pauses reading from the source while the destination or any stage is full, and resumes it
+        otherwise.
+        """
         if self.source is None or self.source.is_closing():
             return
         pause = self._write_paused or any(stage.full for _, stage in self._chain)
@@ -168,7 +176,9 @@ class Direction(Next):
 
 
 class Side(asyncio.Protocol):
-    """One end of the connection: reads into its direction, is written to by the other's."""
+    """The protocol for one socket of a proxied connection. It feeds the direction `reads`, and is the
+    destination of the direction `writes`.
+    """
 
     def __init__(
         self, reads: Direction, writes: Direction, made: Callable[[asyncio.Transport], None]
@@ -204,7 +214,7 @@ class Side(asyncio.Protocol):
 
 
 class Connection:
-    """From the accepted client to the dialed upstream."""
+    """One proxied connection, from the accepted client to the dialed upstream."""
 
     def __init__(
         self,
@@ -228,7 +238,9 @@ class Connection:
                 direction.add(toxic)
 
     def client_side(self) -> Side:
-        """The protocol for the accepted transport; once it is connected, the upstream is dialed."""
+        """Returns the protocol for the accepted client socket. Once that is connected, the upstream is
+        dialed.
+        """
         return _LastSide(self, self.up, self.down, self._accepted)
 
     def kill(self) -> None:
@@ -242,7 +254,7 @@ class Connection:
                 transport.abort()
 
     def reset(self) -> None:
-        """Both ends get a TCP reset."""
+        """Drops the connection with a TCP reset to both the client and the upstream."""
         for transport in (self.up.source, self.down.source):
             if transport is not None and not transport.is_closing():
                 raw: socket.socket = transport.get_extra_info("socket")
@@ -284,7 +296,7 @@ class Connection:
 
 
 class _LastSide(Side):
-    """Tells the connection when it comes and goes."""
+    """A socket protocol that notifies its `Connection` when the socket opens and closes."""
 
     def __init__(
         self,

@@ -1,9 +1,9 @@
-"""Reads JSON the way the real server does, down to the words of its complaints.
+"""Decodes JSON the way the real Toxiproxy server does, with the same error messages.
 
-Clients show these messages to people and tests compare them, so the embedded server says the same. Rules of
+Clients show these messages to people and tests compare them, so the embedded server uses the same. Rules of
 Go's encoding/json that matter here: only the first value of the body is read; field names match without
-regard to case; null leaves a field as it is; fields nobody knows are skipped; a wrong type is noted, the rest
-is still read, and the first such note is the error.
+regard to case; null leaves a field as it is; unknown fields are skipped; after a wrong type the rest is still
+read, and the first such mismatch is the error.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ _INT_BOUNDS = {"int64": 2**63, "int": 2**63}
 
 
 class BadBody(Exception):
-    """The message is Go's."""
+    """A request body that cannot be decoded. The message is the one that Go's encoding/json gives."""
 
 
 @dataclass(frozen=True, slots=True)
 class Number:
-    """A number as it was written."""
+    """A JSON number, kept as its source text."""
 
     text: str
 
 
 class _Scanner:
-    """One JSON value; errors as encoding/json words them."""
+    """Parses one JSON value, with the error messages of Go's encoding/json."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -171,7 +171,7 @@ def _quoted(letter: str) -> str:
 
 
 def decode(body: bytes | bytearray) -> Any:
-    """The first value: dict, list, str, Number, bool or None."""
+    """Parses the first JSON value of the body into a dict, list, str, Number, bool or None."""
     return _Scanner(body.decode("utf-8", "replace")).document()
 
 
@@ -184,10 +184,11 @@ class Field:
 
 
 def fill(value: Any, fields: Mapping[str, Field], prefix: str, wanted: str) -> dict[str, Any]:
-    """The known fields of an object, each with a value of its type; BadBody words the first mismatch.
+    """Returns the known fields of a JSON object, converted to their types, as Go would fill a struct.
 
-    prefix stands before the field in the message (`Proxy.`, `LatencyToxic.attributes.`); wanted is what the
-    message says when the value is no object at all (`value of type toxiproxy.Proxy`).
+    Raises BadBody for the first type mismatch. `prefix` precedes the field in the message (`Proxy.`,
+    `LatencyToxic.attributes.`); `wanted` is what the message says when the value is no object at all
+    (`value of type toxiproxy.Proxy`).
     """
     if value is None:
         return {}

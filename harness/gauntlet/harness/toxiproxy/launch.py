@@ -1,8 +1,8 @@
-"""Starts a Toxiproxy server for a run, or takes the one whose address was given.
+"""Starts a Toxiproxy server for a run, or uses the one whose address was given.
 
 auto       the real server when a recent one is on PATH or in the cache, else the embedded one
 real       the real server; ToxiproxySpecError says how to get it when there is none
-embedded   ours (embedded.py), a process of its own
+embedded   our own implementation (__main__.py), in a process of its own
 URL        http://HOST:PORT of a server that runs already; it is used, never stopped
 """
 
@@ -39,12 +39,12 @@ TOKEN_VARIABLE = "TOXIPROXY_AUTH_TOKEN"  # noqa: S105 - the name of a variable
 
 
 class ToxiproxySpecError(ToolError):
-    """What was asked for with --toxiproxy cannot be had, said in one line."""
+    """The value of --toxiproxy is invalid, or names a server that cannot be used. The message is one line."""
 
 
 @dataclass(slots=True)
 class ToxiproxyServer:
-    """A server that answers; `stop` ends it when it is ours."""
+    """A running Toxiproxy server. `stop` ends it only if Gauntlet started it."""
 
     kind: str  # real, embedded, external
     host: str
@@ -64,7 +64,7 @@ class ToxiproxyServer:
         return self.host in _LOOPBACK
 
     def new_prefix(self) -> str:
-        """For the names of one cluster's proxies: on a shared server they must differ from all others."""
+        """Returns a prefix for one cluster's proxy names: unique on a shared server, and empty on our own."""
         return "" if self.child is not None else f"gauntlet-{secrets.token_hex(6)}-"
 
     def client(self, timeout: float = 10.0) -> Toxiproxy:
@@ -78,7 +78,7 @@ class ToxiproxyServer:
 
 
 def check_spec(spec: str) -> str:
-    """The spec itself when it is one, so that a wrong one is refused before anything starts."""
+    """Validates a value of --toxiproxy before anything starts, and returns it. Raises ToxiproxySpecError."""
     if spec in OURS:
         if spec == "real" and find_toxiproxy() is None:
             raise ToxiproxySpecError(
@@ -93,7 +93,10 @@ def check_spec(spec: str) -> str:
 
 
 async def start_toxiproxy(spec: str, log: Path, timeout: float = 60.0) -> ToxiproxyServer:
-    """A server that answers its API; seconds."""
+    """Starts or connects to the Toxiproxy server that `spec` names, and returns it once its API responds.
+
+    `timeout` is in seconds.
+    """
     check_spec(spec)
     if spec not in OURS:
         host, port = _address(spec)
@@ -121,7 +124,10 @@ async def start_toxiproxy(spec: str, log: Path, timeout: float = 60.0) -> Toxipr
 
 
 async def restart_toxiproxy(server: ToxiproxyServer, timeout: float = 60.0) -> None:
-    """Kills a server that we started, and starts another on its port, without any proxies; seconds."""
+    """Kills a server that we started, and starts another on its port, without any proxies.
+
+    `timeout` is in seconds.
+    """
     assert server.child is not None, "the server is ours"
     await server.child.stop(grace=0.0)
     server.child = _spawn(server._command, server.log)
@@ -135,7 +141,9 @@ def _spawn(command: Sequence[str], log: Path) -> Child:
 
 
 async def _version(host: str, port: int, timeout: float, child: Child | None, log: Path) -> str:
-    """Asks until it answers; the deadline covers the start of the server."""
+    """Returns the server's version. A starting `child` is polled for up to `timeout` seconds until it
+    responds.
+    """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
     api = Toxiproxy(host, port, timeout=2.0)

@@ -21,11 +21,14 @@ _WORDS = {  # as Go says them
 
 
 class AddressError(Exception):
-    """An address that cannot be listened on, in Go's words."""
+    """An address cannot be resolved or listened on. The message is the one that Go would give."""
 
 
 class Proxy:
-    """States: disabled -> enabled (start) -> disabled (stop). At start, listen becomes the real address."""
+    """One proxy of the embedded Toxiproxy server, with its listener, connections and toxics.
+
+    `start` enables it and `stop` disables it. On start, `listen` becomes the address that was actually bound.
+    """
 
     def __init__(self, name: str, listen: str, upstream: str, random: Random) -> None:
         self.name = name
@@ -39,7 +42,7 @@ class Proxy:
         self._listener: socket.socket | None = None
 
     async def start(self) -> None:
-        """AddressError when the address cannot be had."""
+        """Starts listening, unless already enabled. Raises AddressError if the address cannot be bound."""
         if self.enabled:
             return
         listener = await _listen(self.listen)
@@ -50,7 +53,7 @@ class Proxy:
         self._listener, self.enabled = listener, True
 
     def stop(self) -> None:
-        """No listener and no connection is left."""
+        """Disables the proxy: closes its listener and kills all its connections."""
         self.enabled = False
         if self._listener is not None:
             # Closing asyncio's server instead would leak a connection that it has just accepted.
@@ -61,7 +64,7 @@ class Proxy:
             connection.kill()
 
     async def change(self, listen: str, upstream: str, enabled: bool) -> None:
-        """What PATCH does: new addresses restart the proxy, which drops its connections."""
+        """Applies a PATCH request. New addresses restart the proxy, which drops its connections."""
         if not await self.listens_on(listen) or self.upstream != upstream:
             self.stop()
             self.listen, self.upstream = listen, upstream
@@ -71,7 +74,7 @@ class Proxy:
             self.stop()
 
     async def listens_on(self, listen: str) -> bool:
-        """Is that the address we have? AddressError when it is none."""
+        """Returns whether `listen` resolves to this proxy's address. Raises AddressError if it is invalid."""
         return self.listen == await resolve(listen)
 
     def all_toxics(self) -> list[ActiveToxic]:
@@ -96,7 +99,7 @@ class Proxy:
             connection.directions[toxic.direction].remove(toxic)
 
     def counters(self) -> dict[tuple[str, str], int]:
-        """Bytes (stream, received or sent) since the proxy was made."""
+        """Returns the byte counts since the proxy was created, keyed by (stream, "received" or "sent")."""
         totals = dict(self._past)
         for connection in self.connections:
             _count(totals, connection)
@@ -136,7 +139,7 @@ def toxic_json(toxic: ActiveToxic) -> dict[str, Any]:
 
 
 async def resolve(address: str) -> str:
-    """The address with its host as a number, as Go writes it; AddressError when it is none."""
+    """Resolves HOST:PORT to a numeric address, formatted as in Go. Raises AddressError if it is invalid."""
     if not address:
         return ":0"
     host, port = await _resolve(address, "")
@@ -189,7 +192,9 @@ def _split_checked(address: str, prefix: str) -> tuple[str, int]:
 
 
 def _split(address: str) -> tuple[str, int]:
-    """An upstream; one that makes no sense fails at the dial, as in the real server."""
+    """Splits an upstream address into host and port. An invalid one fails only when dialed, as in the real
+    server.
+    """
     host, _, port = address.rpartition(":")
     number = int(port) if port.isascii() and port.isdigit() and int(port) < 65536 else 0
     return host.strip("[]") or "127.0.0.1", number

@@ -1,13 +1,14 @@
-"""What each toxic does to the bytes of one direction of one connection.
+"""Implements each toxic as a stage that processes the bytes of one direction of one connection.
 
 A direction is a chain of stages. Rules:
-1. A stage gets chunks by `push` and the end of the stream by `end`, in order, and hands them on by `_emit`
+1. A stage gets chunks by `push` and the end of the stream by `end`, in order, and passes them on by `_emit`
    and `_finish`. A chunk carries the loop time at which it was read, so delays are counted from there.
 2. Order is kept: the end comes after every chunk before it.
-3. A stage that holds much says so by `full`; the connection then stops reading until it has room again.
-4. `flush` hands on what is held, at once: a toxic is being removed or changed, and no byte is lost. `removed`
-   is asked after that: true means the toxic closes the connection when it goes.
-5. After `finish` a stage is dead: it holds nothing and has no timer.
+3. A stage whose buffer is at its limit reports `full`; the connection then stops reading until it has room.
+4. `flush` passes on all buffered data at once, so that no byte is lost when a toxic is removed or changed.
+   `removed` is called after that: true means that removing the toxic closes the connection.
+5. After `_finish` a stage is dead: it holds nothing and has no timer.
+
 What each toxic does, the quirks of the real server included, is in toxics.py and in each class.
 """
 
@@ -26,7 +27,7 @@ Chunk = tuple[bytes, float]
 
 
 class Next:
-    """Where a stage's output goes."""
+    """The interface that receives a toxic stage's output: the next stage, or the end of the chain."""
 
     def push(self, data: bytes, at: float) -> None:
         raise NotImplementedError
@@ -40,7 +41,7 @@ class Next:
 
 
 class Stage(Next):
-    """The noop toxic, and the base of all."""
+    """The base class of all toxic stages. By itself it is the noop toxic, which passes data on unchanged."""
 
     def __init__(
         self,
@@ -58,7 +59,7 @@ class Stage(Next):
         self.configure(attributes)
 
     def configure(self, attributes: Mapping[str, int]) -> None:
-        """New attributes; the caller has flushed."""
+        """Sets the toxic's attributes. The caller has already flushed any buffered data."""
 
     @property
     def full(self) -> bool:
@@ -80,13 +81,13 @@ class Stage(Next):
         self.next.abort()
 
     def flush(self) -> None:
-        """Rule 4."""
+        """Passes on all buffered data at once, before the toxic is changed or removed."""
 
     def removed(self) -> bool:
         return False
 
     def close(self) -> None:
-        """The connection is gone: forget everything."""
+        """Marks the stage as done and discards its timer and data, because the connection is gone."""
         self._done = True
         self._cancel()
 
@@ -111,7 +112,7 @@ class Stage(Next):
 
 
 class HoldingStage(Stage):
-    """Keeps chunks for a while; the end of the stream waits behind them."""
+    """A toxic stage that buffers chunks for a while. The end of the stream is passed on after them."""
 
     most: ClassVar[int] = _FULL
 
@@ -146,7 +147,7 @@ class HoldingStage(Stage):
             self._finish()
 
     def begin(self) -> None:
-        """The first chunk of the queue may start its wait."""
+        """Starts the delay of the chunk at the head of the queue."""
         raise NotImplementedError
 
     def flush(self) -> None:
@@ -162,7 +163,7 @@ class HoldingStage(Stage):
         self._held = 0
 
     def _release(self) -> None:
-        """Hands on the first chunk."""
+        """Removes the first chunk from the queue and passes it to the next stage."""
         data, at = self._queue.popleft()
         self._passed(len(data))
         self._emit(data, at)
@@ -183,7 +184,9 @@ class HoldingStage(Stage):
 
 
 class Latency(HoldingStage):
-    """Each chunk leaves latency +- jitter after it was read, but never before the one ahead of it."""
+    """The latency toxic: delays each chunk by `latency` +- `jitter` ms from when it was read, keeping
+    order.
+    """
 
     most: ClassVar[int] = 16 * 1024 * 1024  # a long, fat link has much under way
 
@@ -205,7 +208,9 @@ class Latency(HoldingStage):
 
 
 class Bandwidth(HoldingStage):
-    """At most rate KB/s (1 KB is 1000 bytes). Rate 0 holds everything back, losing nothing."""
+    """The bandwidth toxic: passes at most `rate` KB/s (1 KB is 1000 bytes). Rate 0 holds all data back,
+    losing nothing.
+    """
 
     def configure(self, attributes: Mapping[str, int]) -> None:
         self._rate = attributes["rate"]
@@ -230,7 +235,7 @@ class Bandwidth(HoldingStage):
 
 
 class SlowClose(Stage):
-    """The end of the stream comes delay ms late."""
+    """The slow_close toxic: delays the end of the stream by `delay` ms."""
 
     def configure(self, attributes: Mapping[str, int]) -> None:
         self._delay = attributes["delay"]
@@ -246,10 +251,10 @@ class SlowClose(Stage):
 
 
 class Timeout(Stage):
-    """Swallows everything; closes after timeout ms in which nothing came, or never when it is 0.
+    """The timeout toxic: drops all data, and closes the connection after `timeout` ms without any (0: never).
 
-    The timer starts again at every chunk, as in the real server. Removal closes the connection, for the
-    stream has a hole now.
+    The timer starts again at every chunk, as in the real server. Removing the toxic closes the connection,
+    because the stream has lost data.
     """
 
     def configure(self, attributes: Mapping[str, int]) -> None:
@@ -270,10 +275,10 @@ class Timeout(Stage):
 
 
 class ResetPeer(Stage):
-    """timeout ms after the first data (or the end), both sides get a TCP reset.
+    """The reset_peer toxic: resets both sides `timeout` ms after the first data or the end of the stream.
 
     The real server resets only connections that were opened after the toxic was added, and closes the others
-    politely; this one resets all of them.
+    normally; this one resets all of them.
     """
 
     def configure(self, attributes: Mapping[str, int]) -> None:
@@ -291,7 +296,9 @@ class ResetPeer(Stage):
 
 
 class Slicer(HoldingStage):
-    """Cuts chunks into pieces of about average_size bytes, with delay us after each."""
+    """The slicer toxic: cuts chunks into pieces of about `average_size` bytes, and waits `delay` microseconds
+    after each.
+    """
 
     def configure(self, attributes: Mapping[str, int]) -> None:
         self._size, self._vary = attributes["average_size"], attributes["size_variation"]
@@ -336,7 +343,9 @@ class Slicer(HoldingStage):
         super()._go_on()
 
     def _cut(self, length: int) -> list[int]:
-        """Lengths that sum up: halves, moved by the variation, until each is small enough."""
+        """Returns piece lengths that add up to `length`. It is halved repeatedly, with a random shift of up
+        to `size_variation`, until each piece is small enough.
+        """
         pieces: list[int] = []
         rest = [length]
         while rest:
@@ -352,7 +361,9 @@ class Slicer(HoldingStage):
 
 
 class LimitData(Stage):
-    """Closes after so many bytes of this connection; the count survives changes of the limit."""
+    """The limit_data toxic: closes the connection after `bytes` bytes. The count survives changes of the
+    limit.
+    """
 
     def configure(self, attributes: Mapping[str, int]) -> None:
         self._limit = attributes["bytes"]

@@ -1,8 +1,9 @@
-"""Which toxics there are, which attributes they take, and which values mean something.
+"""The table of toxic types, their attributes and their valid values.
 
-The one table behind the adapter, which refuses nonsense before it is sent, and the embedded server, which
-answers nonsense with 400. The real server takes some of it and dies (a negative bandwidth rate, a slicer of
-average size 0), so the limits here are stricter than its own.
+The adapter uses it to reject invalid toxics before sending them, and the embedded server to respond to them
+with 400. The real server accepts some of them and crashes (a negative bandwidth rate, a slicer of average
+size 0), so the limits here are stricter than its own.
+
 Units: latency, jitter, timeout and delay of slow_close are ms; delay of slicer is us; rate is KB/s.
 """
 
@@ -21,7 +22,7 @@ _MOST_RATE = _INT64 // 10**6  # it multiplies a rate by 100, and we bytes by 100
 
 
 class InvalidToxic(ValueError):
-    """A toxic nobody can carry out, said in one line."""
+    """A toxic has an invalid type, stream, toxicity or attribute. The message is one line."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +85,7 @@ def check_toxicity(toxicity: object) -> float:
 
 
 def check_attributes(kind: str, attributes: Mapping[str, object]) -> dict[str, int]:
-    """Every attribute of the toxic with its value (0 where none is given), or InvalidToxic."""
+    """Returns every attribute of the toxic with its value, 0 where none is given. Raises InvalidToxic."""
     known = {attribute.name: attribute for attribute in check_type(kind).attributes}
     for name in attributes:
         if name not in known:

@@ -1,1 +1,1 @@
-"""What carries a request to an endpoint."""
+"""Client transports (gRPC, the JSON gateway and plain HTTP), with their TLS settings and credentials."""

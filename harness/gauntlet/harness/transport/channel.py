@@ -1,13 +1,13 @@
-"""What carries a client's calls to one endpoint: grpcio's channel or our own HTTP/2.
+"""gRPC channels from a client to one endpoint, implemented by grpcio or by our own HTTP/2 client.
 
 grpcio is the default, because it is what users' programs use. It has threads and clocks of its own; where
-those are in the way (simulated time, a benchmark that must not measure its client), `wire_channel` does the
-same. Both make one attempt per call, dial a lost connection again within `RECONNECT_MS`, so that recovery
+those are in the way (simulated time, a benchmark that must not measure its client), `wire_channel` replaces
+it. Both make one attempt per call, dial a lost connection again within `RECONNECT_MS`, so that recovery
 measures the cluster and not our back-off, and raise nothing but classified RpcErrors.
 
 Importing this module sets GRPC_VERBOSITY=NONE in the environment unless it is set already: grpcio writes to
-stderr about every lost connection, which is what a harness makes all day. To see it, set GRPC_VERBOSITY=ERROR
-(or INFO, DEBUG) before starting.
+stderr about every lost connection, and the harness causes those constantly. To see it, set
+GRPC_VERBOSITY=ERROR (or INFO, DEBUG) before starting.
 """
 
 from __future__ import annotations
@@ -53,33 +53,39 @@ _OPTIONS: tuple[tuple[str, int | str], ...] = (
 
 
 class ChannelStream(Protocol):
-    """One streaming call, in encoded messages. RpcErrors are classified."""
+    """One streaming gRPC call that sends and receives serialized messages. Failures are RpcErrors, classified
+    by whether the request may have taken effect.
+    """
 
     async def send(self, message: bytes) -> None:
-        """Returns when the message has been handed to the transport. RpcError when the call has ended."""
+        """Sends a message, and returns once the transport has it. Raises RpcError if the call has ended."""
 
     async def half_close(self) -> None:
-        """Nothing more will be sent. Without effect on a call that has ended."""
+        """Tells the server that no more messages will be sent. Does nothing if the call has ended."""
 
     async def receive(self) -> bytes | None:
-        """The next message, or None when the server has ended the call with OK. RpcError when it failed."""
+        """Returns the next message, or None if the server has ended the call with OK. Raises RpcError if it
+        failed.
+        """
 
     def cancel(self) -> None:
-        """Ends the call, if it is still going on; who waits in `receive` gets CANCELLED."""
+        """Cancels the call if it is still active. A pending `receive` fails with CANCELLED."""
 
 
 class Channel(Protocol):
-    """Calls by path to one endpoint, in encoded messages. Every failure is a classified RpcError."""
+    """Makes gRPC calls to one endpoint, by method path and with serialized messages. Failures are RpcErrors,
+    classified by whether the request may have taken effect.
+    """
 
     async def ready(self) -> None:
-        """Returns once a connection stands; knows no limit."""
+        """Waits, without a timeout, until a connection is established."""
 
     async def unary(self, path: str, request: bytes, timeout: float | None, metadata: Metadata) -> bytes: ...
 
     async def stream(self, path: str, timeout: float | None, metadata: Metadata) -> ChannelStream: ...
 
     async def close(self) -> None:
-        """Ends what is under way with CANCELLED."""
+        """Closes the channel. Pending calls fail with CANCELLED."""
 
 
 Dial = Callable[[str, Tls | None], Channel]
@@ -87,7 +93,7 @@ Dial = Callable[[str, Tls | None], Channel]
 
 
 def target(endpoint: str) -> tuple[str, bool]:
-    """What grpcio calls the endpoint, and whether it asks for TLS.
+    """Returns grpcio's target string for the endpoint, and whether the endpoint's scheme requires TLS.
 
     Accepts `host:port`, `http://host:port`, `https://host:port`, `unix:///path`, `unixs:///path`.
     """
@@ -109,7 +115,9 @@ def target(endpoint: str) -> tuple[str, bool]:
 
 
 def wire_channel(endpoint: str, tls: Tls | None = None, dial_seconds: float = CONNECT_MS / 1000) -> Channel:
-    """A channel of our own wire (gauntlet.api.wire.http2_client)."""
+    """Returns a channel that uses Gauntlet's own HTTP/2 client (gauntlet.api.wire.http2_client), not
+    grpcio.
+    """
     _, encrypted = target(endpoint)
     url = endpoint if "://" in endpoint else f"http://{endpoint}"
     if tls is None:
@@ -121,19 +129,21 @@ def wire_channel(endpoint: str, tls: Tls | None = None, dial_seconds: float = CO
 
 
 def grpc_channel(endpoint: str, tls: Tls | None = None, dial_seconds: float = CONNECT_MS / 1000) -> Channel:
-    """A channel of grpcio, or of our wire if the server is not to be verified, which grpcio always does."""
+    """Returns a grpcio channel, or one on our own HTTP/2 client if the server's certificate is not to be
+    verified, because grpcio always verifies it.
+    """
     if tls is not None and not tls.verify:
         return wire_channel(endpoint, tls, dial_seconds)
     return GrpcChannel(endpoint, tls, dial_seconds)
 
 
 class GrpcChannel:
-    """grpcio's."""
+    """A `Channel` that is implemented with grpcio."""
 
     def __init__(
         self, endpoint: str, tls: Tls | None = None, dial_seconds: float = CONNECT_MS / 1000
     ) -> None:
-        """Must be made inside a running event loop."""
+        """Creates the channel, which must be done inside a running event loop."""
         name, encrypted = target(endpoint)
         # Despite its name, this option says how long one dial may take.
         options = [*_OPTIONS, ("grpc.min_reconnect_backoff_ms", round(1000 * dial_seconds))]
@@ -177,14 +187,20 @@ class GrpcChannel:
 
 
 def _stamp_request(request: bytes) -> bytes:
-    """grpcio calls this as the serializer, in the task in which it then sends the request."""
+    """Records the time at which a request is sent, and returns the request unchanged.
+
+    grpcio calls this as the serializer, in the task in which it then sends the request.
+    """
     if stamps := STAMPS.get():
         stamps.note_sending()
     return request
 
 
 def _stamp_response(response: bytes) -> bytes:
-    """grpcio calls this as the deserializer, a turn of the event loop before the caller goes on."""
+    """Records the time at which a response arrived, and returns the response unchanged.
+
+    grpcio calls this as the deserializer, one event loop iteration before the caller resumes.
+    """
     if stamps := STAMPS.get():
         stamps.note_response()
     return response
@@ -239,6 +255,8 @@ def _translate(error: grpc.aio.AioRpcError, path: str) -> RpcError:
 
 
 def _being_cancelled() -> bool:
-    """Is it the calling task that is cancelled, rather than the call under it?"""
+    """Returns whether the current task itself is being cancelled, rather than only the gRPC call it
+    awaits.
+    """
     task = asyncio.current_task()
     return task is not None and task.cancelling() > 0

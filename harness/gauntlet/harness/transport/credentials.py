@@ -1,9 +1,9 @@
-"""Who we are to somebody's cluster: certificates, a user, a password. None of it goes into a run's record.
+"""Reads the credentials for an external cluster: certificates, user and password. They are never recorded.
 
-In the environment by etcdctl's names, or in a TOML file by those in brackets; what the file has comes first,
-and its paths are relative to it:
+They come from etcdctl's environment variables, or from a TOML file with the names in brackets. The file takes
+precedence, and its paths are relative to it:
 
-    ETCDCTL_CACERT (cacert)      PEM file of those whom to trust; else the system's
+    ETCDCTL_CACERT (cacert)      PEM file of the trusted CAs; else the system's
     ETCDCTL_CERT (cert), ETCDCTL_KEY (key)      PEM files of our own certificate
     ETCDCTL_USER (user)          NAME, or NAME:PASSWORD
     ETCDCTL_PASSWORD (password)
@@ -32,12 +32,12 @@ _TRUE: Final = ("1", "t", "T", "true", "True", "TRUE")  # for Go's strconv.Parse
 
 
 class CredentialsError(HarnessError):
-    """They cannot be read, or make no sense together; never says what they are."""
+    """The credentials cannot be read, or are inconsistent. The message never contains them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """`tls` is None when nothing asks for it."""
+    """The TLS settings, user and password for a cluster. `tls` is None if no CA or certificate is given."""
 
     tls: Tls | None = None
     user: str = ""
@@ -45,7 +45,9 @@ class Credentials:
 
     @classmethod
     def read(cls, file: str = "", environment: Mapping[str, str] = os.environ) -> Self:
-        """file: its path, or nothing."""
+        """Reads the credentials from etcdctl's variables and, with precedence, from the TOML `file` if
+        given.
+        """
         given = {name: environment.get(f"ETCDCTL_{name.upper()}", "") for name in NAMES}
         if file:
             given |= _read_file(Path(os.path.expanduser(file)))

@@ -1,6 +1,6 @@
-"""Calls by etcd's JSON gateway, for stores that have no gRPC: POSTs, and a WebSocket for each stream.
+"""A channel over etcd's JSON gateway, for stores without gRPC: POSTs, and a WebSocket for each stream.
 
-The contract is that of the other channels (channel.py): one attempt a call, nothing but classified RpcErrors.
+Like the other channels (channel.py), it makes one attempt per call and raises only classified RpcErrors.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _AGAIN: Final = 0.1  # seconds between two tries to connect
 
 
 def gateway_path(path: str) -> str:
-    """`/v3/kv/put` for `/etcdserverpb.KV/Put`."""
+    """Returns the gateway's URL path for a gRPC method, such as `/v3/kv/put` for `/etcdserverpb.KV/Put`."""
     service, method = path.rpartition(".")[2].split("/")
     irregular = _IRREGULAR.get(f"{service}/{method}")
     if irregular is not None:
@@ -64,7 +64,7 @@ def as_json(message: Message) -> str:
 
 
 class GatewayChannel:
-    """To one HOST:PORT, without TLS."""
+    """A `Channel` that makes its calls through etcd's JSON gateway at one HOST:PORT, without TLS."""
 
     def __init__(self, endpoint: str, tls: Tls | None = None) -> None:
         if tls is not None:
@@ -113,7 +113,7 @@ class GatewayChannel:
 
 
 class _WebSocket:
-    """One stream: a text message for each of its own."""
+    """One streaming call over a WebSocket, with each gRPC message sent as a JSON text message."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, path: str) -> None:
         self._reader = reader
@@ -149,7 +149,7 @@ class _WebSocket:
             raise RpcError(Code.UNAVAILABLE, f"the connection broke: {error}") from error
 
     async def half_close(self) -> None:
-        """WebSockets have nothing of the kind."""
+        """Does nothing, because WebSockets have no half-close."""
 
     async def receive(self) -> bytes | None:
         while not self._ready:
@@ -175,7 +175,9 @@ class _WebSocket:
         self._writer.close()
 
     async def _read(self) -> bool:
-        """Takes in what has come; False at the end."""
+        """Reads once from the socket and processes the WebSocket events. Returns False at the end of the
+        stream.
+        """
         if self._ended:
             return False
         data = await self._reader.read(1 << 16)
@@ -208,7 +210,9 @@ def _headers(metadata: Metadata) -> dict[str, str]:
 
 
 def _socket_headers(metadata: Metadata) -> dict[str, str]:
-    """etcd's proxy for WebSockets drops the header `Authorization`, and makes a new one from this cookie."""
+    """Returns the headers that authenticate a WebSocket. The token is also sent as a cookie, because etcd's
+    WebSocket proxy drops the header `Authorization`, and makes a new one from that cookie.
+    """
     headers = _headers(metadata)
     return {**headers, "Cookie": f"token={headers['Authorization']}"} if headers else {}
 
@@ -233,7 +237,9 @@ def _parse(text: str, kind: type[Message]) -> Message:
 
 
 def _refuse(status: int, text: str, path: str) -> NoReturn:
-    """What etcd says has a code of its own."""
+    """Raises the RpcError for an error response of the gateway. The gRPC code is taken from etcd's JSON body,
+    or else derived from the HTTP status.
+    """
     try:
         said = json.loads(text)
         code, message = int(said["code"]), str(said["message"])

@@ -23,7 +23,7 @@ class HttpAnswer:
     body: bytes = b""
 
     def json(self) -> Any:
-        """ValueError when the body is not JSON."""
+        """Returns the body parsed as JSON. Raises ValueError if it is not JSON."""
         return json.loads(self.body)
 
     @property
@@ -71,8 +71,9 @@ class HttpCall:
         *,
         verify: bool = False,
     ) -> Self:
-        """address: HOST:PORT. close: ask the server to close the connection after its response.
+        """Connects to `address` (HOST:PORT), sends a request, and returns the call to read the response from.
 
+        close: ask the server to close the connection after its response.
         verify: under TLS, send nothing unless the server's certificate is trusted, and is for
         `tls.server_name` or else the host. Set it for every request that carries a secret. Without it any
         certificate is accepted, because a proxy changes the host name.
@@ -96,7 +97,7 @@ class HttpCall:
         return self._head
 
     async def line(self) -> bytes:
-        """The next line of the body without its newline; empty at the end of the body."""
+        """Returns the next line of the response body without its newline, or b"" at the end of the body."""
         while b"\n" not in self._body and not self._ended:
             await self._more()
         line, _, self._body = self._body.partition(b"\n")
@@ -153,7 +154,10 @@ async def request(
     close: bool = True,
     verify: bool = False,
 ) -> HttpAnswer:
-    """TimeoutError after `timeout` seconds; ConnectionRefusedError only if nothing was sent."""
+    """Sends one HTTP request and returns the whole response.
+
+    Raises TimeoutError after `timeout` seconds, and ConnectionRefusedError only if nothing was sent.
+    """
     async with asyncio.timeout(timeout):
         call = await HttpCall.send(address, method, path, body, headers, tls, close, verify=verify)
         async with call:

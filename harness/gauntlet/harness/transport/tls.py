@@ -1,4 +1,4 @@
-"""What a client shows, and whom it trusts."""
+"""A client's TLS settings: its own certificate, and the authorities that it trusts."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ _OPEN_FILES = "/proc/self/fd"
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """PEM bytes. ca: whom to trust (None: the system's roots). certificate and key: who we are."""
+    """A client's TLS settings, as PEM bytes.
+
+    `ca` has the trusted authorities (None: the system's roots). `certificate` and `key` identify the client.
+    """
 
     ca: bytes | None = None
     certificate: bytes | None = None
@@ -23,7 +26,9 @@ class Tls:
     verify: bool = True  # if false, any certificate of a server is accepted
 
     def context(self) -> ssl.SSLContext:
-        """The same for Python's ssl, which takes our own certificate from a file only."""
+        """Returns an `ssl.SSLContext` with these settings. The client certificate goes through a temporary
+        file, because `ssl` loads it only from a file.
+        """
         authorities = None if self.ca is None else self.ca.decode("ascii", "ignore")  # comments may be more
         context = ssl.create_default_context(cadata=authorities)
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # on since Python 3.13; Go and grpcio ask for less
