@@ -35,7 +35,7 @@ from gauntlet.harness.engine.liveness.history_summary import Observed
 from gauntlet.harness.engine.liveness.trials import Liveness
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.schema import QuorumTrial, Trial
-from gauntlet.harness.targets.base import DAMAGED, RESTORED
+from gauntlet.harness.text.member_log import DAMAGED, RESTORED
 from support import vote_logs
 from support.application_script import APP1, APP2, DATA, LOCK, WORKLOAD, Contest, Listed, Outage, Script
 from support.application_script import BROKEN as DISCONNECTED

@@ -9,7 +9,7 @@ from gauntlet.harness.analysis.member_logs import findings
 from gauntlet.harness.hunt.attempt import attempt
 from gauntlet.harness.plan import SIMULATED
 from gauntlet.harness.records.rundir import RunDirectory, read_lines
-from gauntlet.harness.targets.base import OPERATION_FAILED, PROCESS_ENDED
+from gauntlet.harness.text.member_log import OPERATION_FAILED, PROCESS_ENDED, parse
 from gauntlet.simulation.files import FileSystem, ProcessFiles
 from porcupine.search import Verdict
 
@@ -78,7 +78,7 @@ def test_a_sync_saves_only_what_was_written_before_it_began():
     ],
 )
 def test_only_the_process_whose_operation_failed_may_give_up(lines, is_a_finding):
-    assert bool([*findings("m1", lines)]) == is_a_finding
+    assert bool([*findings("m1", parse(lines))]) == is_a_finding
 
 
 @on_real_etcd(pytest.mark.integration)

@@ -11,14 +11,7 @@ from pathlib import Path
 
 from gauntlet.api import errors
 from gauntlet.api.messages import etcdserverpb as pb
-from gauntlet.harness.targets.base import (
-    NEW_SETTINGS,
-    RESTORED,
-    START_OVER,
-    DiskCounts,
-    Member,
-    TargetError,
-)
+from gauntlet.harness.targets.base import DiskCounts, Member, TargetError
 from gauntlet.harness.targets.health import Health, health_by_http
 from gauntlet.harness.targets.local.rejected_join import TURNED_AWAY
 from gauntlet.harness.targets.machine.power import PowerFailure, SharedPowerDisk
@@ -32,6 +25,7 @@ from gauntlet.harness.targets.member_parts import (
     NewCluster,
     RestorableDisk,
 )
+from gauntlet.harness.text.member_log import NEW_SETTINGS, RESTORED, START_OVER
 from gauntlet.harness.transport import http
 from gauntlet.reference.server.flags import UsageError
 from gauntlet.reference.server.release import VERSION

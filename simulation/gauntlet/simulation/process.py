@@ -21,8 +21,8 @@ from functools import partial
 from random import Random
 from typing import Any, cast
 
-from gauntlet.harness.targets.base import POWER_LOST
 from gauntlet.harness.targets.machine.unsynced_file import in_words
+from gauntlet.harness.text.member_log import POWER_LOST
 from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.host import Clock, Host
 from gauntlet.reference.server.life import REFUSALS, live_in

@@ -23,9 +23,9 @@ from gauntlet.harness.cli import call
 from gauntlet.harness.hunt.symptoms import Symptom, symptoms
 from gauntlet.harness.records.rundir import RunDirectory, RunDirectoryError
 from gauntlet.harness.records.schema import Members
-from gauntlet.harness.targets.base import DAMAGED, MENDED
 from gauntlet.harness.targets.external.examination.hashes import Hashes, _equal, compare_hashes
 from gauntlet.harness.targets.local.rejected_join import was_turned_away
+from gauntlet.harness.text.member_log import DAMAGED, MENDED, parse
 from gauntlet.simulation.testing import simulated_cluster
 from porcupine.search import Verdict
 
@@ -379,7 +379,7 @@ def test_a_panic_is_told_with_where_it_began() -> None:
         "go.etcd.io/etcd/pkg/v3/schedule.(*fifo).executeJob.func1()\n",
         "go.etcd.io/etcd/server/v3/etcdserver/txn.put(0x1)\n",
     ]
-    (finding,) = findings("m1", log)
+    (finding,) = findings("m1", parse(log))
     assert "(in txn.put)" in finding.text
 
 
@@ -425,14 +425,14 @@ def test_a_member_may_end_of_what_a_failing_disk_tells_it(error: int) -> None:
     line = json.dumps(
         {"level": "fatal", "msg": "cannot save", "error": os.strerror(error).lower()}, separators=(",", ":")
     )
-    assert len([*findings("m1", [line])]) == (error == errno.EBADF)
+    assert len([*findings("m1", parse([line]))]) == (error == errno.EBADF)
 
 
 def test_a_member_may_refuse_damaged_files() -> None:
     refusal = '{"level":"fatal","msg":"discovery failed","error":"walpb: crc mismatch"}\n'
-    assert not list(findings("m3", [DAMAGED, refusal, MENDED]))
-    assert list(findings("m3", [DAMAGED, MENDED, refusal]))
-    assert list(findings("m3", [DAMAGED, "Traceback (most recent call last):\n", MENDED]))
+    assert not list(findings("m3", parse([DAMAGED, refusal, MENDED])))
+    assert list(findings("m3", parse([DAMAGED, MENDED, refusal])))
+    assert list(findings("m3", parse([DAMAGED, "Traceback (most recent call last):\n", MENDED])))
 
 
 REPAIRED = '{"level":"info","msg":"repaired WAL"}'
@@ -475,7 +475,7 @@ def test_runtime_errors_in_different_places_are_different_findings() -> None:
     def slug(function: str) -> str:
         crash = ["panic: runtime error: invalid memory address or nil pointer dereference\n"]
         frames = [f"go.etcd.io/etcd/backend.(*SomethingWithAVeryLongName).{each}(0x1)\n" for each in "AB"]
-        (found,) = findings("m1", [*crash, *frames, f"go.etcd.io/etcd/mvcc.{function}(0x2)\n"])
+        (found,) = findings("m1", parse([*crash, *frames, f"go.etcd.io/etcd/mvcc.{function}(0x2)\n"]))
         return Symptom("logs", found.label).slug
 
     assert slug("put") == slug("put") != slug("hash")
@@ -484,10 +484,12 @@ def test_runtime_errors_in_different_places_are_different_findings() -> None:
 def test_who_joins_too_early_is_no_finding() -> None:
     fatal = '{"level":"fatal","msg":"discovery failed","error":"%s"}\n'
     early = fatal % "error validating peerURLs {ClusterID:1}: member count is unequal"
-    assert not list(findings("m4", [early]))
-    assert not list(findings("m4", [fatal % "incompatible with current running cluster"]))
-    assert not list(findings("m4", [fatal % "cannot fetch cluster info from peer urls: could not retrieve"]))
-    assert len(list(findings("m4", [fatal % "no such host"]))) == 1
+    assert not list(findings("m4", parse([early])))
+    assert not list(findings("m4", parse([fatal % "incompatible with current running cluster"])))
+    assert not list(
+        findings("m4", parse([fatal % "cannot fetch cluster info from peer urls: could not retrieve"]))
+    )
+    assert len(list(findings("m4", parse([fatal % "no such host"])))) == 1
 
 
 @pytest.mark.parametrize(
@@ -506,14 +508,14 @@ def test_only_a_newcomer_may_have_no_log_to_verify(initialized, state, error, tu
         f'{{"level":"fatal","msg":"Verification failed","error":"{error}","stacktrace":"embed.StartEtcd"}}\n',
     ]
     assert was_turned_away(log) is turned_away
-    assert len(list(findings("m4", log))) == (not turned_away)
+    assert len(list(findings("m4", parse(log)))) == (not turned_away)
     assert not was_turned_away([*log, log[0]])
 
 
 def test_who_is_removed_as_it_starts_is_no_finding() -> None:
     fatal = '{"level":"fatal","msg":"listener failed","error":"%s"}\n'
-    assert not list(findings("m4", [fatal % "server is stopping"]))
-    assert list(findings("m4", [fatal % "too many open files"]))
+    assert not list(findings("m4", parse([fatal % "server is stopping"])))
+    assert list(findings("m4", parse([fatal % "too many open files"])))
 
 
 def test_faults_without_effect_and_refused_ones_are_listed(write_run: WriteRun) -> None:
@@ -568,4 +570,4 @@ def test_named_lock_delays_have_to_happen(write_run, operation, delayed, verdict
     ],
 )
 def test_a_failpoint_explains_only_the_panic_of_the_transport_that_it_has_stopped(first, second, count):
-    assert len([*findings("m1", [f"panic: {first}\n", f"panic: {second}\n"])]) == count
+    assert len([*findings("m1", parse([f"panic: {first}\n", f"panic: {second}\n"]))]) == count

@@ -34,6 +34,7 @@ from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.run_listing import RunSummary
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Members, Played
+from gauntlet.harness.text.member_log import parse
 from porcupine.search import Verdict
 
 SAVED = Path(__file__).parent / "saved"
@@ -178,7 +179,7 @@ def test_a_panic_at_the_start_is_named_although_a_failed_disk_had_ended_the_memb
         '{"level":"info","msg":"starting an etcd server"}',
         "panic: failed to recover",
     ]
-    assert [crash.label for crash in member_logs.findings("m1", log)] == ["panic: failed to recover"]
+    assert [crash.label for crash in member_logs.findings("m1", parse(log))] == ["panic: failed to recover"]
 
 
 def hunt(path: Path, outcomes: list[Outcome]) -> Findings:

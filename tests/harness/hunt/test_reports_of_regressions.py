@@ -16,6 +16,7 @@ from gauntlet.harness.hunt.report import REPORT, write_report
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Incident, Members
+from gauntlet.harness.text.member_log import parse
 
 SAVED = Path(__file__).parent / "saved"
 SECOND = 10**9
@@ -70,9 +71,7 @@ def start(second: int) -> str:
 )
 def test_a_panic_is_dated_by_the_process_whose_log_has_it(log, started, crashed):
     timed = [line for line in log if line.startswith("{")]
-    logs = Logs(
-        lines=[Line(int(json.loads(line)["ts"][1:]) * SECOND, "m1", False, line.encode()) for line in timed]
-    )
-    [finding] = findings("m1", log)
+    logs = Logs(lines=[Line(int(json.loads(line)["ts"][1:]) * SECOND, "m1", False, line) for line in timed])
+    [finding] = findings("m1", parse(log))
     members = Members(died=[Incident("m1 died", at_ns=9 * SECOND)])
     assert crash_of(finding.to_json(), logs, members) == Crash(started * SECOND, crashed * SECOND)

@@ -2,6 +2,7 @@
 
 import pytest
 from gauntlet.harness.analysis.member_logs import findings
+from gauntlet.harness.text.member_log import parse
 from gauntlet.harness.text.redaction import redact, redact_arguments, redact_logs, remember_arguments
 
 ELECTION = '{"level":"info","msg":"8e9e05c52164694d became leader at term 2"}\n'
@@ -16,7 +17,7 @@ def test_an_unrelated_password_changes_no_finding_in_a_log(monkeypatch, tmp_path
     (log := tmp_path / "m1.log").write_text(f"{ELECTION}{HARMLESS}{RACE}DB_PASSWORD={password}\n")
     redact_logs([log])
     lines = log.read_text().splitlines(keepends=True)
-    assert ["DATA RACE" in finding.text for finding in findings("m1", lines)] == [True]
+    assert ["DATA RACE" in finding.text for finding in findings("m1", parse(lines))] == [True]
     assert (lines[0], lines[-1]) == (ELECTION, f"DB_PASSWORD={'*' * len(password)}\n")
 
 

@@ -18,11 +18,12 @@ from gauntlet.checkers.verdict import CheckResult, Explanation
 from gauntlet.harness.analysis.application_verdict import APPLICATION
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
 from gauntlet.harness.analysis.member_logs import last_error
-from gauntlet.harness.analysis.timed_logs import STARTS, Logs, read_logs
+from gauntlet.harness.analysis.timed_logs import Logs, read_logs
 from gauntlet.harness.known_bugs.lookalikes import Lookalikes
 from gauntlet.harness.known_bugs.table import SPOILS_THE_RUN
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Members, Results, members_of
+from gauntlet.harness.text.member_log import STARTED
 from msgspec import convert, to_builtins
 from porcupine.gc_paused import gc_paused
 from porcupine.search import Verdict
@@ -55,9 +56,9 @@ def crash_of(finding: Explanation, logs: Logs, members: Members) -> Crash:
     """
     member, record = finding.get("part"), next(iter(finding.get("records") or ()), {})
     lines = [line for line in logs.lines if line.member == member]
-    stamp = f'"ts":"{record.get("logged_at") or record.get("logged_after")}"'.encode()
+    stamp = f'"ts":"{record.get("logged_at") or record.get("logged_after")}"'
     logged_ns = next((line.at_ns for line in lines if stamp in line.raw), None)
-    starts = [line.at_ns for line in lines if STARTS in line.raw]
+    starts = [line.at_ns for line in lines if STARTED in line.raw]
     earlier = [start for start in starts if logged_ns is None or start <= logged_ns]
     if logged_ns is None or ("logged_after" in record and earlier == starts):
         logged_ns = next((death.at_ns for death in members.died if names(death.error, str(member))), 0)

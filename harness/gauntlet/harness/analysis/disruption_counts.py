@@ -14,15 +14,15 @@ from gauntlet.checkers.history import Run
 from gauntlet.checkers.run import CARRIED
 from gauntlet.checkers.service.downtime import longest_gap_ns
 from gauntlet.harness.analysis.check_inputs import Cluster
-from gauntlet.harness.analysis.timed_logs import INSTALLS_SNAPSHOT
 from gauntlet.harness.faults.observers.outside_faults import ABSENT_SECONDS
 from gauntlet.harness.records import earlier_releases
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import Stall, WentThrough, stalls_of
+from gauntlet.harness.text.member_log import INSTALLS_SNAPSHOT, read_log
 
 _STOP_A_LEADER: Final = frozenset((Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.UNDECLARED))
 _SILENCE: Final = frozenset((Effect.RESTART, Effect.CLIENTS))  # a deposed leader still responds
-_ELECTS: Final = b" became "  # Raft logs this at the same level as a snapshot
+_ELECTS: Final = " became "  # Raft logs this at the same level as a snapshot
 _NOTICED_NS: Final = 300_000_000  # until the observer has seen the leader of a cluster that serves
 _TRANSFER: Final = "Maintenance/MoveLeader"
 
@@ -207,11 +207,10 @@ def _snapshots(directory: RunDirectory, facts: Facts) -> int | None:
     installed, has_raft_lines = 0, False
     for log in directory.members.glob("*.log"):
         if log.stem in facts.members:
-            with log.open("rb") as lines:
-                for line in lines:
-                    has_raft_lines = has_raft_lines or _ELECTS in line
-                    if INSTALLS_SNAPSHOT in line and b"lastindex" in line:  # the first of two such lines
-                        installed += 1
+            for line in read_log(log):
+                has_raft_lines = has_raft_lines or _ELECTS in line.text
+                if INSTALLS_SNAPSHOT in line.text and "lastindex" in line.text:  # the first of two such lines
+                    installed += 1
     return installed if installed or has_raft_lines else None
 
 

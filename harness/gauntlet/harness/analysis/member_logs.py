@@ -13,7 +13,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator
-from contextlib import nullcontext
 from pathlib import Path
 from typing import Final
 
@@ -23,19 +22,17 @@ from gauntlet.checkers.guarantees import Finding, Tally
 from gauntlet.checkers.history import Run
 from gauntlet.checkers.verdict import CheckResult
 from gauntlet.harness.analysis.raft_votes import Votes
-from gauntlet.harness.targets.base import (
-    DAMAGED,
-    MENDED,
-    NEW_SETTINGS,
-    OPERATION_FAILED,
-    POWER_LOST,
-    PROCESS_ENDED,
-    RESTORED,
-    START_OVER,
-)
 from gauntlet.harness.targets.failpoints import PANIC
-from gauntlet.harness.targets.local.rejected_join import with_rejections
-from gauntlet.harness.text.crash_log import GO_CRASHES, LOGGED_CRASHES, STARTED
+from gauntlet.harness.targets.local.rejected_join import is_rejection
+from gauntlet.harness.text.member_log import (
+    GO_CRASHES,
+    LOGGED_CRASHES,
+    POWER_LOST,
+    LogLine,
+    json_fields,
+    parse,
+    read_log,
+)
 
 NAME: Final = "logs"
 _HARNESS: Final = ("switchboard", "toxiproxy")  # whose logs lie among those of the members
@@ -52,8 +49,7 @@ _ON_ITS_WAY_OUT: Final = '"msg":"listener failed","error":"server is stopping"'
 # A failpoint's panic in etcd's Raft loop stops the transport before it is printed (`raftNode.onStop`).
 _TRANSPORT_STOPPED: Final = "panic: transport stopped"
 LOST_RENAME: Final = re.compile(r"name lost \(\w+\.snap\.db to db\)")
-_ROUTINE: Final = re.compile(r'\{"level": ?"(?:debug|info|warn)"')
-_TIME: Final = '"ts":"'
+_ROUTINE: Final = ("debug", "info", "warn")
 _CUT: Final = "repaired WAL"
 _LEADS: Final = re.compile(r"([0-9a-f]+) became leader at term (\d+)")
 _FRAME: Final = re.compile(
@@ -78,58 +74,48 @@ def check_logs(_run: Run, tally: Tally, folder: Path) -> CheckResult:
     logs = sorted(folder.glob("*.log"))
     tally.saw("logs", len(logs))
     for log in logs:
-        with log.open(encoding="utf-8", errors="replace") as lines:
-            for finding in findings(log.stem, votes.read(log.stem, _elections(lines, leaders, tally))):
-                if log.stem in _HARNESS:
-                    tally.doubt("logs", f"a part of the harness failed, not the cluster: {finding.text}")
-                else:
-                    tally.fail(finding)
+        lines = votes.read(log.stem, _elections(read_log(log), leaders, tally))
+        for finding in findings(log.stem, lines):
+            if log.stem in _HARNESS:
+                tally.doubt("logs", f"a part of the harness failed, not the cluster: {finding.text}")
+            else:
+                tally.fail(finding)
     votes.judge(tally, "votes")
     votes.judge_candidates(tally, "candidates")
     nothing = None if logs else "there are no members' logs to read"
     return tally.result(NAME, f"{len(logs)} logs", {}, nothing=nothing)
 
 
-def _elections(lines: Iterable[str], leaders: dict[tuple[int, str], str], tally: Tally) -> Iterator[str]:
+def _elections(
+    lines: Iterable[LogLine], leaders: dict[tuple[int, str], str], tally: Tally
+) -> Iterator[LogLine]:
     """Yields the lines unchanged, while recording the leader of each term in `leaders`. Reports a violation
     if a term has two leaders.
     """
-    restores = 0
     for line in lines:
-        restores += RESTORED in line
-        found = _LEADS.search(line) if "became leader" in line else None
+        found = _LEADS.search(line.text) if "became leader" in line.text else None
         if found is not None:
             member, term = found.groups()
             tally.saw("one_leader")
-            if leaders.setdefault((restores, term), member) != member:
-                text = f"Both {leaders[restores, term]} and {member} became leader in term {term}."
+            if leaders.setdefault((line.restores, term), member) != member:
+                text = f"Both {leaders[line.restores, term]} and {member} became leader in term {term}."
                 tally.fail(Finding("one_leader", Code.TWO_LEADERS_IN_TERM, text))
         yield line
 
 
-def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
+def findings(member: str, lines: Iterable[LogLine]) -> Iterator[Finding]:
     """Yields a finding for each panic, fatal error, data race or traceback in a member's log. The lines of a
     stack trace belong to the finding that precedes them.
     """
-    last_timed = ""
-
-    def noting_times() -> Iterator[str]:
-        nonlocal last_timed
-        for line in lines:
-            if _TIME in line:
-                last_timed = line
-            yield line
-
-    reading = _without_refusals(line for line, rejected in with_rejections(noting_times()) if not rejected)
+    reading = (line for line in lines if not _is_deliberate_exit(line))
     for line in reading:
-        if not _BAD.search(line) or PANIC in line or _ON_ITS_WAY_OUT in line:
+        if not _BAD.search(line.text) or PANIC in line.text or _ON_ITS_WAY_OUT in line.text:
             continue
-        logged = last_timed.partition(_TIME)[2].partition('"')[0]
-        when = {"logged_at" if _TIME in line else "logged_after": logged} if logged else {}
-        said, frames = _of_a_logged_traceback(line) or _of_a_crash(line, reading)
-        if _DISK_FAILED.search(line) or _DISK_FAILED.search(said):
+        when = {"logged_at" if line.has_time else "logged_after": line.time} if line.time else {}
+        said, frames = _of_a_logged_traceback(line.text) or _of_a_crash(line, reading)
+        if _DISK_FAILED.search(line.text) or _DISK_FAILED.search(said):
             continue
-        if line.startswith(_TRANSPORT_STOPPED) and PANIC in said:
+        if line.text.startswith(_TRANSPORT_STOPPED) and PANIC in said:
             continue
         frames = [each for each in frames if not each.startswith(_CATCHERS)][:_FRAMES]
         where = f" (in {' < '.join(frames)})" if frames else ""
@@ -141,41 +127,25 @@ def findings(member: str, lines: Iterable[str]) -> Iterator[Finding]:
         yield Finding("logs", label, text, [record | when], part=member, brief=text, code=code.id)
 
 
-def _without_refusals(lines: Iterable[str]) -> Iterator[str]:
-    """Yields the log lines, without the fatal errors and panics by which a member deliberately exits.
+def _is_deliberate_exit(line: LogLine) -> bool:
+    """Returns whether this is a fatal error or a panic by which a member exits for a good reason.
 
-    etcd exits in this way when its files are damaged, although a Python traceback is a defect even then. A
-    process may also do so after an injected failure of a file operation, or after a test has changed its
-    settings.
+    etcd exits in this way when the cluster rejects it, and when its files are damaged, although a Python
+    traceback is a defect even then. A process may also do so after an injected failure of a file operation,
+    or after a test has changed its settings.
     """
-    has_failed = False
-    for line, damaged in _with_damage(lines):
-        if OPERATION_FAILED in line or NEW_SETTINGS in line:
-            has_failed = True
-        elif PROCESS_ENDED in line or START_OVER in line:
-            has_failed = False
-        if has_failed and _BAD.search(line) and not _UNINTENDED.search(line):
-            continue
-        if not damaged or _TRACEBACK in line or not _BAD.search(line):
-            yield line
-
-
-def _with_damage(lines: Iterable[str]) -> Iterator[tuple[str, bool]]:
-    """Yields each log line, and whether the member's files were damaged when the line was logged."""
-    damaged = False
-    for line in lines:
-        damaged = DAMAGED in line or (damaged and MENDED not in line)
-        yield line, damaged
+    if is_rejection(line):
+        return True
+    if line.may_give_up and not _UNINTENDED.search(line.text):
+        return bool(_BAD.search(line.text))
+    return line.is_damaged and _TRACEBACK not in line.text and bool(_BAD.search(line.text))
 
 
 def took_damage_for_an_end(log: Path) -> bool:
     """Returns whether the member's log shows that it truncated its damaged write-ahead log, as it would after
     a torn write.
     """
-    if not log.exists():
-        return False
-    with log.open(encoding="utf-8", errors="replace") as lines:
-        return any(damaged and _CUT in line for line, damaged in _with_damage(lines))
+    return any(line.is_damaged and _CUT in line.text for line in read_log(log))
 
 
 def skipped_a_lost_snapshot(log: Path) -> bool:
@@ -183,21 +153,26 @@ def skipped_a_lost_snapshot(log: Path) -> bool:
     then started with the old database. A member that notices the loss opens two databases as it starts.
     """
     lost, opened = False, 0
-    with log.open(encoding="utf-8", errors="replace") if log.exists() else nullcontext(()) as lines:
-        for line in lines:
-            lost |= line.startswith(POWER_LOST) and bool(LOST_RENAME.search(line))
-            opened = 0 if STARTED in line else opened + ('"opened backend db"' in line)
-            if lost and '"recovered v3 backend' in line:
-                if opened < 2:
-                    return True
-                lost = False
+    for line in read_log(log):
+        if line.text.startswith(POWER_LOST) and LOST_RENAME.search(line.text):
+            lost = True
+        if line.is_start:
+            opened = 0
+        elif '"opened backend db"' in line.text:
+            opened += 1
+        if lost and '"recovered v3 backend' in line.text:
+            if opened < 2:
+                return True
+            lost = False
     return False
 
 
 def last_error(log: str) -> str:
     """Returns the message and error of the last JSON log line that has an error, or "" if there is none."""
-    lines = (line for line in reversed(log.splitlines()) if line.startswith("{") and '"error":"' in line)
-    return _said(next(lines, ""))[:200]
+    errors = [
+        line for line in parse(log.splitlines()) if line.text.startswith("{") and '"error":"' in line.text
+    ]
+    return errors[-1].message[:200] if errors else ""
 
 
 def last_message(log: str) -> str:
@@ -205,24 +180,23 @@ def last_message(log: str) -> str:
 
     Returns "" if that line has the level debug, info or warn, since it then does not explain a crash.
     """
-    lines = [line for line in log.splitlines() if line.strip()]
-    if not lines or _ROUTINE.match(lines[-1]):
-        return ""
-    return _said(lines[-1])[:200]
+    lines = [text for text in log.splitlines() if text.strip()]
+    last = LogLine(lines[-1] if lines else "")
+    return "" if last.level in _ROUTINE else last.message[:200]
 
 
-def _of_a_crash(line: str, reading: Iterator[str]) -> tuple[str, list[str]]:
+def _of_a_crash(line: LogLine, reading: Iterator[LogLine]) -> tuple[str, list[str]]:
     """Returns the message and the stack frames of the crash that starts at `line`. Consumes the lines of its
     stack trace from `reading`.
     """
-    said, frames = _said(line), _frames_of(line)
+    said, frames = line.message, _frames_of(line.text)
     for _, follower in zip(range(_AFTER), reading, strict=False):
-        if STARTED in follower:  # what follows is the next process's own story
+        if follower.is_start:  # what follows is the next process's own story
             break
-        if frame := _frame(follower):
+        if frame := _frame(follower.text):
             frames.append(frame)
-        elif follower.startswith("panic: ") or "Error" in follower[:60]:
-            said = follower.strip()
+        elif follower.text.startswith("panic: ") or "Error" in follower.text[:60]:
+            said = follower.text.strip()
     return said, frames
 
 
@@ -245,20 +219,8 @@ def _frame(line: str) -> str | None:
     return found and ".".join(part for part in found.groups() if part).rpartition("/")[2]
 
 
-def _said(line: str) -> str:
-    try:
-        record = json.loads(line)
-    except ValueError:
-        return line.strip()
-    if not isinstance(record, dict):
-        return line.strip()
-    return ": ".join(str(record[name]) for name in ("msg", "error") if record.get(name))
-
-
 def _frames_of(line: str) -> list[str]:
     """Returns the function names in the `stacktrace` field of a JSON log line."""
-    try:
-        stack = json.loads(line).get("stacktrace", "")
-    except (ValueError, AttributeError):
+    if (fields := json_fields(line)) is None:
         return []
-    return [each.rpartition("/")[2] for each in str(stack).split("\n")[::2]]
+    return [each.rpartition("/")[2] for each in str(fields.get("stacktrace", "")).split("\n")[::2]]

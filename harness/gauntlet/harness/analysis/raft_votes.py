@@ -24,7 +24,7 @@ from typing import Final, NamedTuple
 
 from gauntlet.checkers.codes import Code
 from gauntlet.checkers.guarantees import Finding, Tally
-from gauntlet.harness.targets.base import DAMAGED, RESTORED
+from gauntlet.harness.text.member_log import DAMAGED, RESTORED, LogLine
 
 _STARTS: Final = re.compile(r"newRaft (?P<own>\w+) \[peers: \[[\w,]*\], term: (?P<term>\d+)")
 _CAMPAIGNS: Final = re.compile(r"(?P<own>\w+) became candidate at term (?P<term>\d+)")
@@ -61,16 +61,16 @@ class Votes:
         self._member, self._restores = "", 0
         self._latest: _Vote | None = None  # of that member; it has no use for those of earlier terms
 
-    def read(self, member: str, lines: Iterable[str]) -> Iterator[str]:
+    def read(self, member: str, lines: Iterable[LogLine]) -> Iterator[LogLine]:
         """Records the votes and restarts in one member's log, and yields its lines unchanged."""
-        self._member, self._restores, self._latest = member, 0, None
+        self._member, self._latest = member, None
         for line in lines:
-            if _excuse(line):
-                self._restores += RESTORED in line
+            self._restores = line.restores
+            if _excuse(line.text):
                 self._latest = None
-            elif " at term " in line:
-                self._read_election(line)
-            elif "newRaft " in line and (found := _STARTS.search(line)):
+            elif " at term " in line.text:
+                self._read_election(line.text)
+            elif "newRaft " in line.text and (found := _STARTS.search(line.text)):
                 self._started(found["own"], int(found["term"]))
             yield line
 

@@ -25,7 +25,7 @@ from gauntlet.checkers.environment.effects import NEVER
 from gauntlet.harness.application.output import log_of, read_output, readable
 from gauntlet.harness.records.rundir import SIMULATION, RunDirectory
 from gauntlet.harness.records.schema import FaultRecord, Members, faults_of
-from gauntlet.harness.text.crash_log import STARTED
+from gauntlet.harness.text.member_log import INSTALLS_SNAPSHOT, json_fields, read_log
 
 MOST_BYTES = 64_000_000  # of one log; what comes later is not on the time axis
 LONGEST_LINE = 220  # characters of a line that is shown
@@ -33,26 +33,23 @@ MOST_OUTPUT = 20_000  # lines of one copy of a command
 BINS = 240  # pieces of the time axis in which lines are counted
 _CLOCK_SLACK = 10**9  # ns by which a clock may have been set before or after the time in the fault's record
 
-INSTALLS_SNAPSHOT = b"] restored snapshot ["  # Raft's line, in the logs of etcd and of the node
-STARTS = STARTED.encode()
-_HEAD = re.compile(rb'^\{"level":"(\w+)","ts":"([^"]+)"')
-_ID = re.compile(rb'"local-member-id":"([0-9a-f]+)"')
+_ID = re.compile(r'"local-member-id":"([0-9a-f]+)"')
 _TELLING = re.compile(
-    rb"became (?:leader|follower)|(?:elected|lost|changed) leader|starting a new election|panic|fatal"
-    rb"|starting an etcd server|closed etcd server|ready to serve|overloaded|took too long",
+    r"became (?:leader|follower)|(?:elected|lost|changed) leader|starting a new election|panic|fatal"
+    r"|starting an etcd server|closed etcd server|ready to serve|overloaded|took too long",
     re.IGNORECASE,
 )
-_COMPLAINT = re.compile(rb"(?i:\b(?:warn|error|fatal|panic|fail))|^[WEF]\d{4} ")
+_COMPLAINT = re.compile(r"(?i:\b(?:warn|error|fatal|panic|fail))|^[WEF]\d{4} ")
 _COUNTED = re.compile(r"[0-9a-f]*\d[0-9a-f.:]*")
 _UNTOLD = ("level", "ts", "caller", "msg", "logger", "stacktrace", "local-member-id", "local-member-name")
-_WARNINGS = (b"warn", b"error", b"dpanic", b"panic", b"fatal")
+_WARNINGS = ("warn", "error", "dpanic", "panic", "fatal")
 
 
 class Line(NamedTuple):
     at_ns: int
     member: str
     warns: bool
-    raw: bytes
+    raw: str
     plain: bool = False  # a command's output, which need not be JSON
 
 
@@ -154,11 +151,9 @@ class Logs:
         """
         raw = logged.raw
         if logged.plain:
-            return readable(raw[: 4 * LONGEST_LINE].decode(errors="replace"))[:LONGEST_LINE]
-        try:
-            line = json.loads(raw)
-        except ValueError:  # half a line, of a member that was killed as it wrote
-            return raw.decode(errors="replace")[:LONGEST_LINE]
+            return readable(raw[: 4 * LONGEST_LINE])[:LONGEST_LINE]
+        if (line := json_fields(raw)) is None:  # half a line, of a member that was killed as it wrote
+            return raw[:LONGEST_LINE]
         more = [
             f"{name}: {value if isinstance(value, str) else json.dumps(value)}"
             for name, value in line.items()
@@ -185,18 +180,19 @@ def read_logs(run: Path, members: Members) -> Logs:
         for fault in faults_of(RunDirectory(run))
         if fault.name == "clock" and not fault.evidence.refused
     ]
+    drift = _read_drift(next(iter(logs.files.values()), None))
     for name, path in logs.files.items():
         if name in members.versions:
             faults = [fault for fault in clocks if name in fault.targets]
-            _read(logs, name, path, zero, _Clock(_first_period(path, zero), faults))
+            _read(logs, name, path, zero, _Clock(_first_period(drift, name, zero), faults))
     for name in dict.fromkeys(each.process for each in members.exits):
         if (path := log_of(run, name)).is_file():
             logs.files[name] = path
-            printed = read_output(path, MOST_OUTPUT)
-            logs.lines += (Line(at, name, bool(_COMPLAINT.search(raw)), raw, True) for at, raw in printed)
+            for at_ns, printed in read_output(path, MOST_OUTPUT):
+                text = printed.decode(errors="replace")
+                logs.lines.append(Line(at_ns, name, bool(_COMPLAINT.search(text)), text, True))
     logs.lines += (
-        Line(each.at_ns, each.process, each.failed, f"gauntlet: {each}".encode(), True)
-        for each in members.exits
+        Line(each.at_ns, each.process, each.failed, f"gauntlet: {each}", True) for each in members.exits
     )
     logs.lines.sort(key=_at)
     return logs
@@ -210,18 +206,22 @@ def _files(run: Path) -> Sequence[Path]:
     return own or (sorted((run.parent.parent / "members").glob("*.log")) if run.parent.name == "runs" else [])
 
 
-def _first_period(log: Path, zero: datetime) -> _Period:
-    """Returns the rate and offset of a member's clock before any fault changes it. A simulated clock may
-    drift.
-    """
+def _read_drift(log: Path | None) -> _Drift:
+    """Reads the drift of simulated clocks from the folder of a member's log. Real clocks have none."""
+    if log is None:
+        return _Drift()
     try:
-        drift = msgspec.json.decode(log.with_name(SIMULATION).read_bytes(), type=_Drift)
+        return msgspec.json.decode(log.with_name(SIMULATION).read_bytes(), type=_Drift)
     except (OSError, msgspec.DecodeError):
-        drift = _Drift()
-    if log.stem not in drift.clock_rates:
+        return _Drift()
+
+
+def _first_period(drift: _Drift, member: str, zero: datetime) -> _Period:
+    """Returns how the member's clock runs until a fault changes it."""
+    if member not in drift.clock_rates:
         return _Period(0, NEVER, 0, 1)
     set_at_ns = round((drift.clocks_set_at - zero.timestamp()) * 1e9)
-    return _Period(set_at_ns, NEVER, 0, drift.clock_rates[log.stem])
+    return _Period(set_at_ns, NEVER, 0, drift.clock_rates[member])
 
 
 class _Clock:
@@ -260,18 +260,18 @@ class _Clock:
 
 
 def _read(logs: Logs, name: str, path: Path, zero: datetime, clock: _Clock) -> None:
-    with path.open("rb") as file:
-        for raw in file.read(MOST_BYTES).splitlines():
-            head = _HEAD.match(raw)
-            if head is None:
-                continue
-            try:
-                since = datetime.fromisoformat(head[2].decode()) - zero
-            except (ValueError, TypeError):  # no time, or one without a zone
-                continue
-            if name not in logs.names.values():
-                own = _ID.search(raw)
-                if own is not None:
-                    logs.names[own[1].decode()] = name
-            at_ns = clock.time_of(since // timedelta(microseconds=1) * 1000)
-            logs.lines.append(Line(at_ns, name, head[1] in _WARNINGS, raw))
+    size = 0
+    for line in read_log(path):
+        size += len(line.text)
+        if size > MOST_BYTES:
+            break
+        if not (line.has_time and (level := line.level)):
+            continue
+        try:
+            since = datetime.fromisoformat(line.time) - zero
+        except (ValueError, TypeError):  # no time, or one without a zone
+            continue
+        if name not in logs.names.values() and (own := _ID.search(line.text)):
+            logs.names[own[1]] = name
+        at_ns = clock.time_of(since // timedelta(microseconds=1) * 1000)
+        logs.lines.append(Line(at_ns, name, level in _WARNINGS, line.text.rstrip("\n")))

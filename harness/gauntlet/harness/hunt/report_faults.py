@@ -97,5 +97,5 @@ def _log(run: RunDirectory, diagnosis: Diagnosis, since_ns: int, at_ns: int) -> 
         yield from (f"    {_at(line.at_ns):>9}  {printable(line.text)}" for line in shown)
 
 
-def _message(logged: bytes) -> bytes:
-    return logged.partition(b'"msg":"')[2].partition(b'"')[0]
+def _message(logged: str) -> str:
+    return logged.partition('"msg":"')[2].partition('"')[0]

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from gauntlet.harness.text.crash_log import GO_CRASHES, LOGGED_CRASHES, STARTED
+from gauntlet.harness.text.member_log import GO_CRASHES, LOGGED_CRASHES, read_log
 
 _INFORMATION: Final = '"level":"info"'
 _VERSION: Final = re.compile(r'"etcd-version":"([^"]+)"')
@@ -74,15 +74,14 @@ class Lives:
         return self._by_member[member]
 
     def _read(self, member: str) -> list[Life]:
-        if self._folder is None or not (log := self._folder / f"{member}.log").is_file():
+        if self._folder is None:
             return []
         lives = [Life(has_served=True)]  # the log of a long run's epoch begins while its member runs
         is_verbose = False
-        with log.open(encoding="utf-8", errors="replace") as lines:
-            for line in lines:
-                is_verbose = is_verbose or _INFORMATION in line
-                if STARTED in line:
-                    version = _VERSION.search(line)
-                    lives.append(Life(version=version[1] if version else ""))
-                lives[-1].read(line)
+        for line in read_log(self._folder / f"{member}.log"):
+            is_verbose = is_verbose or _INFORMATION in line.text
+            if line.is_start:
+                version = _VERSION.search(line.text)
+                lives.append(Life(version=version[1] if version else ""))
+            lives[-1].read(line.text)
         return lives if is_verbose else []

@@ -43,6 +43,7 @@ from gauntlet.harness.testing import (
     has_forgotten_scenario,
     open_scenario,
 )
+from gauntlet.harness.text.member_log import read_log
 from gauntlet.harness.text.redaction import redact
 from gauntlet.harness.text.target_names import for_people
 from porcupine.search import Verdict
@@ -372,8 +373,7 @@ def _panics(target: Target) -> list[str]:
     target.write_logs()
     found = []
     for log in sorted(target.options.directory.glob("*.log")):
-        with log.open(encoding="utf-8", errors="replace") as lines:
-            found += [redact(finding.text) for finding in islice(findings(log.stem, lines), 1)]
+        found += [redact(finding.text) for finding in islice(findings(log.stem, read_log(log)), 1)]
     return found
 
 

@@ -15,12 +15,13 @@ from gauntlet.harness.faults.planning.request import FaultRequest
 from gauntlet.harness.scenario.fault_block import begin, end
 from gauntlet.harness.scenario.logs_and_metrics import log_of
 from gauntlet.harness.scenario.session import Session
-from gauntlet.harness.targets.base import NEW_SETTINGS, PROCESS, START_OVER, Member, Target
+from gauntlet.harness.targets.base import PROCESS, Member, Target
 from gauntlet.harness.targets.current_members import member_or_spare
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.errors import TargetSpecError
 from gauntlet.harness.targets.local.cluster import LocalCluster
 from gauntlet.harness.targets.member_parts import ConfigurableProcess
+from gauntlet.harness.text.member_log import NEW_SETTINGS, START_OVER
 from gauntlet.harness.text.redaction import redact, redact_arguments, remember_arguments
 
 _REFUSAL_SECONDS: Final = 2.0  # in which a member that cannot serve yet may still refuse its flags

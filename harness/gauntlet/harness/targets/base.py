@@ -53,7 +53,7 @@ from gauntlet.harness.targets.member_parts import (
     declared_parts,
 )
 from gauntlet.harness.targets.member_parts import DiskCounts as DiskCounts
-from gauntlet.harness.text.crash_log import crash_excerpt
+from gauntlet.harness.text.member_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.transport.tls import Tls
 
@@ -67,15 +67,6 @@ FEW_FILES = 1024  # that a process may open under systemd and in most shells, un
 PATIENCE = 4  # times its time, for what is slow but gets on
 DELAYED_SECONDS = 3.0  # of a recovery, after which lock delays are lifted for the rest of it
 WATCHED_SECONDS = 3.0  # to see whether a member gets on
-
-# Lines of ours in a member's log. Between them it may refuse its files as loudly as it likes.
-DAMAGED, MENDED = "gauntlet: a file of this member is damaged", "gauntlet: that fault is over"
-# Between these it may give up, but not stumble into an error of Go's runtime.
-OPERATION_FAILED, PROCESS_ENDED = "gauntlet: a file operation fails", "gauntlet: that process has ended"
-# The same holds between these.
-NEW_SETTINGS, START_OVER = "gauntlet: this member gets other settings", "gauntlet: that start is over"
-POWER_LOST = "gauntlet: the power failed"
-RESTORED = "gauntlet: the cluster was restored, and its terms begin again"
 
 
 class StatusClient(Protocol):

@@ -13,13 +13,14 @@ from pathlib import Path
 from gauntlet.harness.known_bugs.disk_bugs import DAMAGED_LENGTH_BUG, LOST_RENAME_BUG
 from gauntlet.harness.settings.instrumentation import delay_environment
 from gauntlet.harness.settings.member_settings import parse_flags, read_settings
-from gauntlet.harness.targets.base import DAMAGED, MENDED, TargetOptions
+from gauntlet.harness.targets.base import TargetOptions
 from gauntlet.harness.targets.local.programs import Program, as_spelled, flags_in, respelled
 from gauntlet.harness.targets.local.rejected_join import ATTEMPT_LINES, was_turned_away
 from gauntlet.harness.targets.local.short_raft_log import short_log
 from gauntlet.harness.targets.machine.data_files import Damage, data_of, flip_bit
 from gauntlet.harness.targets.member import avoids_bug
 from gauntlet.harness.targets.member_parts import StallingDisk, UpgradableProcess
+from gauntlet.harness.text.member_log import DAMAGED, MENDED
 from gauntlet.reference.server.release import VERSION
 from gauntlet.simulation.cluster import Cluster
 from gauntlet.simulation.etcd.disk import copy_in, copy_out

@@ -42,7 +42,7 @@ from gauntlet.harness.faults.fault import (
 from gauntlet.harness.faults.kinds.membership import Newcomer
 from gauntlet.harness.faults.kinds.process import until_it_responds, until_it_serves
 from gauntlet.harness.settings.etcd_releases import is_since
-from gauntlet.harness.targets.base import LOCAL_FILES, RESTORED, NotServing
+from gauntlet.harness.targets.base import LOCAL_FILES, NotServing
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.links import PEER, with_spares
 from gauntlet.harness.targets.local.programs import release
@@ -50,6 +50,7 @@ from gauntlet.harness.targets.machine.data_files import DATABASE
 from gauntlet.harness.targets.member import last_failure
 from gauntlet.harness.targets.needs import ALL_LINKS
 from gauntlet.harness.targets.snapshot_restore import Restoration
+from gauntlet.harness.text.member_log import RESTORED
 from gauntlet.harness.tools.tasks import shielded
 
 if TYPE_CHECKING:

@@ -88,7 +88,7 @@ from gauntlet.harness.targets.network.switchboard_client import (
     SwitchboardClient,
     SwitchboardError,
 )
-from gauntlet.harness.text.crash_log import crash_excerpt
+from gauntlet.harness.text.member_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.tools.watchdog import guard_directory

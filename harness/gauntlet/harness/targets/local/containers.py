@@ -48,7 +48,7 @@ from gauntlet.harness.targets.local.member_flags import Launcher, without_planne
 from gauntlet.harness.targets.local.programs import MemberPlan, as_spelled
 from gauntlet.harness.targets.local.start_errors import ListenerWatch, colliding_variable, collision_error
 from gauntlet.harness.targets.member_parts import Process
-from gauntlet.harness.text.crash_log import crash_excerpt
+from gauntlet.harness.text.member_log import crash_excerpt
 from gauntlet.harness.tools.cache import is_program
 from gauntlet.harness.tools.find import architecture_variables, etcd_version_in, find_toxiproxy
 from gauntlet.harness.tools.ports import PortPool

@@ -37,7 +37,7 @@ from gauntlet.harness.targets.health import Health
 from gauntlet.harness.targets.instrumented_etcd.build import Binary
 from gauntlet.harness.targets.local.programs import installed_instead, program
 from gauntlet.harness.targets.member import note_health
-from gauntlet.harness.text.crash_log import crash_excerpt
+from gauntlet.harness.text.member_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
 from gauntlet.harness.tools.tasks import shielded

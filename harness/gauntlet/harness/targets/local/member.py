@@ -16,17 +16,7 @@ from typing import Protocol
 
 from gauntlet.harness.known_bugs.disk_bugs import DAMAGED_LENGTH_BUG
 from gauntlet.harness.settings.instrumentation import COUNTERS, SWITCH, counters_file, delay_environment
-from gauntlet.harness.targets.base import (
-    DAMAGED,
-    FEW_FILES,
-    MENDED,
-    NEW_SETTINGS,
-    RESTORED,
-    START_OVER,
-    Member,
-    TargetError,
-    TargetOptions,
-)
+from gauntlet.harness.targets.base import FEW_FILES, Member, TargetError, TargetOptions
 from gauntlet.harness.targets.failpoints import AT_START, PANIC, VARIABLE, Failpoints
 from gauntlet.harness.targets.local.member_flags import Launch
 from gauntlet.harness.targets.local.programs import (
@@ -60,6 +50,7 @@ from gauntlet.harness.targets.member_parts import (
     StallingDisk,
     UpgradableProcess,
 )
+from gauntlet.harness.text.member_log import DAMAGED, MENDED, NEW_SETTINGS, RESTORED, START_OVER
 from gauntlet.harness.tools.process_info import open_files, process_state
 from gauntlet.harness.tools.spawn import Child, spawn, tail
 from gauntlet.harness.tools.tasks import shielded
