@@ -1,9 +1,11 @@
-"""Whether the members use the links that a fault breaks. A request of ours cannot show that: a store may
-ignore these links, and a member that uses them need not respond to us.
+"""Determines whether the members really use the links that a fault breaks.
+
+A probe request cannot show that: a store may ignore these links, and a member that uses them need not respond
+to the probe.
 
 Rules:
-1. A link is in use if the members have sent bytes over it recently, and since they last all served. What they
-   sent earlier, they may have sent only to join.
+1. A link is in use if the members have sent bytes over it recently, and since they last all served. Earlier
+   traffic may have served only to join the cluster.
 2. A fault waits briefly for one of its links to be in use, because followers exchange little.
 3. Bytes that members send during the fault count too.
 4. So does a connection that only this fault refuses, if the member had none. One that merely replaces an idle
@@ -32,7 +34,7 @@ class LinkUse:
 
     def __init__(self, target: Target, holder: str, links: Iterable[Link]) -> None:
         self.is_counted = False
-        """Whether the target counts what members send to each other. If not, nothing is known of it."""
+        """Whether the target counts the traffic between members. If not, the use of links is unknown."""
         self.proof = UNUSED
         self._target, self._holder, self._links = target, holder, list(links)
         self._before: dict[Link, LinkCount] = {}
@@ -40,7 +42,10 @@ class LinkUse:
 
     @classmethod
     async def before_a_fault(cls, target: Target, holder: str, links: Iterable[Link]) -> Self:
-        """Returns once one of the links is in use, or once it is no use to wait longer."""
+        """Returns a LinkUse with the traffic counts from before the fault.
+
+        Waits up to PATIENCE_SECONDS for one of the links to be in use, unless none of them is usable.
+        """
         use, now = cls(target, holder, links), asyncio.get_running_loop().time
         deadline = now() + PATIENCE_SECONDS
         while True:
@@ -57,7 +62,10 @@ class LinkUse:
             await asyncio.sleep(_LOOK_AGAIN)
 
     async def is_shown(self, among: Collection[Link] | None = None) -> bool:
-        """Returns whether the members used one of its links, or one of these, and says how in `proof`."""
+        """Returns whether the members used one of the fault's links, and puts the evidence in `proof`.
+
+        With `among`, only those links count.
+        """
         links = [link for link in self._before if among is None or link in among]
         if in_use := [link for link in links if link in self._in_use]:
             link = min(in_use, key=lambda link: self._before[link].silent)

@@ -1,4 +1,4 @@
-"""What `leader` and `follower` mean among the members of a fault, and the wait for a leader."""
+"""Resolves the roles `leader` and `follower` in a fault's list of members, and waits for a leader."""
 
 from __future__ import annotations
 
@@ -16,8 +16,10 @@ ROLES: Final = (LEADER, FOLLOWER)
 async def wait_for_leader(
     find: Callable[[], Awaitable[str | None]], seconds: float, other_than: str | None = None
 ) -> str | None:
-    """Asks `find` until it names a leader other than this one. After so many seconds, returns what it last
-    said: None, or that one."""
+    """Polls `find` until it reports a leader other than `other_than`, and returns that leader.
+
+    After `seconds`, returns the last result instead, which is None or `other_than`.
+    """
     now = asyncio.get_running_loop().time
     deadline = now() + seconds
     while True:

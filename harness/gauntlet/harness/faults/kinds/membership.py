@@ -1,7 +1,7 @@
-"""Changes of a cluster's members, as etcd's manual has them.
+"""Procedures that add, remove and replace cluster members, following etcd's manual.
 
-An answer may be lost, so each step begins with the list of members, which says what is left to do.
-A hasty change (faults/planning/hasty_procedures.py) goes by the last response instead, until something fails.
+A response may be lost, so each step begins by reading the member list, which shows what is left to do. A
+hasty change (faults/planning/hasty_procedures.py) relies on the last response instead, until something fails.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ COMPARE_SECONDS: Final = 5.0
 
 
 class _Change:
-    """Of one member, through the others."""
+    """Base class for a membership change of one member, requested through the other members."""
 
     def __init__(self, member: Member, context: FaultContext, hasty: bool = False) -> None:
         self.member = member
@@ -48,12 +48,14 @@ class _Change:
         return (await self._admin.ask("Cluster/MemberList", through, linearizable=True)).members
 
     async def _listed(self) -> Any:
-        """Whoever has its address, or None."""
+        """Returns the entry of the cluster's member list that has this member's peer URL, or None."""
         return next((each for each in await self._members() if self.member.peer_url in each.peerURLs), None)
 
     async def _join(self, added: Any = None) -> None:
-        """Starts it with an empty disk, once all others know it. A hasty change starts it at once if it has
-        just got the response `added`."""
+        """Starts the member with an empty disk, once all other members know about it.
+
+        A hasty change starts the member at once if it has just received `added`, the MemberAdd response.
+        """
         from gauntlet.workloads.membership import cluster  # lists of faults do without
 
         member = self.member
@@ -76,19 +78,25 @@ class _Change:
 
 
 class Replacement(_Change):
-    """Of a member that is down, and whose data is lost for good: remove it, empty its disk, add it again."""
+    """The replacement of a member that is down and has lost its data for good.
+
+    The member is removed from the cluster, its disk is emptied, and it is added again.
+    """
 
     removed = 0  # its ID, once it is no member any more
     _asked = 0  # its ID, once it may be removed
     _has_tried_to_add = False
 
     async def remove(self) -> None:
-        """NotServing when the others do not agree to it in time."""
+        """Removes the member from the cluster. Raises NotServing if the others do not agree in time."""
         await self._until_done(self._remove, "replaced")
 
     async def add(self) -> None:
-        """Starts it: as a new member, or with its data if it was not removed. Others may change the members
-        meanwhile: then it is turned away, and starts with the new list."""
+        """Starts the member again: as a new member, or with its data if it was not removed.
+
+        If a concurrent membership change makes the cluster reject it, it is started again with the new member
+        list.
+        """
         for _ in range(JOINS):
             await self._until_done(self._add, "replaced")
             await until_it_serves(self.member, self._seconds)
@@ -117,49 +125,69 @@ class Replacement(_Change):
 
 
 class Newcomer(_Change):
-    """A spare that joins as a learner, so that no quorum waits for it, and votes once it has caught up."""
+    """The addition of a spare member to the cluster.
+
+    The member joins as a learner, so that no quorum waits for it, and is promoted once it has caught up.
+    """
 
     most_learners = 1  # that the cluster takes
     _started = _ended = False
 
     async def add(self) -> int:
-        """Gives the number of voters, once it is one. NotServing when that takes too long."""
+        """Adds the member as a learner, promotes it, and returns the new number of voters.
+
+        Raises NotServing if that takes too long.
+        """
         return await self._admin.until_done(self._add, f"{self.member.name} did not become a voter")
 
     def give_up_on(self, *refusals: RpcError) -> None:
-        """Makes a change raise Refused, in seconds, if the cluster keeps refusing it like this."""
+        """Makes a membership change raise Refused within seconds if the cluster keeps rejecting it with one
+        of these errors.
+        """
         self._admin.lasting_refusals = refusals
 
     async def add_as_learner(self) -> None:
-        """Returns once it has joined. NotServing when that takes too long."""
+        """Adds the member as a learner and waits until it has joined. Raises NotServing on a timeout."""
         await self._admin.until_done(self._add_as_learner, f"{self.member.name} did not become a learner")
 
     async def promote(self) -> int:
-        """Does what `add` does, for a learner that has joined earlier."""
+        """Promotes a learner that joined earlier, as `add` does, and returns the new number of voters."""
         self._started = True
         return await self.add()
 
     def check(self) -> None:
-        """NotServing if it was seen to have ended while it was a member."""
+        """Raises NotServing if the new member's process was seen to have exited while it was a member."""
         if self._ended:
             tail = "\n".join(self.member.log_tail())
             raise NotServing(f"{self.member.name} exited after it was added", tail)
 
     async def votes(self) -> bool:
-        """Is it a voter? NotServing if it was started and has not served, or votes and answers no read."""
+        """Returns whether the new member is a voter.
+
+        Raises NotServing if it was started and has never served, or if it is a voter that answers no read.
+        """
         return await self._admin.until_done(self._votes, f"{self.member.name} does not serve")
 
     async def compare(self) -> None:
-        """Asks it and another member for the hash of one revision; the checks compare them. NotServing."""
+        """Requests the hash of one revision from the new member and from another member.
+
+        The checks compare the two hashes. Raises NotServing if the requests do not succeed in time.
+        """
         await self._admin.until_done(self._compare, f"{self.member.name} was not compared", COMPARE_SECONDS)
 
     async def remove(self) -> None:
-        """However far it has come. NotServing when the others do not agree to it in time."""
+        """Removes the new member from the cluster and stops it, however far its addition has got.
+
+        Raises NotServing if the other members do not agree in time.
+        """
         await self._until_done(self._remove, "removed")
         await self.member.leave()
 
     async def _listed(self) -> Any:
-        """One that is removed ends, as it should. So its process is looked at before the list."""
+        """Returns the member's entry in the member list, or None, and notes if it has exited while listed.
+
+        A removed member is expected to exit, so the process is checked before the list is read.
+        """
         gone = self._started and self.member.pid is None and not self.member.turned_away
         listed = await super()._listed()
         self._ended |= gone and listed is not None
@@ -209,7 +237,10 @@ class Newcomer(_Change):
         return listed
 
     async def _remove(self) -> None:
-        """Not while it leads: it could end before another has heard that it is removed."""
+        """Sends MemberRemove for the member if it is listed, after moving the leadership away from it.
+
+        A leader could exit before another member has learned of its removal.
+        """
         if listed := await self._listed():
             status = await self._admin.ask("Maintenance/Status")
             if status.leader == listed.ID:

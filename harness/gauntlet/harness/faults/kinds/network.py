@@ -1,6 +1,7 @@
-"""Faults of the network: what is done to directed links (targets/links.py), held under the fault's id.
+"""Network faults, which block or disturb directed links (targets/links.py).
 
-What would equal another fault on three members needs more of them.
+Each change to a link is registered under the fault's id. A fault that would equal another fault on three
+members requires a larger cluster.
 """
 
 from __future__ import annotations
@@ -55,11 +56,11 @@ Effect = tuple[Link, Sequence[Toxic] | None]  # None switches the link off
 
 @declares(assumes=[Assumption.ANY_LINKS])
 class LinkFault(Fault):
-    """Switches links off or puts toxics on them.
+    """Base class for faults that switch links off or put Toxiproxy toxics on them.
 
-    Between members it took effect when they used one of these links (faults/link_use.py). On a link whose
-    traffic is not counted, such as one of clients, a request of ours has to fare as it must, and not to have
-    done so before.
+    Between members, the fault took effect if they used one of these links (faults/link_use.py). On a link
+    whose traffic is not counted, such as a client link, a probe request has to show the expected disturbance,
+    and must not have shown it before the fault.
     """
 
     causes: ClassVar[Causes] = (Harm.PARTITION,)
@@ -76,7 +77,10 @@ class LinkFault(Fault):
 
     @abstractmethod
     def effects(self) -> Iterable[Effect]:
-        """Evaluated once, when the fault starts."""
+        """Returns the links to disturb, each with its toxics, or with None to switch the link off.
+
+        It is evaluated once, when the fault starts.
+        """
 
     async def start(self) -> None:
         await super().start()
@@ -98,7 +102,11 @@ class LinkFault(Fault):
         self._felt = await self._look()
 
     async def __wait_for_a_restart(self) -> None:
-        """Another store has few faults that act on it, so none is spent on members that are just down."""
+        """Waits up to BASELINE seconds while all probes find their connections closed.
+
+        Few faults can act on a store other than etcd, so none should be wasted on members that are briefly
+        down.
+        """
         now = asyncio.get_running_loop().time
         deadline = now() + BASELINE
         while (
@@ -114,8 +122,11 @@ class LinkFault(Fault):
         return [effect for effect in self._effects if self.__is_probed(effect[0])][:PROBED]
 
     def __is_stalled_without_a_fault(self) -> bool:
-        """Returns whether the baseline is missing only because the machine has held a member up. A block
-        gets no second turn, and without a baseline it could not show its effect."""
+        """Returns whether the probes before the fault failed only because the machine stalled a member.
+
+        A fault in a scenario's `with` block is not retried, and cannot show its effect without a baseline
+        probe.
+        """
         if any(probe["result"] == "answered" for probe in self._before):
             return False
         running = {name for name, member in self.target.members.items() if member.running}
@@ -128,7 +139,11 @@ class LinkFault(Fault):
         )
 
     async def __put_telling_links_first(self) -> None:
-        """Only the first links are probed, and one that is held or leads nowhere can show nothing."""
+        """Reorders the links so that those on which a probe can show the fault's effect come first.
+
+        Only the first links are probed, and a link that another fault holds, or whose member is gone, shows
+        nothing.
+        """
         gone = set(self.target.member_names) - set(self.target.members)  # a test has removed or stopped them
 
         def obstacles(effect: Effect) -> tuple[bool, bool]:
@@ -157,7 +172,10 @@ class LinkFault(Fault):
         await self.target.links.release(self.id)
 
     async def took_effect(self) -> bool:
-        """Another fault may have covered it at first."""
+        """Returns whether the fault had a visible effect, at its start or now.
+
+        Another fault may have masked the effect at first.
+        """
         return self._felt or await self._look()
 
     async def _look(self) -> bool:
@@ -179,7 +197,12 @@ class LinkFault(Fault):
         )
 
     async def _probe(self, patience: float) -> list[Probe]:
-        """Twice where it is quick: a busy machine makes an answer late, and none early."""
+        """Sends a request over each probed link and returns the results. `patience` is the timeout in
+        seconds.
+
+        If all requests are answered, they are sent again and the faster result of each link counts: a busy
+        machine can delay a response, but never speed it up.
+        """
         links = [link for link, _ in self.__probed()]
         ask = self.target.links.probe
         first = await asyncio.gather(*(ask(link, patience) for link in links))
@@ -197,7 +220,10 @@ class LinkFault(Fault):
         return [link for a in some for b in others for link in (peer(a, b), peer(b, a))]
 
     def muted(self, source: str, target: str) -> list[Effect]:
-        """What the source says does not arrive: it runs down one link and up the other."""
+        """Returns the toxics that drop everything that `source` sends to `target`.
+
+        That traffic flows downstream on one of the two links between them, and upstream on the other.
+        """
         links = self.target.links
         return [(links.peer(target, source), [SWALLOW_DOWN]), (links.peer(source, target), [SWALLOW_UP])]
 
@@ -208,7 +234,11 @@ def told(probe: Probe) -> str:
 
 
 def felt(toxics: Sequence[Toxic] | None, before: Probe, now: Probe) -> bool:
-    """What did not answer before shows nothing: something else was in the way."""
+    """Returns whether the probes from before and during a fault show the effect of the toxics.
+
+    `toxics` is None for a link that is switched off. A probe that was not answered before the fault shows
+    nothing, since something else was blocking the link.
+    """
     if before["result"] != "answered":
         return False
     if toxics is None:
@@ -228,7 +258,7 @@ def can_be_felt(toxics: Sequence[Toxic] | None) -> bool:
 
 
 def delay(toxics: Sequence[Toxic] | None, size: int) -> float:
-    """How much longer a request takes at least, with so many bytes in its answer; ms."""
+    """Returns the least delay in ms that the toxics add to a request whose response has `size` bytes."""
     total = 0.0
     for toxic in toxics or ():
         value = toxic.attributes
@@ -247,7 +277,7 @@ def both_ways(type: str, **attributes: int) -> list[Toxic]:
 
 @declares(assumes=())
 class OfClients(LinkFault):
-    """On the links of clients to members, which stay in the cluster."""
+    """Base class for faults on the links from clients to members. Links between members stay intact."""
 
     causes = (Harm.CLIENTS,)
     kind = "client"
@@ -424,7 +454,10 @@ class Bandwidth(LinkFault):
         return [(link, both_ways("bandwidth", rate=self._rate)) for link in self.around(self.members)]
 
     async def apply(self) -> None:
-        """Receivers dial, so what counts comes down a link."""
+        """Measures the member's busiest link, then limits its links to a percentage of that rate.
+
+        The receiver of raft messages opens the connection, so the relevant traffic flows downstream.
+        """
         await self._measure()
         await asyncio.sleep(MEASURED)
         carried = await self._measure()
@@ -437,7 +470,9 @@ class Bandwidth(LinkFault):
         return False
 
     async def took_effect(self) -> bool:
-        """Was there more to carry than the limit lets through?"""
+        """Returns whether the limit held traffic back: the busiest link carried at least half of the
+        limit.
+        """
         carried = await self._measure()
         self.proof.append(f"it carried {carried:.1f} KB/s under the limit")
         if self._gauntlet_use.is_counted and not await self._gauntlet_use.is_shown():
@@ -445,7 +480,7 @@ class Bandwidth(LinkFault):
         return carried >= self._rate / 2
 
     async def _measure(self) -> float:
-        """What the busiest of its links has carried since it was last asked; KB/s."""
+        """Returns the throughput of the member's busiest link since the previous call, in KB/s."""
         counts = await self.target.links.counts()
         before, since = self._sent, self._since
         self._since = asyncio.get_running_loop().time()
@@ -458,7 +493,7 @@ class Bandwidth(LinkFault):
 
 
 class Repeated(LinkFault):
-    """Does something to its links again and again."""
+    """Base class for faults that repeat an action on their links at a fixed interval."""
 
     def __init__(self, id: str, params: Params, context: FaultContext) -> None:
         super().__init__(id, params, context)
@@ -541,15 +576,19 @@ class Flap(Repeated):
 class Firewall(Repeated):
     """One member accepts no connections; those that it dials stall and break repeatedly.
 
-    Receivers dial the streams, so it has none to send on, and takes etcd's other way: a request for each
-    message. Of one that loses its answer, it cannot know whether it arrived.
+    etcd's raft streams are dialed by the receiver, so the member has no stream to send on, and falls back to
+    one request per message. If the response to such a request is lost, the member cannot know whether the
+    message arrived.
     """
 
     seconds = (1.5, 4.0)
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
-        """More often a follower, which has its clients' writes to pass on."""
+        """Draws the parameters, picking any member with equal chance.
+
+        That is more often a follower, which has to forward its clients' writes.
+        """
         return {**super().draw(random, members), "members": [random.choice(members)]}
 
     def effects(self) -> Iterable[Effect]:
@@ -560,7 +599,10 @@ class Firewall(Repeated):
         await super().apply()
 
     async def once(self) -> None:
-        """Connections that have lost something are closed when that ends."""
+        """Briefly drops the responses on the connections that the member has dialed.
+
+        Connections that lost data are closed afterwards.
+        """
         outward = [link for link in self.around(self.members) if link.dialer in self.members]
         await self.target.links.poison(self._silence, outward, [SWALLOW_DOWN])
         await asyncio.sleep(SILENT)
@@ -603,8 +645,9 @@ class Late(LinkFault):
 class StaleCandidate(LinkFault):
     """A member that missed writes comes back just when the leader is cut off and the others were restarted.
 
-    So it stands in the election first, and only raft's rule about logs keeps it from winning: the others have
-    forgotten whom they followed. However long they take to restart, it lasts until that election is over.
+    The stale member therefore campaigns first, and only raft's rule that a candidate's log must be up to date
+    keeps it from winning: the others have forgotten their leader. The fault lasts until that election is
+    over, however long they take to restart.
     """
 
     causes = (Harm.PARTITION, Harm.RESTART)
@@ -618,7 +661,9 @@ class StaleCandidate(LinkFault):
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
-        """The leader first, and who falls behind; the others are restarted."""
+        """Draws the parameters. `members` lists the leader, the member to fall behind, then those to
+        restart.
+        """
         return {
             "members": [LEADER, *random.sample(members, len(members) - 1)],
             "lag_seconds": round(random.uniform(0.8, 1.5), 2),
@@ -670,8 +715,9 @@ class StaleCandidate(LinkFault):
 class StaleLeader(LinkFault):
     """The leader is paused until another is elected, and resumes in isolation.
 
-    It has not seen the time pass, so two members believe that they lead, and clients reach both. It took
-    effect when the members used its links, and another was elected meanwhile.
+    The old leader has not noticed the time pass, so two members believe that they lead, and clients reach
+    both. The fault took effect if the members used the old leader's links and another leader was elected
+    meanwhile.
     """
 
     least_members = 3

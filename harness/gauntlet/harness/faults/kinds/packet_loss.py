@@ -1,5 +1,7 @@
-"""Packets that are lost on links (targets/network/packet_loss.py). Nothing is missing from what arrives: it
-comes in fits and starts."""
+"""Faults that drop packets on links (targets/network/packet_loss.py).
+
+TCP retransmits the packets, so all data still arrives, but with irregular delays.
+"""
 
 from __future__ import annotations
 
@@ -86,7 +88,10 @@ class PacketLoss(Fault):
         await self._to_sockets(packet_loss.lose, self._ends, float(self.params["percent"]))
 
     async def took_effect(self) -> bool:
-        """Did anything have to be sent again? Nobody feels an acknowledgement that the next one replaces."""
+        """Returns whether any packet had to be retransmitted during the fault.
+
+        A lost acknowledgement that the next one supersedes has no effect, and does not count.
+        """
         if self._task is not None and self._task.done():
             self._task.result()
         await self._lose()
@@ -104,7 +109,7 @@ class PacketLoss(Fault):
             await self._until_caught_up()
 
     async def _until_caught_up(self) -> None:
-        """The fault lasts until what was lost has arrived."""
+        """Waits up to CATCH_UP_SECONDS until all lost data has arrived, since the fault lasts until then."""
         both = self._ends | {end.other for end in self._ends}
         for _ in range(round(CATCH_UP_SECONDS / LOOK_SECONDS)):
             if not any(each.waits for each in (await self._to_sockets(packet_loss.senders, both)).values()):
@@ -113,7 +118,11 @@ class PacketLoss(Fault):
         self.proof.append(f"{CATCH_UP_SECONDS:g} s later something was still being sent again")
 
     async def _to_sockets(self, do: Callable[..., T], *arguments: Any) -> T:
-        """To its end, so that no filter is put on after the healing."""
+        """Calls `do` in a thread with the processes that own the links' sockets, and returns its result.
+
+        The call is shielded from cancellation, so that no packet filter is attached after the fault has
+        healed.
+        """
         processes = self.target.links.processes
         try:
             return await shielded(asyncio.to_thread(do, processes, *arguments))

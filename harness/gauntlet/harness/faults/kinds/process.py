@@ -1,4 +1,4 @@
-"""Faults of processes: what ends or stops them, and how they are started again."""
+"""Process faults, which kill, pause, restart, upgrade or downgrade members."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class DowngradeStuck(NotServing):
 
 
 class ProcessFault(Fault):
-    """Takes members down; a member that another fault holds is not taken twice."""
+    """Base class for faults that take members down. It is refused if another fault holds one of them."""
 
     kind = "process"
     needs = PROCESS
@@ -66,7 +66,9 @@ class ProcessFault(Fault):
             self.context.down.discard(name)
 
     def states(self) -> dict[str, str | None]:
-        """Of the processes that were taken down, as the system sees them now."""
+        """Returns the current OS state of each process that was taken down, by member. None means it is
+        gone.
+        """
         members = self.target.members
         return {name: members[name].state(pid) for name, pid in self._pids.items() if name in members}
 
@@ -78,7 +80,7 @@ class ProcessFault(Fault):
 
 
 async def until_it_serves(member: Member, seconds: float = RESTART_SECONDS) -> bool:
-    """False if it has ended, or takes too long."""
+    """Waits until the member is healthy. Returns False if it exits or `seconds` pass first."""
     return await _until(member, member.is_healthy, seconds, pause=0.1)
 
 
@@ -98,7 +100,7 @@ async def _until(member: Member, ask: Callable[[], Awaitable[object]], seconds: 
 
 
 async def wake(member: Member) -> None:
-    """If it is paused."""
+    """Resumes the member if it is paused. Raises TargetError if it died while paused."""
     if member.paused and member.pid is None:
         raise TargetError(f"{member.name} died while it was paused")
     if member.paused:
@@ -165,7 +167,7 @@ class Restart(ProcessFault):
         return {**super().draw(random, members), "rolling": random.random() < 0.5}
 
     async def take_down(self, name: str) -> None:
-        """A rolling restart waits for each member."""
+        """Stops the member gracefully. A rolling restart also starts it again and waits for it."""
         member = self.target.members[name]
         now = asyncio.get_running_loop().time
         as_meant(self).spans[name] = (began := now()), None
@@ -182,7 +184,7 @@ class Restart(ProcessFault):
                 as_meant(self).spans[name] = began, now()
 
     def change(self, member: Member) -> None:
-        """While it is down."""
+        """Lets a subclass modify the member while it is stopped, for example to install another version."""
 
     async def bring_back(self, name: str) -> None:
         if self.target.members[name].pid is None:
@@ -198,13 +200,13 @@ class Restart(ProcessFault):
 
 
 class _ChangeOfVersion(Restart):
-    """A restart with another of the target's programs."""
+    """Base class for faults that restart members with another of the target's server binaries."""
 
     needs = PROGRAMS
 
     @cached_property
     def _gauntlet_versions(self) -> dict[str, tuple[int, ...]]:
-        """The `age_order` of each program that has one."""
+        """The version of each of the target's programs as a sort key (`age_order`), if it has one."""
         return {program: order for program in self.target.programs if (order := age_order(program))}
 
     def _gauntlet_version_of(self, member: Member) -> tuple[int, ...]:
@@ -215,7 +217,7 @@ class _ChangeOfVersion(Restart):
 class Upgrade(_ChangeOfVersion):
     """A rolling upgrade to the target's next newer version.
 
-    They keep it, until a Downgrade.
+    The members keep the new version until a Downgrade.
     """
 
     _upgraded = False
@@ -254,7 +256,8 @@ class Upgrade(_ChangeOfVersion):
 class Downgrade(_ChangeOfVersion):
     """A rolling downgrade to the target's next older version.
 
-    Once all run the newer one, the cluster has to agree to it first, and change what it has stored.
+    If all members run the newer version, the cluster first has to enable the downgrade and convert its stored
+    data.
     """
 
     whom = "all"
@@ -312,8 +315,11 @@ class Downgrade(_ChangeOfVersion):
         return self._gauntlet_versions[self._older][:2]
 
     async def _agree(self) -> None:
-        """Until every member has stored what the older release can read, or one runs that already. A hasty
-        downgrade waits for each member only when its turn has come."""
+        """Enables the downgrade and waits until the older release can read every member's storage.
+
+        Does nothing if a member already runs that release. A hasty downgrade does not wait here, but for each
+        member just before its restart.
+        """
         if any(
             self._gauntlet_version_of(member)[:2] == self._gauntlet_release
             for member in self.target.members.values()
@@ -330,7 +336,10 @@ class Downgrade(_ChangeOfVersion):
             await self._until_done(partial(self._stored, name))
 
     async def _gauntlet_enable(self) -> None:
-        """etcd refuses a second request, so one whose response was lost is taken back first."""
+        """Sends the request that enables the downgrade.
+
+        etcd rejects a second such request, so an earlier one whose response was lost is cancelled first.
+        """
         if self._gauntlet_may_be_enabled:
             await self._end()
             self._gauntlet_may_be_enabled = False

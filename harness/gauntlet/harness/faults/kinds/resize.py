@@ -1,4 +1,4 @@
-"""Changes of the membership that last, which only a scenario asks for.
+"""Permanent membership changes, which only scenarios use.
 
 They are faults so that they are recorded with their effects, like any other. Each is complete once it has
 started, and there is nothing to heal.
@@ -23,7 +23,7 @@ class Resize(AdminFault):
         return bool(self.proof)
 
     async def heal(self) -> None:
-        """The change stays."""
+        """Does nothing, because the membership change is permanent."""
 
 
 class AddMember(Resize):
@@ -67,7 +67,11 @@ class PromoteMember(Resize):
 
 
 def _newcomer(fault: Resize, *refusals: RpcError) -> Newcomer:
-    """`refusals` are further ones that another fault of the test makes last."""
+    """Marks the fault as active, and returns the Newcomer that adds, promotes or removes its member.
+
+    While another fault holds a member or a peer link, some errors will not go away, so the change gives up on
+    them. `refusals` are further errors of that kind.
+    """
     came_into_force(fault)
     newcomer = Newcomer(fault.target.spares[fault.members[0]], fault.context)
     newcomer.most_learners = len(fault.target.spares)  # the scenario has checked the cluster's limit

@@ -1,4 +1,4 @@
-"""Recovery by snapshot: a member comes back that was away for too long."""
+"""A fault that keeps a member away for so long that it needs a snapshot to catch up."""
 
 from __future__ import annotations
 
@@ -51,9 +51,9 @@ KEYS: Final = "/gauntlet/missed"
 class SnapshotRecovery(Fault):
     """A member falls behind the other members' logs, and recovers from a snapshot.
 
-    It is killed, stopped or cut off, and more is written meanwhile if the clients do not write enough. Then
-    the store may be compacted, before what the member has seen or behind it. It took effect when the member
-    has counted a snapshot that it received.
+    The member is killed, paused or cut off, and the fault adds writes of its own if the clients do not write
+    enough. Then the store may be compacted at the first, the middle or the newest of the missed revisions.
+    The fault took effect if the member's count of received snapshots has risen.
     """
 
     causes: ClassVar[Causes] = (Effect.PARTITION, Effect.LAG)
@@ -143,7 +143,10 @@ class SnapshotRecovery(Fault):
             await links.block(self.id, around)
 
     async def __move_the_lead(self, others: Sequence[str]) -> None:
-        """A leader that has sent a snapshot keeps its log for 30 s, and so sends no second one."""
+        """Transfers the leadership to another of `others`, if one of them leads.
+
+        A leader that has sent a snapshot keeps its log for 30 s, and so would not send a second snapshot.
+        """
         admin, leader = Administrator(self.context), self.context.leader()
         if leader is not None and leader in others:
             with noting_failure(self, "moving the lead"):
@@ -165,7 +168,10 @@ class SnapshotRecovery(Fault):
         self._away = False
 
     async def _write(self, others: Sequence[Member], entries: int) -> int:
-        """Until so many entries have been committed, or no more are; gives how many."""
+        """Writes through `others` until `entries` log entries are committed or progress stops.
+
+        Returns the number of entries committed.
+        """
         least, most = WRITERS
         numbers = range(min(max(least, entries // 100), most))
         clients = [self.context.connect(others[number % len(others)].name) for number in numbers]
@@ -181,7 +187,11 @@ class SnapshotRecovery(Fault):
         return self._missed()
 
     def _missed(self) -> int:
-        """Entries, at the least: each revision is one, whoever wrote it, and so is a put under an alarm."""
+        """Returns a lower bound on the number of log entries that the absent member has missed.
+
+        Each revision is one entry, whichever client wrote it, and so is each put rejected by the NOSPACE
+        alarm.
+        """
         written = self._revisions[-1] - self._revisions[0] + 1 if self._revisions else 0
         return written + self.__refused
 
@@ -209,7 +219,7 @@ class SnapshotRecovery(Fault):
                 self.proof.append(f"compacted at revision {revision}")
 
     async def _catch_up(self) -> None:
-        """Until the member has received a snapshot, or has all without one."""
+        """Waits, with a timeout, until the member has received a snapshot or has caught up without one."""
         with suppress(TimeoutError):
             async with asyncio.timeout(max(BACK_SECONDS, deadlines_of(self.target).restart)):
                 caught_up = False

@@ -1,6 +1,7 @@
-"""A member that a scenario has taken down, until the test starts it again or ends.
+"""Faults with which a scenario takes a member down until the test starts it again or ends.
 
-It is a fault so that it is recorded with its effects. Unlike others, it leaves the restart to the test.
+They are faults so that they are recorded with their effects. Unlike other faults, they leave the restart to
+the test.
 """
 
 from __future__ import annotations

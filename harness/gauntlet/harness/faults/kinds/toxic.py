@@ -1,4 +1,4 @@
-"""One plain toxic of Toxiproxy on one link, as a fault. Only a scenario asks for it."""
+"""Faults that put a single Toxiproxy toxic on a single link. Only scenarios use them."""
 
 from __future__ import annotations
 
@@ -38,8 +38,11 @@ class PeerToxic(LinkFault):
             raise Refused(str(error)) from error
 
     async def _look(self) -> bool:
-        """On a link that is probed, a toxic that one small request need not meet counts if Toxiproxy lists
-        it."""
+        """Returns whether there is evidence that the toxic is in effect, and records it in `proof`.
+
+        If the link is tested by a probe, and one small request might not be affected by the toxic, it is
+        enough that Toxiproxy lists the toxic.
+        """
         if self._gauntlet_use.is_counted or self._must_be_felt():
             return await super()._look()
         listed = (await self.target.links.state(self._link())).toxics

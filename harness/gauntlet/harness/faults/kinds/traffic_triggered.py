@@ -1,9 +1,11 @@
-"""Faults that wait for a moment in the traffic of the run's command.
+"""Faults that are triggered by a particular moment in the traffic of the service under test.
 
 Rules:
-1. Each takes the copy and the keys that its kind has hit least often.
-2. If its moment does not arise it is refused: at once where no such traffic has been seen.
-3. The moment decides how long it lasts, so all of it happens in `start`. It has a phase of its own.
+1. Each fault picks the copy (process) of the service and the keys that its kind has hit least often.
+2. If the trigger does not occur, the fault is refused. If no such traffic has been seen at all, it is refused
+   at once.
+3. The trigger decides how long the fault lasts, so the whole fault runs in `start`. It has a phase of its
+   own.
 4. The relay only delays, drops or cuts. It never makes up or changes a message.
 """
 
@@ -72,7 +74,11 @@ class Triggered(Fault):
         return {copy.name: copy for copy in self.context.copies if copy.running}
 
     def least_tried(self, habits: Iterable[Habit], otherwise: str) -> list[Habit]:
-        """Those of the copy that has the least tried of them. Refused if there are none."""
+        """Picks the habit (recurring request of the service) that this kind of fault has hit least often.
+
+        Returns all given habits of the same running copy of the service, and counts them as tried. If there
+        are none, raises Refused with the reason `otherwise`.
+        """
         habits, tried = [habit for habit in habits if habit.copy in self.copies], self.moments.tried
         if not habits:
             raise Refused(f"{NEVER_AROSE}: {otherwise}")
@@ -83,7 +89,7 @@ class Triggered(Fault):
         return own
 
     def begin(self, copy: str) -> None:
-        """The moment has come."""
+        """Marks the fault as active on this copy of the service, once its trigger has occurred."""
         came_into_force(self)
         self.moments.debts.before_fault()
         self._hit, self.links = copy, [f"{copy}>{member}" for member in self.target.members]
@@ -100,7 +106,7 @@ class Triggered(Fault):
         await self.until(lambda: False, self.params["away_seconds"] * self.moments.scale)
 
     async def advance(self, member: str = "") -> int:
-        """Makes a revision, and gives it. RpcError."""
+        """Writes a key to create a new revision, and returns that revision. Raises RpcError on failure."""
         return await write(self.context, Administrator(self.context).client(member), KEY, self.id)
 
     async def took_effect(self) -> bool:
@@ -125,7 +131,10 @@ class DropResponse(Triggered):
         began, seen = now(), set[Hashable]()
 
         def applied(copy: str, rpc: str, request: Any, response: Any) -> bool:
-            """For a while it only takes a write of a kind that it has not hit yet."""
+            """Returns whether to withhold this response, and begins the fault if so.
+
+            For the first SOON seconds, only a kind of write that has not been hit yet qualifies.
+            """
             keys = habits.families_written(rpc, request, response)
             if self._hit or not (keys or rpc in _OTHER_WRITES):
                 return False
@@ -150,7 +159,11 @@ _OTHER_WRITES: Final = {"Lease/LeaseGrant", "Lease/LeaseRevoke", "Lock/Lock", "L
 
 class OfAWatcher(Triggered):
     async def send_away(self, watches: Sequence[Habit]) -> None:
-        """Cuts it off just before an event, if one comes: then it has a backlog for certain."""
+        """Cuts off the copy of the service that owns these watches.
+
+        If an event arrives in time, the cut comes just before it, so that the copy is certain to have a
+        backlog.
+        """
         gate = self.moments.gates[watches[0].copy]
 
         def leave() -> bool:
@@ -247,7 +260,10 @@ class CompactWhileAway(OfAWatcher):
 
 
 async def watches_with_events(fault: Triggered) -> list[Habit]:
-    """Returns one copy's open watches whose keys change. A run's first fault waits for an event."""
+    """Returns the open watches of one copy of the service that have received events.
+
+    The first triggered fault of a run waits for such an event.
+    """
 
     def found() -> list[Habit]:
         return [watch for watch in fault.moments.habits.watches() if watch.open and watch.responses]
@@ -378,14 +394,20 @@ class OfALease(Triggered):
     _paused: Copy | None = None
 
     def short(self, habits: Iterable[Habit]) -> list[Habit]:
-        """Those whose leases can be waited for. Refused if all are longer."""
+        """Returns the habits (here, leased keys) whose lease is short enough to wait for its expiry.
+
+        Raises Refused if all the leases are too long.
+        """
         ttls = {habit: habit.lease.ttl for habit in habits if habit.lease and habit.open}
         if ttls and min(ttls.values()) > self.moments.longest_ttl:
             raise Refused(f"a lease of {min(ttls.values())} s is too long to wait for: raise --duration")
         return [habit for habit, ttl in ttls.items() if ttl <= self.moments.longest_ttl]
 
     async def until_held(self) -> None:
-        """Refused unless a copy holds a declared lock, with a lease that can be waited for."""
+        """Waits briefly for a copy of the service to hold a lock that was declared with `--lock`.
+
+        Raises Refused if no copy does, or if the lock's lease is too long to wait for its expiry.
+        """
         habits = self.moments.habits
         if not habits.guards:
             raise Refused(f"{NEVER_AROSE}: no --lock is declared")
@@ -399,7 +421,7 @@ class OfALease(Triggered):
         self._paused.pause()
 
     async def expire(self, keys: Sequence[Habit]) -> None:
-        """Then another copy has a moment to take over."""
+        """Waits until the keys have expired, then gives another copy of the service a moment to take over."""
         ttl = max((habit.lease.ttl for habit in keys if habit.lease), default=0)
         self._felt = await self.until(lambda: not any(habit.open for habit in keys), ttl + PATIENCE)
         self.proof = [f"{keys[0]} {'expired' if self._felt else 'was still there'}"]

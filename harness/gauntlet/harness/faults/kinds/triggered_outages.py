@@ -1,7 +1,7 @@
-"""Triggered faults that last as long as real outages do.
+"""Faults triggered by the traffic of the service under test that last as long as real outages do.
 
-Each lasts for `away_seconds`, unless the copy finds a way around it earlier. A run has them only if they
-are named, and faults/planning/triggered_rounds.py gives them their place.
+Each lasts for `away_seconds`, unless the service works around it earlier. A run includes them only if they
+are named explicitly, and faults/planning/triggered_rounds.py schedules them.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from gauntlet.harness.targets.links import peer_links_of
 
 
 class Outage(Triggered):
-    """A triggered fault whose `overhead` is its full length."""
+    """Base class for long traffic-triggered faults. `overhead` is the outage's full length in seconds."""
 
     @classmethod
     def draw(cls, random: Random, members: Sequence[str]) -> dict[str, Any]:
@@ -79,7 +79,11 @@ class SilentConnection(Outage):
         gate.silent.update(gate.connections)
 
         def has_noticed() -> bool:
-            """A connection that lies idle in a pool need not be closed."""
+            """Returns whether the service has abandoned its old watches, and reconnected or closed all
+            connections.
+
+            A silent connection that lies idle in a pool need not be closed.
+            """
             if any(watch.open and watch.begun_ns < began_ns for watch in watches):
                 return False
             return not gate.connections or not gate.connections <= gate.silent

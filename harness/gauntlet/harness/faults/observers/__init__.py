@@ -1,1 +1,1 @@
-"""Watches the members during a run: which one leads, which respond, and what others do to them."""
+"""Observes the members during a run: which one leads, which respond, and which faults come from outside."""

@@ -1,8 +1,8 @@
-"""Who leads, asked of every member all the time, past the links that faults break.
+"""Tracks the leader by polling every member's status, bypassing the links that faults break.
 
-A member leads when it says that its own id is the leader's. Of several that say so (an isolated leader does
-not know better for a while) the one with the highest term leads. A paused or dead member says nothing.
-Each time that several say so is written down as well: the `cluster` check asks for how long they do.
+A member claims to lead if its status names its own id as the leader's. If several do (an isolated leader does
+not notice for a while), the one with the highest term is the leader. A paused or dead member claims nothing.
+Each poll with several claims is recorded too, because the `cluster` check judges how long that lasts.
 """
 
 from __future__ import annotations
@@ -37,19 +37,21 @@ class LeaderObserver:
         interval: float = 0.2,
         timeout: float = 0.5,
     ) -> None:
-        """clients: one per member, on its direct endpoint; interval and timeout in seconds."""
+        """`clients` has one client per member, on its direct endpoint. `interval` and `timeout` are in
+        seconds.
+        """
         self._clients = dict(clients)
         self._clock = clock
         self._writer = writer
         self._interval = interval
         self._timeout = timeout
         self.listener: Listener | None = None
-        """Gets the time of each round of questions, in ns, and what each member returned."""
+        """A callback that gets the time of each poll, in ns, and each member's status or error."""
         self._seen: Leadership | None = None
         self._claimants: list[str] = []  # whose last word was that they lead, the first to say so first
 
     def current(self) -> str | None:
-        """The leader when last asked; None while nobody leads."""
+        """Returns the leader found by the latest poll, or None if there was none."""
         return self._seen.member if self._seen is not None else None
 
     @property
@@ -57,12 +59,12 @@ class LeaderObserver:
         return self._seen.term if self._seen is not None else 0
 
     def follow(self, clients: Mapping[str, StatusClient]) -> None:
-        """Asks these members from now on."""
+        """Replaces the set of members whose status is polled."""
         self._clients = dict(clients)
         self._claimants = [name for name in self._claimants if name in clients]
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Polls the members at every interval until it is cancelled."""
         while True:
             await self.sample()
             await asyncio.sleep(self._interval)
@@ -98,7 +100,10 @@ class LeaderObserver:
 
 
 def judge(answers: Mapping[str, pb.StatusResponse]) -> Leadership:
-    """The leader among those who answered."""
+    """Returns the leader and its term: of the members that claim to lead, the one with the highest term.
+
+    If none claims to lead, the member is None and the term is the highest one reported.
+    """
     claims = [(term, name) for name, term in _claims(answers).items()]
     if not claims:
         return Leadership(None, max((status.raftTerm for status in answers.values()), default=0))

@@ -1,8 +1,8 @@
-"""The one observer of a run's members, past the links that faults break.
+"""The single observer that polls the status of a run's members, bypassing the links that faults break.
 
-It asks each member for its status all the time, on one logged-in connection. The waits for a leader, faults
-from outside and stalls follow from those statuses. The proofs of commands, the quorum rule and the guarantee
-of failover make their own calls on the same connections.
+It keeps one logged-in connection to each member. The waits for a leader and the detection of outside faults
+and stalls are based on these statuses. The proofs that shell commands took effect, the quorum rule and the
+failover guarantee make their own calls on the same connections.
 """
 
 from __future__ import annotations
@@ -33,7 +33,9 @@ STATUS_SECONDS: Final = 0.5  # for a member to say who leads, beside its latency
 
 class Witness(StatusClient, Protocol):
     async def call(self, rpc: str, request: Message, seconds: float) -> Any:
-        """Is a `Call` that logs in when it has to."""
+        """Sends the request with a timeout of `seconds` and returns the response, logging in first if
+        needed.
+        """
 
 
 class MemberObserver(LeaderObserver):
@@ -55,13 +57,15 @@ class MemberObserver(LeaderObserver):
         self.observe(witnesses)
 
     def observe(self, witnesses: Mapping[str, Witness]) -> None:
-        """Asks these members from now on."""
+        """Replaces the set of members that are polled, and the connections to them."""
         self.view.calls = {name: witness.call for name, witness in witnesses.items()}
         self.follow(self._target.witnesses(witnesses))
 
     async def names_no_leader(self) -> bool:
-        """Returns whether this is another store, and none of its statuses has ever named a leader. The
-        cluster served when the first were asked for, so it does not just lack one."""
+        """Returns whether the store is not etcd and none of its statuses has ever named a leader.
+
+        The cluster was serving when the first statuses were requested, so it is not merely between leaders.
+        """
         if self._has_heard_of_a_leader or not is_another_store(self._target):
             return False
         if not self._without_a_leader:
@@ -70,7 +74,7 @@ class MemberObserver(LeaderObserver):
 
     @contextmanager
     def lending_logins(self) -> Iterator[None]:
-        """Lets the waits for health ask for the members' statuses as the run's user."""
+        """Lets the members' health checks request statuses as the run's logged-in user, within the block."""
         members = [*self._target.members.values(), *self._target.spares.values()]
         for member in members:
             member._gauntlet_status_as_user = partial(self._status_of, member.name)
@@ -105,14 +109,20 @@ class MemberObserver(LeaderObserver):
 
 @dataclass(slots=True)
 class MemberView:
-    """Unrecorded calls to each member. `key` is one that may be read, and that nobody writes."""
+    """Direct access to each member, for calls that are not recorded in the history.
+
+    `key` is a key that may be read, and that is never written.
+    """
 
     target: Target
     calls: Mapping[str, Call]
     key: bytes
 
     async def look(self) -> dict[str, Sighting]:
-        """Looks at every member at once. One is silent after a second, and the round trips of a dial."""
+        """Probes all members concurrently, and returns what was observed of each.
+
+        A member counts as silent after one second, plus the round trips needed to connect.
+        """
 
         async def look_at(name: str) -> tuple[str, Sighting]:
             latency = examination_of(self.target).endpoint(name).latency_ms / 1000
@@ -123,7 +133,7 @@ class MemberView:
 
 @asynccontextmanager
 async def view_of(target: Target, observer: MemberObserver | None) -> AsyncIterator[MemberView]:
-    """Gives the observer's view. For a fault that is injected outside a run, it opens connections."""
+    """Yields the observer's MemberView, or one on new connections for a fault injected outside a run."""
     if observer is not None:
         yield observer.view
         return

@@ -67,7 +67,10 @@ class _Symptom(NamedTuple):
 
 @dataclass(slots=True)
 class _Absence:
-    """A time in which one member was not as it should be. The counts are of statuses that were asked for."""
+    """A period in which one member was unresponsive, removed or without a leader.
+
+    The counters count status requests with that outcome.
+    """
 
     start_ns: int
     led_in: int  # the term, or 0 if it did not lead
@@ -82,7 +85,10 @@ class _Absence:
     restarted: bool | None = None  # None while its start time does not tell
 
     def symptom(self, term: int) -> _Symptom | None:
-        """Returns the row of the module's table that fits, now that the cluster is in this term."""
+        """Classifies the absence as a removal, restart, silence or deposal, or returns None if none fits.
+
+        `term` is the cluster's current raft term. The module's table has the rules.
+        """
         was_deposed = 0 < self.led_in < term
         if self.was_removed:
             words, proof = (
@@ -106,7 +112,10 @@ class _Absence:
 
 
 class OutsideFaults:
-    """`own` gives the records of the run's faults so far, also of those in force."""
+    """Detects and records faults that another tool injects into an external cluster.
+
+    `own` returns the records of the run's own faults so far, including active ones.
+    """
 
     def __init__(
         self, target: Target, clock: Clock, writer: Writer, own: Callable[[], Iterable[Mapping[str, Any]]]
@@ -128,7 +137,10 @@ class OutsideFaults:
             await self._start_times.has_changed(name)
 
     async def hold_streams(self) -> None:
-        """Runs until it is cancelled. The streams watch no key."""
+        """Keeps an idle watch stream open to each member and notes when it breaks, which suggests a restart.
+
+        The streams watch no key. Runs until it is cancelled.
+        """
 
         async def hold(name: str) -> None:
             async with self._target.connect(self._target.members[name].direct, ASK_SECONDS) as client:
@@ -146,7 +158,9 @@ class OutsideFaults:
         await together([*map(hold, self._target.members), *map(self._await_returns, self._target.members)])
 
     async def _await_returns(self, name: str) -> None:
-        """Asks the member on a new connection whenever it is silent. Runs until it is cancelled."""
+        """Polls a silent member on new connections, to record when it responds again. Runs until
+        cancelled.
+        """
         address = self._target.members[name].direct
         while True:
             await asyncio.sleep(_REOPEN_SECONDS)
@@ -161,7 +175,9 @@ class OutsideFaults:
             absence.back_ns = (absence.back_ns or self._clock.ns()) if responds else 0
 
     async def note(self, asked_ns: int, outcomes: Mapping[str, Outcome]) -> None:
-        """Takes what each member returned when all were asked for their status at that time."""
+        """Updates the members' absences from one poll: each member's status or error, requested at
+        `asked_ns`.
+        """
         statuses = {name: status for name, status in outcomes.items() if not isinstance(status, RpcError)}
         self._term = max([self._term, *(status.raftTerm for status in statuses.values())])
         led = {name for name, status in statuses.items() if status.leader and status.raftTerm == self._term}
@@ -190,7 +206,7 @@ class OutsideFaults:
         self._ids |= {name: status.header.member_id for name, status in statuses.items()}
 
     def in_force(self) -> list[Record]:
-        """Returns the records of the absences that go on, as if they ended now."""
+        """Returns fault records for the outside faults that are still going on, as if they ended now."""
         absences = (*self._absences.items(), *self._unseen.items())
         records = ((name, self._record(name, absence)) for name, absence in absences)
         return [record | {"id": f"outside-{name}"} for name, record in records if record]
@@ -259,7 +275,11 @@ class OutsideFaults:
         }
 
     def _is_explained(self, name: str, start_ns: int, end_ns: int, what: str) -> bool:
-        """The statuses bypass the links of clients, so faults of those explain nothing."""
+        """Returns whether one of the run's own faults explains the symptom `what` of the member in this
+        period.
+
+        Status requests bypass the client links, so faults on those links explain nothing.
+        """
         return any(
             _can_explain(cause, name, what)
             for record in self._own()
@@ -270,7 +290,10 @@ class OutsideFaults:
 
 
 def _can_explain(cause: Cause, member: str, what: str) -> bool:
-    """A fault of any member can cost another its leader. A partition keeps none from responding."""
+    """Returns whether the fault `cause` can explain the symptom `what` of this member.
+
+    A fault of any member can make another lose its leader. A partition keeps no member from responding.
+    """
     if what == "removal":
         return False
     if what == "deposal":

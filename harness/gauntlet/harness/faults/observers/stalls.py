@@ -1,7 +1,8 @@
-"""Times in which a member of Gauntlet's own cluster gave no status, although no fault had stopped it.
+"""Records stalls: periods in which a member gave no status, although no fault had stopped it.
 
-The machine may have held it up, or it may have hung by itself. So a stall is no fault, and excuses nothing.
-It can satisfy the precondition of a known bug, and it tells a diagnosis which member stood still.
+This applies to clusters that Gauntlet starts. The machine may have delayed the member, or it may have hung by
+itself. So a stall is not a fault, and excuses nothing. It can satisfy the precondition of a known bug, and
+the diagnosis uses it to name the unresponsive member.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ LEAST_SECONDS: Final = 1.0  # of a stall, unless the election timeout is shorter
 
 
 class Stalls:
-    """Writes each stall beside the records of leaders, once it has ended."""
+    """Detects members that stop responding, and writes each stall to the leader records once it has ended."""
 
     def __init__(self, target: Target, clock: Clock, writer: Writer) -> None:
         self._target, self._clock, self._writer = target, clock, writer
@@ -28,7 +29,7 @@ class Stalls:
         self._silent: set[str] = set()
 
     async def note(self, asked_ns: int, outcomes: Mapping[str, pb.StatusResponse | RpcError]) -> None:
-        """Takes what each member returned when all were asked for their status at that time."""
+        """Updates the stalls from one poll: each member's status or error, requested at `asked_ns`."""
         if all(map(is_silence, outcomes.values())):  # Gauntlet itself may have stood still
             return
         for name, outcome in outcomes.items():

@@ -1,9 +1,12 @@
-"""An episode: a stimulus, a trap at a site that it reaches, actions while a goroutine stands there, an audit.
+"""The description of an episode: a short experiment that interrupts a member at a chosen place in its code.
+
+A stimulus makes etcd reach that place (the site), where a breakpoint (the trap) holds the goroutine. The
+actions run while it is held, and an audit then looks for damage. For example:
 
     sizes.compact,at=follower,trap=select:mvcc.store.scheduleCompaction+52,do=defragment+kill,then=power,seed=7
 
-Stimuli and actions are the steps of workloads, as `sizes.compact`, and faults. Without a trap the actions
-come at a random moment of the stimulus. The action `fail` makes the trapped file operation fail.
+Stimuli and actions are workload steps, such as `sizes.compact`, or faults. Without a trap the actions come at
+a random moment of the stimulus. The action `fail` makes the trapped file operation fail.
 """
 
 from __future__ import annotations
@@ -38,9 +41,16 @@ _LOOK_AGAIN: Final = 0.01
 
 @dataclass(frozen=True, slots=True)
 class Episode:
-    """`at`: the member that gets the stimulus. `on`: the one with the trap, if that is another; `other` is a
-    second follower. `visit`: the one of the site that springs the trap. `do`: the actions. `then`: one
-    between two audits. `load`: do the clients go on meanwhile? `seed` decides all else; 0: its position."""
+    """One episode: a stimulus that makes a member run some code, and the actions that interrupt it.
+
+    - `at`: the role of the member that gets the stimulus. `other` is a second follower.
+    - `on`: the role of the member with the trap (a breakpoint), if that is a different member.
+    - `visit`: which pass through the trap's site triggers it.
+    - `do`: the actions.
+    - `then`: a further action, between two audits.
+    - `load`: whether the clients keep running meanwhile.
+    - `seed`: decides everything else. With 0, the episode's position in the run is used.
+    """
 
     stimulus: str
     at: str = LEADER
@@ -54,7 +64,7 @@ class Episode:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """PlanError."""
+        """Parses the value of `--episode`. Raises PlanError if it is invalid."""
         stimulus, *parts = text.split(",")
         defaults = {field.name: field.default for field in fields(cls) if field.default is not MISSING}
         values: dict[str, Any] = {}
@@ -103,7 +113,7 @@ class Episode:
 
     @property
     def named(self) -> list[str]:
-        """All its steps and faults."""
+        """The names of all workload steps and faults that the episode uses."""
         return [self.stimulus, *self.do, *filter(None, [self.then])]
 
 
@@ -124,17 +134,19 @@ def _parsed(name: str, value: str, default: object) -> object:
 
 
 def is_file_site(site: str) -> bool:
-    """Whether the site is a file operation, which the action `fail` needs."""
+    """Returns whether the site (a place in etcd's code) is a file operation, which the action `fail`
+    needs.
+    """
     return site.partition(":")[0] in _ERRORS
 
 
 def function_of(site: str) -> str:
-    """The site without its line."""
+    """Returns the name of a site (a place in etcd's code) without its line offset, such as `+52`."""
     return re.sub(r"\+-?\d+", "", site)
 
 
 class Trap(Fault):
-    """A goroutine stands at a site of etcd's code."""
+    """A goroutine is held at a breakpoint in etcd's code."""
 
     kind = "process"
     needs = PROCESS
@@ -153,7 +165,7 @@ class Trap(Fault):
         return True
 
     async def heal(self) -> None:
-        """The episode releases it."""
+        """Does nothing, because the episode releases the held goroutine itself."""
 
     def words(self) -> str:
         return f"{self.who} held at {self.params['site']}"
@@ -163,8 +175,8 @@ class Fail(Fault):
     """The file operation of a trapped goroutine fails once, and the member is started again.
 
     The member may exit or refuse requests. It must not acknowledge what it has not saved, which shows after
-    the restart. One that goes on is read and then killed, because etcd may exit much later: it prepares the
-    next file of its log ahead, and looks at the result when it needs that file.
+    the restart. A member that keeps running is read and then killed, because etcd may exit much later: it
+    prepares the next file of its log ahead, and checks the result only when it needs that file.
     """
 
     kind = "machine"

@@ -1,4 +1,4 @@
-"""A fault as an episode injects it: brief, and at one member."""
+"""Adapts a fault for an episode (a short experiment): makes it brief, and aims it at one member."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ _SELDOM: Final = 1.5  # seconds between the turns of a fault of administrators
 
 
 def aimed(kind: type[Fault], id: str, members: list[str], random: Random, election: float) -> PlannedFault:
-    """With drawn parameters, but brief. members: the one that it hits first. election: the time-out, s."""
+    """Returns a brief fault of this kind with random parameters, aimed at the first of `members`.
+
+    `election` is the election timeout in seconds.
+    """
     params = kind.draw(random, members)
     params |= {name: value for name, value in _BRIEF.items() if name in params and kind.name() != "upgrade"}
     if kind is SnapshotRecovery:  # a paused member would find so few entries in its sockets

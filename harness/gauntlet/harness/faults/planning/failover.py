@@ -1,7 +1,8 @@
-"""Gives a drawn schedule one fault that holds the leader until another has taken a write.
+"""Makes a generated schedule include one fault that disables the leader until a new leader accepts a write.
 
-That is the first drawn fault that takes only the leader, and that no other fault of its phase disturbs. If
-there is none, a phase is added, and the drawn faults keep their IDs. A user's class keeps its own length.
+It uses the first generated fault that hits only the leader, and that no other fault of its phase disturbs. If
+there is none, a phase is added, and the generated faults keep their IDs. A user-defined fault class keeps its
+own duration.
 """
 
 from __future__ import annotations
@@ -32,7 +33,9 @@ HOLDING: Final[Mapping[type[Fault], Params]] = {
     process.Restart: {"rolling": False},
     shell.Kill: {},
 }
-"""The faults that can hold a leader, with the parameters that this takes. Those that test more come first."""
+"""The faults that can disable a leader, with the parameters needed for that. More thorough ones come
+first.
+"""
 # These may need no election: a leader that is asked to end hands over, and a supervisor brings one back.
 _LAST_RESORTS: Final = (process.Restart, shell.Kill)
 LEAST_MEMBERS: Final = 3
@@ -42,7 +45,10 @@ _QUIET: Final = 0.5  # seconds before an added phase
 def with_a_failover(
     drawn: FaultPlan, kinds: Collection[type[Fault]], members: Sequence[str], keeps_its_end: bool
 ) -> FaultPlan:
-    """`kinds` are the faults that were asked for. With `keeps_its_end`, the last drawn faults stay last."""
+    """Returns the schedule with one fault that lasts until the leader is replaced, if any of `kinds` can.
+
+    `kinds` are the requested faults. With `keeps_its_end`, the last generated faults stay last.
+    """
     usable = [kind for kind in HOLDING if kind in kinds and kind.name() not in drawn.refused]
     if not (usable and drawn.phases) or len(members) < LEAST_MEMBERS:
         return drawn
@@ -63,7 +69,11 @@ def with_a_failover(
 
 
 def _can_hold(planned: PlannedFault, phase: Phase) -> bool:
-    """A second fault of its kind in the phase is the brief lead-in of the decisive isolation."""
+    """Returns whether the planned fault can be extended to disable the leader until a failover.
+
+    It must hit only the leader, and the other faults of its phase must be mild or of the same kind. A fault
+    of the same kind is the brief isolation that precedes the leader's (first_faults.py).
+    """
     if planned.params["members"] != [LEADER]:
         return False
     has_params = HOLDING[planned.fault].items() <= planned.params.items()

@@ -40,10 +40,11 @@ BACKEND_SECONDS: Final = 3.0
 
 @dataclass(frozen=True, slots=True)
 class DecisiveFault:
-    """`needs_service`: whether it proves less unless the other members go on taking writes.
+    """One of the faults with which every default run begins, with its parameters and duration.
 
-    `lead_in`: the parameters of a fault of the same kind that comes `LAG_SECONDS` earlier, and ends once
-    this one is in force.
+    `needs_service` is whether the fault proves less unless the other members keep accepting writes. `lead_in`
+    has the parameters of a fault of the same kind that starts `LAG_SECONDS` earlier, and ends once this one
+    is active.
     """
 
     fault: type[Fault]
@@ -61,7 +62,10 @@ def is_mild(kind: type[Fault]) -> bool:
 def decisive_faults(
     usable: Collection[type[Fault]], members: Sequence[str], random: Random, has_backend: bool = False
 ) -> list[DecisiveFault]:
-    """Returns the first three in their order, without those that are not among the usable kinds."""
+    """Returns the first three faults of a default run: a snapshot recovery, a crash and a leader isolation.
+
+    A fault whose kind is not in `usable` is left out.
+    """
     member, *others = random.sample(members, len(members))
     crashing = [member, *others] if random.random() < ALL_CRASH else [member]
     found = []
@@ -87,7 +91,11 @@ def decisive_faults(
 def second_power_loss(
     earlier: Sequence[DecisiveFault], members: Sequence[str], random: Random
 ) -> DecisiveFault | None:
-    """Returns the fourth decisive fault. A single member needs none, because it is a quorum."""
+    """Returns the fourth fault of a default run: a power loss of all members, or of a follower if all had
+    one.
+
+    Returns None without an earlier power loss, and for a single member, which is already a quorum.
+    """
     first = next((decisive for decisive in earlier if decisive.fault is Power), None)
     if first is None or len(members) == 1:
         return None

@@ -1,10 +1,10 @@
-"""Which faults are procedures, and when one is hasty.
+"""Lists the faults that are multi-step procedures, and decides when such a procedure is hasty.
 
-A procedure has several steps. By the manual, each waits until every member agrees on the one before. A hasty
-procedure takes the next step at the first response, and sends each call to another member, as a script does
-that knows several endpoints. It leaves out no step that the manual requires for the member at hand.
+According to etcd's manual, each step waits until every member agrees on the previous step. A hasty procedure
+takes the next step at the first response, and sends each call to a different member, like a script that knows
+several endpoints. It leaves out no step that the manual requires for the member at hand.
 
-`hasty` is no part of a fault's `draw`: a plan file or a scenario that does not ask for it is never hasty.
+`hasty` is not part of a fault's `draw`: a plan file or a scenario that does not ask for it is never hasty.
 """
 
 from __future__ import annotations
@@ -24,7 +24,9 @@ SHARE: Final = 0.4  # of the procedures that a seed draws
 
 
 def sometimes_hasty(kind: type[Fault], params: Params, random: Random) -> dict[str, Any]:
-    """Returns the parameters, with `hasty` if the fault is a procedure and the draw says so."""
+    """Returns the parameters, adding `hasty` with probability SHARE if the fault is a multi-step
+    procedure.
+    """
     has_steps = kind in PROCEDURES and (kind is not Restart or params["rolling"])
     if has_steps and random.random() < SHARE:
         return {**params, HASTY: True}
