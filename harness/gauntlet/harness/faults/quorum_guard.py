@@ -1,7 +1,8 @@
-"""Keeps a fault from taking the quorum of an external cluster by surprise.
+"""Keeps a fault from unexpectedly costing an external cluster its quorum.
 
-A fault is refused if a quorum would be left with all voters up, and is not left with those that are up now.
-One that takes a majority by itself, or with other faults of the run, is what the user has asked for.
+A fault is refused if it would leave a quorum with all voters up, but leaves none with the voters that are up
+now. A fault that takes a majority by itself, or with other faults of the run, is allowed: the user has asked
+for it.
 
 Gauntlet connects only to the endpoints. Any other voter is unseen, and never counts as up: its peers stay
 connected to it while it is frozen. It is known to be down if no endpoint has a connection to it.
@@ -28,7 +29,9 @@ _PAUSE: Final = 0.3
 
 @dataclass(frozen=True, slots=True)
 class Roll:
-    """Who is there now. `unseen` are the voters of which nothing can be known."""
+    """A snapshot of which members are listed, responding and up. `unseen` are voters whose state is
+    unknown.
+    """
 
     members: Sequence[ListedMember]
     ids: dict[str, int]  # by endpoint; 0 for one that is not one member
@@ -55,10 +58,11 @@ class Roll:
 
 
 async def protect_quorum(fault: Fault, taken: Sequence[str], trust_unseen: bool) -> Roll:
-    """Notes that the fault holds these members, and returns the roll. Raises Refused as the module says.
+    """Records that the fault holds the members `taken`, and returns the current state of all members.
 
-    With `trust_unseen`, a voter of which nothing can be known only gives a warning. The fault has to empty
-    its entry in `FaultContext.holding` when it heals.
+    Raises Refused if the fault would cost the quorum only because other voters are down or cannot be seen.
+    With `trust_unseen`, a voter whose state is unknown only causes a warning. The fault has to empty its
+    entry in `FaultContext.holding` when it heals.
     """
     context, now = fault.context, asyncio.get_running_loop().time
     if gone := fault.target._gauntlet_departed.intersection(taken):
@@ -94,7 +98,7 @@ def _why_refused(roll: Roll, missing: set[int]) -> str:
 
 
 async def call_roll(context: FaultContext) -> Roll:
-    """Looks at every endpoint once."""
+    """Probes every endpoint once, and returns which members are listed, responding and up."""
     target, earlier = context.target, examination_of(context.target)
     async with view_of(target, observer_of(context)) as view:
         sightings = await view.look()

@@ -1,4 +1,4 @@
-"""What the injector and the observers need in order to write their records."""
+"""The interfaces (clock, writer, load control) that the fault injector and the observers depend on."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ class Writer(Protocol):
 
 
 class SharpLoad(Protocol):
-    """What a sharp phase does to the load of a run."""
+    """Controls a run's load during a sharp phase: pauses the workloads, and probes one slow member
+    rapidly.
+    """
 
     def paused(self) -> AbstractContextManager[None]: ...
 

@@ -1,5 +1,4 @@
-"""The faults by name: those that come with Gauntlet, those that are installed, and those in anybody's
-module."""
+"""Looks up faults by name: built-in ones, those of installed plugins, and any given as `module:Class`."""
 
 from __future__ import annotations
 
@@ -78,7 +77,7 @@ _OF_OTHERS = {
 
 
 class FaultSpecError(ToolError):
-    """What was asked for with --faults is not a list of faults."""
+    """A request for faults, such as the value of --faults, is invalid."""
 
 
 class ChosenFaults(list[type[Fault]]):
@@ -91,7 +90,7 @@ class ChosenFaults(list[type[Fault]]):
 
 @cache
 def known_faults() -> dict[str, type[Fault]]:
-    """All that can be named by one word."""
+    """Returns the built-in faults and those that installed packages register, by name."""
     found = {each.name(): each for each in BUILT_IN}
     for point in entry_points(group=GROUP):
         found.setdefault(point.name, point.load())
@@ -99,15 +98,17 @@ def known_faults() -> dict[str, type[Fault]]:
 
 
 def group_of(fault: type[Fault]) -> str:
-    """The heading that it is listed under."""
+    """Returns the heading under which the fault is listed."""
     if issubclass(fault, Triggered):
         return TRAFFIC
     return APPLICATION if fault.needs == APPLICATION else fault.kind
 
 
 def parse_faults(text: str) -> ChosenFaults:
-    """Names and groups, separated by commas; each fault once, in the order in which they are listed.
-    `module:Class` names any."""
+    """Parses a comma-separated list of fault names and groups. `module:Class` names any fault class.
+
+    The result has each fault once, in the order of `known_faults`, followed by any others.
+    """
     words = [word.strip() for word in text.split(",")]
     if "none" in words and len(words) > 1:
         raise FaultSpecError(f"--faults {text}: none cannot be combined with other faults")

@@ -1,4 +1,6 @@
-"""The notes that the runs of a hunt have made on its command. They change no verdict."""
+"""Collects the notes from a hunt's runs: questionable behavior of the tested service that changes no
+verdict.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,10 @@ from gauntlet.harness.hunt.attempt import Outcome
 
 
 class Note(msgspec.Struct):
-    """What an application did that may or may not be a mistake. `command` repeats the first run with it."""
+    """Something that the tested service did that may or may not be a mistake.
+
+    `command` repeats the first run in which it was seen.
+    """
 
     code: str
     text: str
@@ -22,7 +27,7 @@ class Note(msgspec.Struct):
 
 
 def notes_of(outcomes: Iterable[Outcome]) -> list[Note]:
-    """Returns one note for each code."""
+    """Returns one note for each note code in the outcomes, with the number of runs that had it."""
     found: dict[str, Note] = {}
     for outcome in outcomes:
         for code, text in outcome.notes:

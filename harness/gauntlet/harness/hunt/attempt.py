@@ -1,6 +1,8 @@
-"""One run and its judgement: what became of a plan.
+"""Executes one run of a hunt, checks it, and returns its outcome.
 
-python -m gauntlet.harness.hunt.attempt PLAN DIRECTORY       the same in a process of its own, as JSON
+To do that in a separate process and print the outcome as JSON:
+
+    python -m gauntlet.harness.hunt.attempt PLAN DIRECTORY
 """
 
 from __future__ import annotations
@@ -51,8 +53,11 @@ from porcupine.search import Verdict
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What became of a plan. `failed`: why the harness could not carry it out; then it says nothing of the
-    cluster."""
+    """The result of one run of a hunt: its plan, verdict, symptoms and statistics.
+
+    `failed` is the reason if the harness could not carry out the run. Such an outcome says nothing about the
+    cluster.
+    """
 
     plan: Plan
     verdict: Verdict = Verdict.UNKNOWN
@@ -85,22 +90,29 @@ class Outcome:
         return f"seed {self.plan.seed}: {said}"
 
     def gone(self) -> Self:
-        """The same after its directory was removed."""
+        """Returns the outcome without its run directory, for use after that directory was deleted."""
         return replace(self, directory=None)
 
     @property
     def operations(self) -> int:
-        """How many the run has recorded; 0 if that is not known."""
+        """The number of operations that the run recorded; 0 if that is not known."""
         return (self.summary and self.summary.operations) or 0
 
     def shows(self, symptom: Symptom) -> bool:
-        """Damage without an activity, as earlier releases stored all of it, is shown by any activity."""
+        """Returns whether this run has the symptom.
+
+        Earlier releases stored damage symptoms without the activity that caused them. Such a symptom matches
+        the same damage from any activity.
+        """
         if symptom.check == DAMAGE and not symptom.call:
             return symptom in (replace(shown, call="") for shown in self.symptoms)
         return self.sign_of(symptom) in self.symptoms
 
     def sign_of(self, symptom: Symptom) -> Symptom:
-        """Returns the first symptom by which this run shows a grave bug. Any other is returned as it is."""
+        """Maps a symptom that stands for a grave known bug to this run's first concrete symptom of that bug.
+
+        Any other symptom is returned unchanged.
+        """
         signs = (sign for sign, reference in self.grave_bugs if Symptom(GRAVE, reference) == symptom)
         return next(signs, symptom)
 
@@ -115,22 +127,27 @@ class Outcome:
 
 
 def tested_in(outcomes: Iterable[Outcome]) -> str:
-    """What runs have tested, as `RunSummary.tested`; empty if none has come so far."""
+    """Describes the targets that the runs tested, as in `RunSummary.tested`; empty if none recorded
+    operations.
+    """
     ran = (each.summary.tested for each in outcomes if each.summary and each.summary.operations)
     return "; ".join(sorted(set(filter(None, ran))))
 
 
 class _Aloud(Observer):
     def announce(self, message: str) -> None:
-        """The hunt has said it for all its runs."""
+        """Prints nothing, because the hunt has already made the announcement once for all its runs."""
 
     def say(self, message: str) -> None:
         print(message, file=sys.stderr, flush=True)
 
 
 async def _on_a_foreign_cluster(plan: Plan, path: Path, observer: Observer | None) -> RunDirectory:
-    """It outlives the run, so SIGTERM ends this in good order. HarnessError when a command of the user's
-    failed: that is nothing to hold against the cluster."""
+    """Records a run on an external cluster, and returns the run directory.
+
+    The cluster outlives the run, so SIGTERM stops the run gracefully. Raises HarnessError if it was stopped,
+    or if one of the user's fault commands failed, which is no failure of the cluster.
+    """
     stop = Stop()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.ask)
     directory = await record(plan, path, observer or _Aloud(), stop)
@@ -143,8 +160,12 @@ async def _on_a_foreign_cluster(plan: Plan, path: Path, observer: Observer | Non
 
 
 def attempt(plan: Plan, path: Path, observer: Observer | None = None) -> Outcome:
-    """Runs the plan, and judges it with every known bug called by its name, whether it counts or not. A
-    simulated cluster that does not come up is a finding; of a real one it is more likely the machine."""
+    """Runs the plan in the directory `path`, checks the run, and returns its outcome.
+
+    Every known bug is identified by name, whether or not it counts against the verdict. A simulated cluster
+    that fails to start is a finding. For a real cluster the machine is the likelier cause, so the error is
+    raised.
+    """
     simulated = plan.spec.features.virtual_time
     try:
         directory = asyncio.run(
@@ -222,7 +243,7 @@ def _grave_bugs(run: RunDirectory, found: Mapping[Symptom, Explanation]) -> tupl
 
 
 def _suspects(run: RunDirectory, explanation: Mapping[str, Any] | None) -> tuple[str, ...]:
-    """Those that began before the finding, the latest first."""
+    """Returns the names of the planned faults that began before the violation, the latest first."""
     at_ns = (explanation or {}).get("at_ns") or math.inf
     planned = (each for each in faults_of(run) if not each.unplanned)
     before = (each for each in planned if each.start_ns <= at_ns and not each.evidence.refused)
@@ -230,7 +251,7 @@ def _suspects(run: RunDirectory, explanation: Mapping[str, Any] | None) -> tuple
 
 
 def outcome_of(plan: Plan, path: Path) -> Outcome:
-    """The same, where an error of the harness is an outcome too."""
+    """Runs the plan like `attempt`, but returns any exception as a failed outcome instead of raising it."""
     try:
         return attempt(plan, path)
     except Exception as error:

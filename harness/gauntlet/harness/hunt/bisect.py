@@ -1,4 +1,4 @@
-"""Which release of etcd introduced or fixed a finding."""
+"""Bisects etcd's releases to find the one that introduced or fixed the bug behind a finding."""
 
 from __future__ import annotations
 
@@ -30,8 +30,12 @@ Try = Callable[[str], Awaitable[Tried]]
 
 @dataclass(slots=True)
 class Bisection:
-    """`introduced` and `fixed`: the release; several where some could not be tried; none where the first or
-    the last of the range shows it. `tried`: in order."""
+    """The result of bisecting etcd's releases for a bug.
+
+    `introduced` and `fixed` each hold the release that did so, or several candidates if some could not be
+    tested. They are empty if the first or the last release of the range, respectively, has the bug. `tried`
+    has the tested releases in the order of testing.
+    """
 
     introduced: list[str] = field(default_factory=list)
     fixed: list[str] = field(default_factory=list)
@@ -39,8 +43,11 @@ class Bisection:
 
 
 def releases_in(text: str, found_on: str) -> list[str]:
-    """`A..B` or a list with commas, in order. By default from `found_on` to the newest of its series, or from
-    the first if it is the newest. A range has no pre-releases but its ends."""
+    """Parses `--releases`, a range `A..B` or a comma-separated list, and returns the releases in order.
+
+    The default is the range from `found_on` to the newest release of its series, or from the series' first
+    release if `found_on` is the newest. A range includes no pre-releases except its ends.
+    """
     if not text:
         series = "{}.{}".format(*Version.parse(found_on))
         newest = max(found_on, NEWEST.get(series, found_on), key=release_order)
@@ -72,7 +79,11 @@ def _is_whole_version(word: str) -> bool:
 
 
 async def bisect(releases: Sequence[str], found_on: str, attempt: Try) -> Bisection:
-    """It takes the releases that have the bug to follow each other. found_on: one that has it, or empty."""
+    """Finds the releases that introduced and fixed a bug, by binary search with `attempt`.
+
+    It assumes that the releases with the bug are consecutive. `found_on` is a release known to have it, or
+    empty.
+    """
     result, has = Bisection(), {found_on: Has.SHOWS}
 
     async def ask(release: str) -> Has:
@@ -82,7 +93,11 @@ async def bisect(releases: Sequence[str], found_on: str, attempt: Try) -> Bisect
         return has[release]
 
     async def border(side: Sequence[str]) -> list[str]:
-        """side: from one that shows it outwards. The last that shows it, up to the first that lacks it."""
+        """Searches `side`, which starts at a release with the bug, for the point where the bug disappears.
+
+        Returns the releases from the last one with the bug to the first one without it, or [] if none lacks
+        it.
+        """
         low, high = 0, len(side)
         while untried := [at for at in range(low + 1, high) if has.get(side[at]) is not Has.UNKNOWN]:
             at = untried[-1] if high == len(side) else untried[len(untried) // 2]
@@ -101,7 +116,11 @@ async def bisect(releases: Sequence[str], found_on: str, attempt: Try) -> Bisect
 
 
 async def repeatable(path: Path, workers: Workers, say: Callable[[str], None]) -> Repeatable:
-    """Of a finding's folder, or of a failed run. HarnessError."""
+    """Returns how to reproduce the failure at `path`, a finding's folder or a failed run, and how often it
+    shows.
+
+    The measurement is cached in that folder. Raises HarnessError if the failure cannot be bisected.
+    """
     folder = path.parent if path.name in (FINDING, REPORT, "report.html") else path
     if (file := folder / MEASURED).exists():
         try:

@@ -1,9 +1,8 @@
-"""Runs on the machines of a dask cluster (extra `distributed`). What one of them shows comes back with its
-files.
+"""Distributes a hunt's runs over the machines of a dask cluster (extra `distributed`).
 
-The scheduler needs Gauntlet. Each worker needs it too, and the programs of the target or a way to get them.
-The user's own modules travel with each run (user_modules.py). A worker of dask has threads of its own, so
-every run there is a process that begins anew.
+The files of a run with symptoms are sent back. The scheduler needs Gauntlet. Each worker needs it too, and
+the programs of the target or a way to get them. The user's own modules are sent with each run
+(user_modules.py). A dask worker has threads of its own, so every run there starts a fresh process.
 """
 
 from __future__ import annotations
@@ -50,8 +49,10 @@ _RUN = f"{__name__}:run_on_worker"
 
 
 class Machines(Workers):
-    """`address`: of the scheduler. `size`: how many runs at a time; 0: as many as the workers have
-    threads."""
+    """A pool of workers that executes runs on the dask cluster whose scheduler is at `address`.
+
+    `size` is the number of concurrent runs; 0 means as many as the dask workers have threads.
+    """
 
     def __init__(self, address: str, size: int = 0) -> None:
         super().__init__(size)
@@ -81,8 +82,10 @@ class Machines(Workers):
         await super().__aexit__(*why)
 
     async def _who_lacks_gauntlet(self) -> str:
-        """Says which machines cannot import the function that makes a run; empty if all can. They are asked
-        through the standard library, which each of them has."""
+        """Returns a message naming the machines that cannot import `run_on_worker`, or "" if all can.
+
+        The check uses only the standard library, which every machine has.
+        """
         errors: dict[str, object] = {}
         try:
             await self._client.run_on_scheduler(resolve_name, _RUN)
@@ -100,7 +103,10 @@ class Machines(Workers):
         return "; ".join(lacking[:NAMED]) + more
 
     async def _until_lost(self) -> str:
-        """Says why the cluster can make no more runs. dask itself waits for new workers indefinitely."""
+        """Waits until the dask cluster has lost its scheduler or all its workers, and returns the reason.
+
+        dask itself would wait for new workers indefinitely.
+        """
         seen, task = time.monotonic(), asyncio.current_task()
         while time.monotonic() - seen < ABSENT_SECONDS:
             try:
@@ -114,7 +120,10 @@ class Machines(Workers):
         return f"the dask cluster at {self._address} has had no workers for {ABSENT_SECONDS:g} s"
 
     async def attempt(self, plan: Plan, place: Path) -> Outcome:
-        """An error on a worker costs this run. WorkersLost when no worker is left."""
+        """Runs the plan on a dask worker, and returns the outcome.
+
+        An error on a worker fails only this run. Raises WorkersLost when no worker is left.
+        """
         running = asyncio.create_task(self._on_a_worker(plan, place))
         try:
             await asyncio.wait((running, self._lost), return_when=asyncio.FIRST_COMPLETED)
@@ -144,12 +153,15 @@ class Machines(Workers):
 
 
 def _not_a_lost_connection(record: logging.LogRecord) -> bool:
-    """dask logs a traceback for each, even after the client has closed. Where it matters, we report it."""
+    """A logging filter that drops dask's tracebacks for lost connections.
+
+    dask logs one for each, even after the client has closed. Gauntlet reports the losses that matter itself.
+    """
     return not (record.exc_info and isinstance(record.exc_info[1], OSError))
 
 
 def _lack(error: Exception) -> str:
-    """Says what a machine lacks, by the error with which it failed to import `run_on_worker`."""
+    """Describes what a machine lacks, given the error with which it failed to import `run_on_worker`."""
     if "No module named 'gauntlet'" in str(error):
         return "lacks Gauntlet"
     if isinstance(error, AttributeError):
@@ -170,8 +182,12 @@ def _is_file(path: str) -> bool:
 def run_on_worker(
     plan: dict[str, Any], modules: bytes, files: Mapping[str, str]
 ) -> tuple[dict[str, Any], bytes]:
-    """Returns the outcome, and the packed directory of a run that shows something. A failure names the
-    worker. modules: from `own_modules.pack`. files: those that the worker must have, by their options."""
+    """Executes a run on a dask worker. Returns the outcome as JSON, and the zipped directory if it has
+    symptoms.
+
+    A failed outcome names the worker. `modules` comes from `user_modules.pack`. `files` maps options to the
+    paths that must exist on the worker.
+    """
     worker = f"the dask worker {get_worker().address}"
 
     def failure(why: str) -> tuple[dict[str, Any], bytes]:
@@ -192,7 +208,9 @@ def run_on_worker(
 
 
 def run(plan: dict[str, Any], modules: bytes = b"") -> tuple[dict[str, Any], bytes]:
-    """On a machine of the cluster: the outcome, and the packed directory of a run that shows something."""
+    """Executes a run in a subprocess. Returns the outcome as JSON, and the zipped directory if it has
+    symptoms.
+    """
     with scratch() as parent:
         place, unpacked = Path(parent, "run"), Path(parent, "modules")
         if modules:

@@ -1,6 +1,6 @@
-"""What a hunt did and found, on the disk, so that it can go on after any interruption.
+"""Stores a hunt's runs and findings on disk, so that it can be resumed after any interruption.
 
-    hunt.json        what was asked for, and what members can be told
+    hunt.json        the hunt's options, and the settings that the members support
     runs.jsonl       a line for each run that ended, with the second of the hunt at which it did
     episodes.json    which sites each stimulus reaches, and what has been tried at each
     runs/            the run directories that are shown: of each finding the first run with each symptom,
@@ -9,7 +9,7 @@
     index.html       the findings, and all runs
     coverage.out     with --coverage: the statements that any run has reached
 
-These files are all that a hunt remembers. The last line of runs.jsonl may be half there: it was never said.
+These files are a hunt's entire state. If the last line of runs.jsonl is incomplete, it is ignored.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ class _Asked(msgspec.Struct):
 
 @contextmanager
 def _reading(place: object) -> Iterator[None]:
-    """Names the place in a HarnessError when its content is not what a hunt writes."""
+    """Turns errors from parsing a hunt's file into a HarnessError that names `place` as damaged."""
     try:
         yield
     except KeyError as error:
@@ -97,7 +97,10 @@ def _reading(place: object) -> Iterator[None]:
 
 
 def read_asked(path: Path) -> dict[str, Any]:
-    """hunt.json of a directory. HarnessError where it holds no hunt, or one of a later release."""
+    """Reads and validates hunt.json, the options of the hunt in this directory.
+
+    Raises HarnessError if the directory holds no hunt, or one from a later release of Gauntlet.
+    """
     try:
         asked = read_document(path / HUNT, json.loads)
     except (OSError, ValueError) as error:
@@ -114,9 +117,10 @@ def read_asked(path: Path) -> dict[str, Any]:
 
 
 def read_finding(folder: Path) -> tuple[Symptom, Outcome, bool]:
-    """Its symptom, a run that shows it, and whether that is shrunk. It only reads: the hunt may go on.
+    """Returns a saved finding's symptom, a run that shows it, and whether that run has been shrunk.
 
-    Of a grave bug it returns the symptom that the checks gave, which any release can show.
+    It changes no file, so the hunt may still be running. For a grave known bug it returns the symptom that
+    the checks reported, which any release can show.
     """
     with _reading(file := folder / FINDING):
         HUNT_FORMAT.check(value := read_document(file, json.loads), file)
@@ -136,7 +140,10 @@ def read_finding(folder: Path) -> tuple[Symptom, Outcome, bool]:
 
 
 def _complete_lines(path: Path) -> list[str]:
-    """Without a last record that was cut off. One that only lacks its line end is complete."""
+    """Returns the lines of a JSON Lines file, without a truncated last record.
+
+    A last record that only lacks its newline is kept.
+    """
     with _reading(path):
         lines = list(read_lines(path, strict=False))
         if lines and not lines[-1].endswith("\n"):
@@ -149,7 +156,10 @@ def _complete_lines(path: Path) -> list[str]:
 
 
 def _stored(name: str, outcome: Outcome) -> dict[str, Any]:
-    """Readers of format 1 refuse further fields inside an outcome, so those stand beside it."""
+    """Returns the JSON record in which an outcome is saved, with the outcome under the key `name`.
+
+    Readers of format 1 reject unknown fields inside an outcome, so newer fields are stored beside it.
+    """
     value, tested = replace(outcome, plan=outcome.plan.redacted(), episodes=()).to_json(), ""
     del value["coverage"], value["episodes"]
     if value["summary"]:
@@ -160,7 +170,9 @@ def _stored(name: str, outcome: Outcome) -> dict[str, Any]:
 
 
 def _whole(name: str, record: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the outcome that `_stored` has put under this name, with the fields that stand beside it."""
+    """Reverses `_stored`: returns the outcome under the key `name`, merged with the fields stored beside
+    it.
+    """
     return {**{field: record[field] for field in _BESIDE if field in record}, **record[name]}
 
 
@@ -169,7 +181,7 @@ def _write(path: Path, value: Mapping[str, Any]) -> None:
 
 
 def _secrets(given: Mapping[str, Any]) -> dict[str, str]:
-    """The values and list items that hold a secret, by the form in which they are saved."""
+    """Maps the redacted form of each option value or list item that holds a secret to its real value."""
     pairs = (
         pair
         for name, saved in redacted_values(given).items()
@@ -182,11 +194,17 @@ def _secrets(given: Mapping[str, Any]) -> dict[str, str]:
 
 
 class HuntDirectory:
-    """`asked`: the content of hunt.json. `outcomes`: all runs so far. `spent`: seconds of hunting before this
-    time."""
+    """The directory in which a hunt saves its options, runs and findings.
+
+    `asked` is the content of hunt.json, `outcomes` has all runs so far, and `spent` is the seconds that the
+    hunt ran before it was last resumed.
+    """
 
     def __init__(self, path: Path, given: Mapping[str, Any] | None = None) -> None:
-        """HarnessError for a directory that holds no hunt. given: options, with the secrets that it lacks."""
+        """Opens an existing hunt. Raises HarnessError if the directory holds none.
+
+        `given` are options that supply the secrets, which are not saved.
+        """
         self.path = path.resolve()
         saved = read_asked(path)
         self._saved: dict[str, Any] = saved["given"]  # earlier releases saved their secrets
@@ -208,7 +226,9 @@ class HuntDirectory:
 
     @classmethod
     def create(cls, path: Path, asked: Mapping[str, Any]) -> HuntDirectory:
-        """HarnessError where there is something already."""
+        """Creates the directory of a new hunt. Raises HarnessError if `path` exists and is not an empty
+        directory.
+        """
         if path.exists() and (not path.is_dir() or any(path.iterdir())):
             raise HarnessError(f"{path} exists and is not empty")
         try:
@@ -219,12 +239,16 @@ class HuntDirectory:
         return cls(path, asked["given"])
 
     def extend(self, seconds: float) -> None:
-        """The hunt is to go on for so long from now, also after another interruption."""
+        """Sets the hunt's remaining time to `seconds`, and saves that so that it survives another
+        interruption.
+        """
         self.asked = {**self.asked, "seconds": self.spent + seconds, "extended_by": seconds}
         self._write_asked()
 
     def steer_by(self, patch: Patch) -> None:
-        """Has the patch steer the runs from now on, and notes its base for a later sitting."""
+        """Aims later runs at the code that the patch changes, and saves its base commit for a resumed
+        hunt.
+        """
         self.steering = Steering(patch, self.table)
         self.asked = {**self.asked, "since": patch.base}
         self._write_asked()
@@ -253,17 +277,17 @@ class HuntDirectory:
 
     @property
     def seconds(self) -> float:
-        """Of hunting, up to now."""
+        """The hunt's total running time so far, including the time before it was resumed."""
         return self.spent + time.monotonic() - self._began
 
     @property
     def tested(self) -> str:
-        """The target, its version and any mutant."""
+        """A description of what the hunt tests: the target, its version and any mutant."""
         given = self.asked["given"]
         return tested_in(self.outcomes) or describe_target(given["target"], (), given.get("mutant", ""))
 
     def place(self, plan: Plan) -> Path:
-        """Where the next run goes."""
+        """Allocates the next run number, and returns the path for that run's directory."""
         self._number += 1
         return self._runs / f"{self._number:05}-{plan.workload.replace(':', '.')}-{plan.seed}"
 
@@ -293,7 +317,7 @@ class HuntDirectory:
         shutil.rmtree(self.folder(finding), ignore_errors=True)
 
     def write(self, finding: Finding) -> None:
-        """What was learned of it since its first run."""
+        """Saves the finding's finding.json: its symptom, its shrunk run and how often it was reproduced."""
         small = {"small": None} if finding.small is None else _stored("small", finding.small)
         value = {"symptom": asdict(finding.symptom), **small, "showed": finding.showed}
         value["tries"] = finding.tries
@@ -302,7 +326,7 @@ class HuntDirectory:
         _write(folder / FINDING, value)
 
     def findings(self) -> Findings:
-        """From all that is there."""
+        """Rebuilds the hunt's findings from all its outcomes and the saved finding.json files."""
         findings = Findings()
         for outcome in self.outcomes:
             findings.add(outcome)
@@ -355,7 +379,7 @@ class HuntDirectory:
         return kind, title, self._linked(finding.example), str(finding.times), reproduced
 
     def _searched(self) -> dict[str, int]:
-        """Returns the numbers that say how much the hunt has searched, by what they count."""
+        """Returns the counts that show how much the hunt has searched, by label, such as "operations"."""
         return {
             "operations": sum(outcome.operations for outcome in self.outcomes),
             "workloads": len({outcome.plan.workload for outcome in self.outcomes}),
@@ -378,7 +402,11 @@ class HuntDirectory:
         return f'<p class="lead">{chip(verdict, verdict)} {text(said)}</p><p><code>{text(line)}</code></p>'
 
     def _listed(self, outcome: Outcome, summary: RunSummary, findings: Findings) -> RunSummary:
-        """A failed run that was not kept links to its finding, or else has the command that repeats it."""
+        """Returns the run's summary as the index page lists it.
+
+        A failed run whose directory was not kept links to its finding, or else shows the command that repeats
+        it.
+        """
         summary = _counted(outcome, summary)
         if outcome.directory or summary.state == Verdict.VALID:
             return summary
@@ -388,7 +416,11 @@ class HuntDirectory:
         return replace(summary, about=f"{summary.about}. Repeat: {outcome.plan.command()}")
 
     def _write_page(self, finding: Finding) -> Path:
-        """What the index links to. An interrupted hunt may not have written the report."""
+        """Renders the finding's report as HTML, and returns the path that the index page links to.
+
+        If an interrupted hunt has not written the report, that is the directory of an example run or of the
+        hunt.
+        """
         source = self.folder(finding) / REPORT
         if not source.exists():
             return finding.example.directory or self.path
@@ -422,7 +454,7 @@ class HuntDirectory:
         return self.path / "runs.jsonl"
 
     def _read(self) -> None:
-        """Takes in what is there, and removes what an interruption left half done."""
+        """Loads the saved outcomes, and removes what an interruption left half done."""
         file = plain_or_gzip(self._runs_file)
         lines = _complete_lines(file) if file else []
         for number, raw in enumerate(lines, 1):
@@ -448,7 +480,10 @@ class HuntDirectory:
         return self._secrets.get(value, value)
 
     def _placed(self, name: str, record: Mapping[str, Any]) -> Outcome:
-        """With its directory below this one, wherever that has moved."""
+        """Decodes the outcome stored under `name` in the record, and restores its secrets.
+
+        Its run directory is placed under the hunt's current path, since the hunt may have been moved.
+        """
         stored = _whole(name, record)
         stored["plan"] = self._with_secrets(stored["plan"])
         if stored.get("summary"):
@@ -474,7 +509,7 @@ def _limits(findings: Findings) -> str:
 
 
 def _aimed_at(table: Table) -> dict[str, int]:
-    """Returns what the episodes have reached and tried, by what each number counts."""
+    """Returns counts by label of the stimuli, code sites and actions that the episodes reached and tried."""
     played = {name: known for name, known in table.stimuli.items() if known.complete or known.sites}
     reached = {site for known in played.values() for sites in known.sites.values() for site in sites}
     tried = {name.split()[1] for name, tries in table.tries.items() if tries >= 1}
@@ -497,7 +532,10 @@ def _unrecorded(outcome: Outcome, hunt: Path) -> RunSummary:
 
 
 def _counted(outcome: Outcome, summary: RunSummary) -> RunSummary:
-    """A hunt excuses every known bug, to learn its name. A strict run is invalid by them all the same."""
+    """Returns the run's summary, marked invalid if the run is strict and hit a known bug.
+
+    A hunt checks every run with known bugs suppressed, in order to identify them by name.
+    """
     known = [str(each) for each in outcome.symptoms if each.known]
     if not (outcome.plan.strict and known) or outcome.verdict is Verdict.INVALID:
         return summary

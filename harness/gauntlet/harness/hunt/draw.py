@@ -1,9 +1,8 @@
-"""What a seed decides about a run: the workload, the faults, how large everything is, and the members' own
-settings. What somebody asked for stays as it is.
+"""Derives a run's options from a seed: the workload, the faults, the sizes and the members' settings.
 
-Half of the clusters are set up as everybody's are. Of the others some change a setting or two and some change
-many, so that rare paths are taken often: a snapshot every few entries, a database that is written with every
-change, a store that is compacted key by key.
+Options that the user gave are not changed. Half of the clusters have the default settings. Of the others,
+some change a setting or two and some change many, so that rare paths are taken often: a snapshot every few
+entries, a database that is written with every change, a store that is compacted key by key.
 """
 
 from __future__ import annotations
@@ -93,7 +92,7 @@ DURATIONS: Final = (10.0, 15.0, 20.0, 25.0, 35.0)  # of runs with faults
 HTTP_PORT: Final = f"--{HTTP_URLS}={ANY_PORT}"
 CONFIG_FILE: Final = f"--config-file={os.devnull}"  # Gauntlet merges all other flags into a copy of it
 SETUPS: Final = (HTTP_PORT, CONFIG_FILE)
-"""These need real processes, whose clients have no proxy and whose flags no script adds to."""
+"""Flags that work only with real processes, with no proxy for clients and no script that adds flags."""
 
 # Each line is one thing to change, with the ways to do it. A flag that is still experimental in some version
 # has another name there.
@@ -142,8 +141,11 @@ FIXED: Final = "Only the default"  # says our node of flags that it takes for et
 
 
 def with_seed(plan: Plan, seed: int) -> Plan:
-    """The plan of a simulated run for one seed, which draws the workload and the faults where none are named.
-    The simulator draws the rest, down to the machines."""
+    """Returns the plan of a simulated run for this seed, with a random workload and faults unless they are
+    set.
+
+    The simulator draws everything else, including the machines.
+    """
     if plan.episodes:
         return replace(plan, seed=seed, workload=plan.workload or Sizes.name(), faults=plan.faults or "none")
     random = Random(f"{seed}:plan")
@@ -164,8 +166,11 @@ def with_seed(plan: Plan, seed: int) -> Plan:
 def drawn(
     seed: int, target: str, given: Mapping[str, Any], settings: Sequence[Sequence[str]], delays: bool = False
 ) -> Plan:
-    """The plan of a seed. given: what is not for it to say, by the names of a plan's values. settings: what
-    members can be told, as from `settable`. delays: whether it may choose lock delays."""
+    """Returns the plan that a hunt derives from this seed.
+
+    `given` has the options that the user has fixed, by the names of the plan's fields. `settings` are the
+    flags that the members support, as from `settable`. `delays` is whether the plan may have lock delays.
+    """
     spec = TargetSpec.parse(target)
     if given.get("application"):
         return _for_a_command(seed, target, given)
@@ -206,7 +211,11 @@ def drawn(
 
 
 def _for_a_command(seed: int, target: str, given: Mapping[str, Any]) -> Plan:
-    """The faults that its traffic triggers; with every other seed, those of its copies and a few more too."""
+    """Returns this seed's plan for a run that tests the user's service.
+
+    It has the faults that the service's traffic triggers. Even seeds add faults of the service's processes,
+    and a few others.
+    """
     random = Random(f"{seed}:hunt")
     nodes, there = _cluster(random, target, given, "none", (DEFAULT.nodes,))
     others = _faults(random, there, given, _dealt(seed, "faults", dict.fromkeys(SEVERE, 1))).replace(
@@ -218,8 +227,12 @@ def _for_a_command(seed: int, target: str, given: Mapping[str, Any]) -> Plan:
 
 
 def with_outages(plan: Plan, given: Mapping[str, Any], seconds: float) -> Plan:
-    """Gives every fourth run of a command the long outages, if a hunt of so many seconds has the time,
-    and the user has left the faults and the duration to it."""
+    """Returns the plan with the long outage faults added, for every fourth seed of a hunt on a user's
+    service.
+
+    That requires a hunt of at least OUTAGES_FROM `seconds`, in which the user has set neither the faults nor
+    the duration.
+    """
     if plan.seed % 4 != 1 or seconds < OUTAGES_FROM or given.keys() & {"faults", "duration"}:
         return plan
     return replace(
@@ -228,7 +241,11 @@ def with_outages(plan: Plan, given: Mapping[str, Any], seconds: float) -> Plan:
 
 
 def has_episodes(seed: int, target: str, given: Mapping[str, Any]) -> bool:
-    """Not where somebody has described a steady load, or has commands for faults."""
+    """Returns whether this seed's run consists of episodes (short aimed experiments) instead of a steady
+    load.
+
+    It never does if the user's options describe a steady load, or if the user's commands inject the faults.
+    """
     if given.keys() & {"duration", "lock_delays", "application"}:
         return False
     if commanded(given.get("faults", "none"), given.get("shell", "")):
@@ -239,14 +256,20 @@ def has_episodes(seed: int, target: str, given: Mapping[str, Any]) -> bool:
 
 
 def commanded(faults: str, shell: str = "") -> bool:
-    """Do commands of the user's, or the user's shell, break the cluster? Then all runs have the same one."""
+    """Returns whether the user's commands or shell inject any of the faults. If so, all runs share one
+    cluster.
+    """
     return any(
         declaration_of(kind).runs_commands or (shell and kind in BY_SHELL) for kind in parse_faults(faults)
     )
 
 
 def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[Sequence[str]]) -> Plan:
-    """As `drawn`, for a run that is yet to get its episodes, unless they are given."""
+    """Returns this seed's plan for a run of episodes (short aimed experiments). The parameters are as in
+    `drawn`.
+
+    The episodes themselves are chosen later, unless they are given.
+    """
     spec, random = TargetSpec.parse(target), Random(f"{seed}:hunt")
     workload = _dealt(seed, "episodes", workload_cards(target, given, episodic=True))
     named = [kind.name() for kind in faults_named(Plan(episodes=given.get("episodes", ())))]
@@ -289,13 +312,20 @@ def workload_cards(target: str, given: Mapping[str, Any], episodic: bool) -> Map
 
 
 def _crowds(workload: str) -> tuple[int, ...]:
-    """Numbers of clients: in a mixed run every kind has one, or more often two, who can meet."""
+    """Returns the numbers of clients to choose from for this workload.
+
+    In a mixed run each workload gets one client, or more often two, so that they can contend.
+    """
     kinds = len(find(MIXED))
     return (kinds, 2 * kinds, 2 * kinds) if workload == MIXED else (3, 6, 12)
 
 
 def _dealt(seed: int, what: str, cards: Mapping[str, int]) -> str:
-    """Like cards, seed after seed: none waits long for its turn. Those of one name lie evenly apart."""
+    """Picks a name from `cards` for this seed, where `cards` maps names to their frequencies.
+
+    Consecutive seeds go through a shuffled deck in which the cards of one name are evenly spaced, so every
+    name comes up regularly.
+    """
     deal, card = divmod(seed, sum(cards.values()))
     random = Random(f"{deal}:{what}")
     first = {name: random.random() for name in cards}
@@ -308,7 +338,11 @@ def _dealt(seed: int, what: str, cards: Mapping[str, int]) -> str:
 def _cluster(
     random: Random, target: str, given: Mapping[str, Any], faults: str, among: Sequence[int] = SIZES
 ) -> tuple[int, Target]:
-    """Of a size that the target can have, and that is enough for each named fault, and one of each group."""
+    """Draws a cluster size from `among`, unless one is given, and returns it with a target of that size.
+
+    The size is one that the target supports, and is enough for each named fault and for one fault of each
+    group.
+    """
 
     def of(nodes: int) -> tuple[int, Target]:
         there = provide(Options(target, nodes=nodes, failpoints=given.get("failpoints", False)))
@@ -328,8 +362,11 @@ def _cluster(
 
 
 def _faults(random: Random, there: Target, given: Mapping[str, Any], severe: str) -> str:
-    """The severe one and a few others. Where the target cannot do it, another takes its place. Somebody's
-    commands are run only where they are named."""
+    """Returns a `--faults` value with the fault `severe` and a few random others.
+
+    If the target does not support `severe`, another fault replaces it. Faults that run the user's commands
+    are never drawn.
+    """
     capabilities, plan = there.capabilities, Plan(there.name, profile=given.get("profile", ""))
     in_vain = why_in_vain(known_faults().values(), plan, lacks_by_plan(plan))
     possible = [
@@ -355,7 +392,7 @@ def _faults(random: Random, there: Target, given: Mapping[str, Any], severe: str
 
 
 def _duration(random: Random, there: Target, faults: str, seed: int) -> float:
-    """Long enough for the severe faults to come."""
+    """Draws a run's duration in seconds, long enough for its severe faults to be scheduled."""
     if faults == "none":
         return random.choice((4.0, 6.0, 10.0))
     kinds = list(parse_faults(faults))  # a plain list gets no turns beyond the duration
@@ -370,7 +407,10 @@ def _duration(random: Random, there: Target, faults: str, seed: int) -> float:
 def _left_open(
     settings: Sequence[Sequence[str]], spec: TargetSpec, given: Mapping[str, Any]
 ) -> list[Sequence[str]]:
-    """Without those that the user has set, by a flag or a variable. A retention depends on its mode."""
+    """Returns the `settings` that a seed may vary: those that the user has not set by a flag or a variable.
+
+    Setting the auto-compaction mode also fixes the retention, which depends on it.
+    """
     members = PlannedSettings(spec, given.get("flags", ()), given.get("env", ())).members.values()
     if any(member.config_file for member in members):
         return []
@@ -405,8 +445,10 @@ def drawn_flags(
 
 
 def _survivable(flags: Sequence[str], spec: TargetSpec, nodes: int, strict: bool) -> Sequence[str]:
-    """Leaves out a short retention where it would end the run by a known bug: etcd panics if the retention
-    passes while a starting member waits for its peers."""
+    """Returns the flags without a short auto-compaction retention if that would end the run by a known bug.
+
+    etcd panics if the retention passes while a starting member waits for its peers.
+    """
     if strict or nodes == 1 or not spec.etcds:
         return flags
     return [flag for flag in flags if not flag.startswith("--auto-compaction-retention")]
@@ -415,7 +457,9 @@ def _survivable(flags: Sequence[str], spec: TargetSpec, nodes: int, strict: bool
 def found_programs(
     target: str, say: Callable[[str], None], lock_delays: str = "", coverage: bool = False
 ) -> list[Program]:
-    """Those of the target, installed or built before runs would wait for that."""
+    """Returns the target's server programs, after installing or building them so that no run waits for
+    that.
+    """
     spec = TargetSpec.parse(target)
     options = target_options(Options(target, nodes=1, lock_delays=lock_delays, coverage=coverage))
     programs = [*dict.fromkeys(programs_of(spec, options))] if spec.programs else []
@@ -425,7 +469,10 @@ def found_programs(
 
 
 def settable(target: str, say: Callable[[str], None], coverage: bool = False) -> list[list[str]]:
-    """What every program of the target can be told, by its help; nothing where there is none."""
+    """Returns the settings that every program of the target supports, according to its `--help`.
+
+    Each setting is a list of alternative flags. The result is empty for a target without programs.
+    """
     each = []
     for found in found_programs(target, say, coverage=coverage):
         command = [*found.executable, "--help"]
@@ -436,7 +483,7 @@ def settable(target: str, say: Callable[[str], None], coverage: bool = False) ->
 
 
 def shared_settings(of_programs: Sequence[Sequence[Sequence[str]]]) -> list[list[str]]:
-    """Returns the ways to change a setting that each of these programs has."""
+    """Returns the settings, each a list of alternative flags, reduced to the flags that all programs have."""
     offered = [{flag for ways in settings for flag in ways} for settings in of_programs]
     first = next(iter(of_programs), [])
     shared = ([flag for flag in ways if all(flag in flags for flags in offered)] for ways in first)
@@ -451,7 +498,7 @@ def _suits(flag: str, spec: TargetSpec) -> bool:
 
 
 def settings_of(help: str) -> list[list[str]]:
-    """Those of `SETTINGS` and `GATES` that the help of a program speaks of."""
+    """Returns the entries of `SETTINGS` and `GATES` that a program supports, according to its help text."""
     said = re.findall(r"--([a-z][\w-]+)(.*?)(?=--[a-z]|\Z)", help, re.DOTALL)
     known = {name for name, _ in said} - {name for name, about in said if FIXED in about}
 

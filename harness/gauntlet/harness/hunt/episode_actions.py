@@ -1,7 +1,7 @@
-"""Chooses where an episode acts, and with what.
+"""Chooses at which place in etcd's code an episode interrupts a member, and with which action.
 
 Rules:
-1. Every pair of a place and an action is counted, and those that were tried least come most.
+1. Every pair of a place and an action is counted, and the pairs that were tried least are chosen most often.
 2. Crashes are counted by the state that they leave. While one stimulus goes from a file operation or a send
    to the next, all crashes within one package are alike. The package stands for the goroutine that is held:
    the others go on, and may save what it has done so far.
@@ -47,14 +47,18 @@ class Actions:
             self.count(Place(role, site), action, tries)
 
     def count(self, place: Place, action: str, tries: float = 1.0) -> None:
-        """Takes note of tries that the table has got."""
+        """Adds `tries` to the count for this action at this place, mirroring what the hunt's table has
+        recorded.
+        """
         if action in KINDS:
             self._tried[self._counted_as(place, action), action] += tries
         else:
             self._tried[place, STIMULUS] += tries / STIMULI_FOR_A_TRY
 
     def least_tried(self, weights: Mapping[Place, float]) -> tuple[Place, str]:
-        """Draws one of the places, and a kind of action."""
+        """Draws one of the weighted places and a kind of action, preferring the pairs that were tried
+        least.
+        """
         due = {
             (place, kind): (weight * share / (1 + self._tried[self._counted_as(place, kind), kind])) ** 2
             for place, weight in weights.items()
@@ -63,7 +67,9 @@ class Actions:
         return self._random.choices(list(due), list(due.values()))[0]
 
     def of_kind(self, kind: str, place: Place, stimulus: str) -> tuple[str, ...]:
-        """Draws the actions of an episode with this stimulus."""
+        """Draws the names of an episode's actions, given their kind, the place of the trap and the
+        stimulus.
+        """
         random = self._random
         if kind == STIMULUS:
             row = self._related(place, stimulus, random.choice(COUNTS))
@@ -77,7 +83,9 @@ class Actions:
         return self.kinds | {FAIL: KINDS[FAIL]} if may_fail else self.kinds
 
     def _counted_as(self, place: Place, kind: str) -> object:
-        """Returns what is equal for all places at which this kind of action has the same effect."""
+        """Returns the key under which tries are counted. Places at which this action has the same effect
+        share a key.
+        """
         route, last_trace = self._routes.best.get(place), self._table.after.get(place.site)
         if kind not in CRASHES or route is None or last_trace is None:
             return place
@@ -105,7 +113,7 @@ class Actions:
 
 
 def _shares_by_object(routes: Routes) -> dict[str, dict[str, float]]:
-    """Returns how much of the sites of each object each stimulus owns."""
+    """Returns, for each object in etcd's code, the share of its sites that is attributed to each stimulus."""
     objects: defaultdict[str, dict[str, float]] = defaultdict(lambda: defaultdict(float))
     for stimulus, places in routes.owned.items():
         for place, share in places.items():

@@ -1,12 +1,14 @@
-"""Chooses the episodes of a hunt's runs, by what earlier ones have reached and tried.
+"""Chooses the episodes of a hunt's runs, based on what earlier episodes have reached and tried.
 
 Rules:
-1. A survey, which has no trap and no action, shows which sites a stimulus reaches. Each stimulus gets one.
+1. A survey, an episode with no trap and no action, shows which sites (places in etcd's code) a stimulus
+   reaches. Each stimulus gets one.
 2. The other episodes take a site and an action that have been tried least (episode_actions.py), and a
    stimulus that reaches the site often and cheaply (stimulus_routes.py).
-3. Sites that come together share their weight. Else the start and the main loops would take most.
-4. A site that is seldom reached gets less weight, because a missed trap costs as much as one that springs.
-5. Where there are no traps, stimuli take the place of sites.
+3. Sites that are reached together share their weight. Otherwise startup and the main loops would take most of
+   it.
+4. A site that is seldom reached gets less weight, because a missed trap costs as much as one that triggers.
+5. On targets without traps, stimuli take the place of sites.
 """
 
 from __future__ import annotations
@@ -43,7 +45,9 @@ class Aim:
     """Draws the episodes of one run, out of its plan's workloads and faults, and counts them in the table."""
 
     first_surveys = 0.2
-    """The share of surveys while some stimulus has had none."""
+    """The share of episodes that only survey which sites a stimulus reaches, while some stimulus is
+    unsurveyed.
+    """
 
     def __init__(self, table: Table, plan: Plan) -> None:
         self.table, self.plan, self.random = table, plan, Random(f"{plan.seed}:episodes")
@@ -68,7 +72,7 @@ class Aim:
         return replace(episode, then=self.recovery(episode), load=load, seed=self.random.randrange(1, 10**6))
 
     def experiment(self) -> Episode:
-        """Draws an episode that is no survey."""
+        """Draws an episode that has actions, as opposed to a survey, which only records the sites reached."""
         if self.weights:
             return self.trapped(self.weights)
         roles = {Place(role_in(self.plan, at), name): at for name, at in self.routes.known}
@@ -76,7 +80,10 @@ class Aim:
         return Episode(place.site, roles[place], do=self.actions.of_kind(kind, place, place.site))
 
     def trapped(self, weights: Mapping[Place, float], stimuli: Mapping[str, float] | None = None) -> Episode:
-        """Draws an episode with a trap at one of these places. `stimuli` has weights for the ways there."""
+        """Draws an episode with a trap (a breakpoint) at one of the weighted places in etcd's code.
+
+        `stimuli` has further weights for the stimuli that can reach the place.
+        """
         place, kind = self.actions.least_tried(weights)
         routes = self.routes.to[place]
         merits = [route.merit**3 * (1.0 if stimuli is None else stimuli[route.stimulus]) for route in routes]
@@ -89,14 +96,16 @@ class Aim:
         return Episode(route.stimulus, route.at, place.site, on, visit, actions)
 
     def recovery(self, episode: Episode) -> str:
-        """Draws what happens to the member between two audits, if anything."""
+        """Draws the kill, power loss or restart that comes between the episode's two audits, or "" for
+        none.
+        """
         crashes = [name for name in CRASHES if name in self.routes.faults]
         if crashes and self.random.random() < (RESTARTED_AGAIN if self.restarts(episode) else RESTARTED):
             return self.random.choices(crashes, [self.actions.kinds[name] for name in crashes])[0]
         return ""
 
     def restarts(self, episode: Episode) -> bool:
-        """Says whether an action of the episode restarts its member."""
+        """Returns whether an action of the episode restarts its member."""
         return any(action == FAIL or self.routes.restarts(action) for action in episode.do)
 
     def share_under_load(self, episode: Episode) -> float:
@@ -108,7 +117,9 @@ class Aim:
         return UNDER_LOAD
 
     def urgency(self, name: str) -> int:
-        """Returns how soon a stimulus is surveyed, among those that have had as many surveys."""
+        """Returns the priority for surveying this stimulus among those surveyed equally often. Higher is
+        sooner.
+        """
         if name.startswith(f"{self.plan.workload}."):  # few other runs have this step
             return 1
         if self.routes.faults.get(name) == {Effect.CLIENTS}:  # a member runs little code for it
@@ -126,7 +137,10 @@ class Aim:
         return Episode(name, at)
 
     def _surveys(self, name: str, at: str) -> float:
-        """Knowledge from a single member or from missed traps counts as half a survey."""
+        """Returns how many surveys have recorded which sites this stimulus reaches at the role `at`.
+
+        Knowledge from a one-member cluster or from missed traps counts as half a survey.
+        """
         own = self.table.stimulus(self.plan, name, at).surveys
         return own or (0.5 if self.routes.known[name, at].complete else 0.0)
 

@@ -1,22 +1,22 @@
-"""Which faults, in which order, on whom: drawn up before the run from the seed, and nothing else.
+"""Generates a run's fault schedule from its seed: which faults happen, in which order, at which members.
 
 Rules:
-1. The same faults, members, seed and duration give the same plan. Whoever leads is the one thing decided
-   later; the record of the run says who it was.
-2. A plan is phases. Each begins with quiet, in which the cluster serves; then come one to four faults that
-   overlap. The schedule begins the next phase when every member serves again: on a slow machine the last
+1. The same faults, members, seed and duration give the same plan. Only the identity of the leader is decided
+   later, and the run records it.
+2. A plan consists of phases. Each begins with a quiet period, in which the cluster serves; then come one to
+   four faults that overlap. The next phase begins when every member serves again: on a slow machine the last
    faults may have no time left, and nothing else changes.
-3. Faults are dealt like cards: none comes a second time before all came once, as far as they fit.
-4. Members that faults of processes hold at one time stay a minority, unless one fault takes more by itself.
-5. A fault lasts as long in a short run as in a long one: what is shorter than an election proves other things
-   than what is longer. A short run has fewer of them, and at least one.
+3. Faults are drawn without replacement: none comes a second time before all came once, as far as they fit.
+4. The members that process faults hold at one time stay a minority, unless one fault takes more by itself.
+5. A fault lasts as long in a short run as in a long one, because a fault that is shorter than an election
+   tests other things than a longer one. A short run has fewer faults, and at least one.
 6. A plan may begin with the decisive faults (first_faults.py), each in a phase of its own. Other faults join
-   those phases if they neither prolong nor weaken them. The second loss of power is drawn apart, stays alone
-   and gets the last ID, so it changes nothing else in a seed's plan.
-7. Some procedures are hasty (hasty_procedures.py). That is drawn apart, so it changes nothing else in a
+   those phases if they neither prolong nor weaken them. The second power loss is drawn separately, stays
+   alone and gets the last ID, so it changes nothing else in a seed's plan.
+7. Some procedures are hasty (hasty_procedures.py). That is drawn separately, so it changes nothing else in a
    seed's plan.
-8. A fault that was named, and that the draw has left out, gets a phase of its own after the drawn ones. The
-   plan is then longer than its duration.
+8. A fault that the user named, and that the draw has left out, gets a phase of its own after the drawn ones.
+   The plan is then longer than its duration.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ SECOND_TURN = "b"  # ends the ID of a fault that is tried again: f3b repeats f3
 
 @dataclass(frozen=True, slots=True)
 class PlannedFault:
-    """Times are seconds since the quiet of its phase was over."""
+    """One fault in a schedule. `start` and `end` are seconds since the end of its phase's quiet period."""
 
     id: str
     fault: type[Fault]
@@ -90,7 +90,10 @@ class HeldFault(PlannedFault):
 
 @dataclass(frozen=True, slots=True)
 class FailoverFault(PlannedFault):
-    """A fault of the leader. It lasts until another leader has taken a write, and at least as planned."""
+    """A planned fault of the leader that lasts until a new leader has accepted a write.
+
+    It lasts at least as long as planned.
+    """
 
     def as_json(self) -> dict[str, Any]:
         return PlannedFault.as_json(self) | {"until": "failover"}
@@ -98,7 +101,7 @@ class FailoverFault(PlannedFault):
 
 @dataclass(frozen=True, slots=True)
 class Phase:
-    """`quiet`: seconds before its faults begin."""
+    """One part of a schedule: `quiet` seconds without faults, then faults that may overlap."""
 
     quiet: float
     faults: tuple[PlannedFault, ...] = ()
@@ -110,7 +113,10 @@ class Phase:
 
 @dataclass(frozen=True, slots=True)
 class SharpenedPhase(Phase):
-    """Its quiet begins with a sharp phase for each of these slight faults (sharp_phases.py)."""
+    """A phase whose quiet period begins with one sharp phase for each of the slight delays in `sharp`.
+
+    In a sharp phase the workloads pause and one member is slightly slow (sharp_phases.py).
+    """
 
     sharp: tuple[PlannedFault, ...] = ()
 
@@ -118,8 +124,9 @@ class SharpenedPhase(Phase):
 def overhead_of(planned: PlannedFault) -> float:
     """Returns the seconds that a fault usually takes beyond its planned end.
 
-    `restart` stops its members one after another, and each waits for its clients' streams to end. An upgrade
-    does too, but is what a target of several versions is for, so that is not held against it.
+    `restart` stops its members one after another, and each waits for its clients' streams to end, so its
+    overhead counts per member. An upgrade does the same, but counts only once, because upgrades are the
+    purpose of a target with several versions.
     """
     overhead = as_meant(planned.fault).overhead
     if planned.fault is Restart:
@@ -146,26 +153,33 @@ def _as_json(phase: Phase) -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True)
 class FaultPlan:
-    """The last phase has no faults: it leaves time to see what the others have done."""
+    """A run's fault schedule, as a sequence of phases.
+
+    The last phase has no faults: it leaves time to observe the consequences of the earlier ones.
+    """
 
     phases: tuple[Phase, ...] = ()
     refused: Mapping[str, str] = field(default_factory=dict)
-    """Faults that were asked for and cannot be done: the reason by the name."""
+    """The requested faults that cannot be injected, as a mapping from the name to the reason."""
     seed: str = field(default="", compare=False)
     duration: float = field(default=0.0, compare=False)
-    """The seconds that it was drawn for; 0 for a written plan."""
+    """The run length in seconds for which the plan was generated; 0 for a plan from a file."""
     decisive: tuple[str, ...] = field(default=(), compare=False)
-    """The names of the decisive faults with which its first phases begin."""
+    """The names of the standard opening faults (first_faults.py) with which the first phases begin."""
     named: tuple[str, ...] = field(default=(), compare=False)
-    """The names of the faults that were asked for one by one. One that misses its turn gets a second."""
+    """The names of the faults that were requested by name, not by group. Such a fault is retried once if it
+    misses its turn.
+    """
 
     @property
     def faults(self) -> list[PlannedFault]:
         return [fault for phase in self.phases for fault in phase.faults]
 
     def only(self, ids: str) -> FaultPlan:
-        """The same without the faults that are not named, as `f1,f4`, and without phases that they leave
-        empty; all of it for an empty text."""
+        """Returns the plan with only the faults whose IDs are listed, as in `f1,f4`, and no emptied phases.
+
+        An empty `ids` keeps the whole plan.
+        """
         if not ids or not self.phases:
             return self
         *phases, last = (_with_only(phase, ids.split(",")) for phase in self.phases)
@@ -173,7 +187,7 @@ class FaultPlan:
         return replace(self, phases=(*kept, last))
 
     def scaled(self, factor: float) -> FaultPlan:
-        """With all times multiplied, except the wait for the first fault."""
+        """Returns the plan with all times multiplied by `factor`, except the wait for the first fault."""
         phases = (
             Phase(
                 phase.quiet * (factor if number else 1),
@@ -197,9 +211,13 @@ def make_plan(
     capabilities: Iterable[str] | None = None,
     decisive_first: bool = False,
 ) -> FaultPlan:
-    """duration in seconds. Faults that the target cannot do are left out and named in `refused`. With
-    `decisive_first` it has the decisive faults, however short the duration is. If `kinds` is a result of
-    `parse_faults`, the same holds for each fault that was named there, and not only part of a group."""
+    """Generates the fault schedule for a seed and a `duration` in seconds.
+
+    Faults that the target does not support are left out and named in `refused`. With `decisive_first`, the
+    plan has the standard opening faults (first_faults.py), however short the duration is. If `kinds` is a
+    result of `parse_faults`, the same holds for each fault that was named there, and not only part of a
+    group.
+    """
     wanted = [kind.build if isinstance(kind, FaultKind) else kind for kind in kinds]
     allowed = Capabilities.of(capabilities if capabilities is not None else [kind.needs for kind in wanted])
     # Any other list has a schedule without these variants, and its seed must keep repeating that one.
@@ -312,7 +330,10 @@ class _Drawing:
         return PlannedFault(f"f{self._count}", kind, start, round(end, 3), params)
 
     def joined(self, phase: Phase, kind: type[Fault]) -> Phase:
-        """With this fault too, about as often as a phase has any other. It becomes no longer by that."""
+        """Returns the phase, with a fault of this kind added about as often as a phase has any other kind.
+
+        The added fault never makes the phase longer.
+        """
         comes = self._random.random() < fmean(_BURSTS) / len(self._kinds)
         candidate = self._candidate(kind, first=False)
         end = min(candidate.end, max((each.end for each in phase.faults), default=0.0))
@@ -366,7 +387,10 @@ class _Drawing:
         return self._deck.pop()
 
     def _fits(self, candidate: PlannedFault, burst: list[PlannedFault]) -> bool:
-        """Judged over the whole phase, as if all of it overlapped: never too bold."""
+        """Returns whether the candidate may share a phase with the faults in `burst`.
+
+        To be safe, it assumes that all faults of the phase overlap.
+        """
         if any(each.fault is candidate.fault or as_meant(candidate.fault).alone for each in burst):
             return False
         if candidate.fault.changes and any(each.fault.changes == candidate.fault.changes for each in burst):

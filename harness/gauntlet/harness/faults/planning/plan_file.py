@@ -1,20 +1,20 @@
-"""Plans that somebody writes by hand, for --plan FILE.toml.
+"""Reads the hand-written fault schedules that --plan FILE.toml takes. For example:
 
 [[phase]]
-quiet = 2                    # seconds before its faults; 1 where it is not said
+quiet = 2                    # seconds before its faults; default: 1
 
 [[phase.fault]]
 name = "latency"
 seconds = 4
-start = 0.5                  # seconds into the phase; 0 where it is not said
-members = ["leader"]         # this and the rest as `gauntlet faults --json` has it; drawn where not said
+start = 0.5                  # seconds into the phase; default: 0
+members = ["leader"]         # this and other parameters as in `gauntlet faults --json`; default: random
 latency_ms = 100
 
 [[phase.fault]]
 name = "stop"                # any name, for commands of one's own (faults/command.py)
 do = "ssh {host} systemctl stop etcd"
 undo = "ssh {host} systemctl start etcd"     # none, if the member comes back by itself
-effects = ["restart"]        # all that they can do; where it is not said, anything
+effects = ["restart"]        # all effects that the commands can have; default: any
 """
 
 from __future__ import annotations
@@ -38,7 +38,11 @@ _WHEN = ("name", "seconds", "start")
 
 
 def read_plan(path: Path, members: Sequence[str], seed: str, capabilities: Iterable[str]) -> FaultPlan:
-    """FaultSpecError, in a line, for a file that is none, and for a fault that cannot be done there."""
+    """Reads a fault schedule from a TOML file.
+
+    Raises FaultSpecError with a one-line message if the file is unreadable or invalid, or names a fault that
+    this cluster does not support.
+    """
     try:
         content = read_toml(path)
     except OSError as error:

@@ -1,7 +1,7 @@
-"""What a user's request for a fault means, in a schedule, an episode, a scenario, a sequence or a benchmark.
+"""Validates a user's request for a fault, and resolves it to a fault class with all its parameters.
 
-A request is a name or a class, with some of its parameters. Its `members` may be roles
-(faults/member_roles.py).
+Schedules, episodes, scenarios, sequences and benchmarks all use this. A request is a name or a class, with
+some of its parameters. Its `members` may be roles (faults/member_roles.py).
 """
 
 from __future__ import annotations
@@ -48,9 +48,9 @@ def request(
     random: Random,
     other_keys: Sequence[str] = (),
 ) -> FaultRequest:
-    """Checks what was asked for, and draws the parameters that are not given. Raises FaultSpecError.
+    """Validates a requested fault and its `given` parameters, and draws the others. Raises FaultSpecError.
 
-    `other_keys` are what else a misspelt parameter may have meant.
+    `other_keys` are further names to suggest for a misspelt parameter.
     """
     kind = allowed_kind(fault, given, members, capabilities)
     return FaultRequest(kind, params_of(kind, given, members, random, other_keys))
@@ -71,7 +71,7 @@ def allowed_kind(
 
 
 def variant_of(kind: type[Fault], size: int, is_external: bool) -> type[Fault]:
-    """Returns what a named fault is on a cluster of so many members."""
+    """Returns the class that implements a named fault on a cluster of `size` members, external or not."""
     return for_cluster_of(size, by_shell(kind) if is_external else kind)
 
 
@@ -106,9 +106,9 @@ def params_of(
     random: Random,
     other_keys: Sequence[str] = (),
 ) -> dict[str, Any]:
-    """Returns the given parameters of a fault, and draws the others.
+    """Returns all parameters of a fault: the given ones, and random values for the others.
 
-    Raises FaultSpecError for a wrong one. `other_keys` are what else a misspelt name may have meant.
+    Raises FaultSpecError for a wrong parameter. `other_keys` are further names to suggest for a misspelt one.
     """
     if issubclass(kind, Command):  # `_kind_of` has read them
         given = {name: value for name, value in given.items() if name != EFFECTS}
@@ -128,7 +128,7 @@ def params_of(
 
 
 def usual_values(kind: type[Fault], members: Sequence[str]) -> dict[str, list[Any]]:
-    """What seeds draw for each parameter, found by drawing it."""
+    """Returns the values that each parameter of the fault can take, sampled by calling `draw` many times."""
     random, usual = Random(kind.name()), defaultdict(list)
     for _ in range(DRAWS):
         for name, value in kind.draw(random, members).items():
@@ -139,7 +139,10 @@ def usual_values(kind: type[Fault], members: Sequence[str]) -> dict[str, list[An
 
 
 def _wanted(kind: type[Fault], name: str, value: Any, usual: Sequence[Any], members: Sequence[str]) -> str:
-    """What it should be; empty if it is. Numbers may be larger or smaller than any that are drawn."""
+    """Validates a parameter's value: returns "" if it is acceptable, or else describes what is expected.
+
+    `usual` are randomly drawn values of the parameter. Numbers may be larger or smaller than any of those.
+    """
     example = usual[0]
     if isinstance(example, bool) and not isinstance(value, bool):
         return "true or false"
@@ -162,7 +165,7 @@ def _wanted(kind: type[Fault], name: str, value: Any, usual: Sequence[Any], memb
 def _of_members(
     kind: type[Fault], name: str, value: list[Any], usual: Sequence[Any], members: Sequence[str]
 ) -> str:
-    """Returns what a list of members, or a list of such lists, should be. Empty if it is that."""
+    """Validates a list of members, or a list of such lists: returns "" or describes what is expected."""
     seen = [name for each in usual for name in _flat(each)]
     if not all(name in (*members, LEADER) for name in seen):
         return ""
@@ -185,7 +188,7 @@ def _of_members(
 
 
 def _twice(params: Mapping[str, Any], members: Sequence[str]) -> str | None:
-    """A member that two parameters name, as when one was written and the other drawn."""
+    """Returns a member that two parameters both name, as when one was given and the other drawn, or None."""
     names = _flat(_flat(list(params.values())))
     return next((name for name in members if names.count(name) > 1), None)
 

@@ -1,13 +1,13 @@
-"""Sharp phases: the workloads pause, one member is slightly slow, and the probes chase writes to it.
+"""Schedules sharp phases: the workloads pause, one member is slightly slow, and probes look for stale reads.
 
 Under the bulk load a call takes tens of milliseconds, which hides a response that is stale by less. On an
 idle cluster calls are short, but so is the time for which a member lags. A sharp phase has both: short calls,
 and a member that is some milliseconds behind.
 
 Rules:
-1. The delays are too slight to explain anything, so they are no faults of the run. They are saved in a file
-   of their own, no check sees them, and nobody can name them.
-2. They are drawn apart, with the IDs s1, s2 and so on, so they change nothing else in a seed's schedule.
+1. The delays are too slight to explain anything, so they do not count as faults of the run. They are saved in
+   a file of their own, no check sees them, and users cannot request them by name.
+2. They are drawn separately, with the IDs s1, s2 and so on, so they change nothing else in a seed's schedule.
 3. The first comes before all other faults, and two more before the last ones. A long run repeats those.
 """
 
@@ -47,7 +47,11 @@ class SlightLatency(LinkFault):
     causes = ()
 
     def effects(self) -> Iterable[Effect]:
-        """A message runs up a link that its sender has dialed, and down one that its receiver has."""
+        """Yields each of the member's peer links with latency toxics for the chosen direction.
+
+        A message flows upstream on a link that its sender dialed, and downstream on one that its receiver
+        dialed.
+        """
         (member,), direction = self.members, self.params["direction"]
         delay = {"latency": self.params["latency_ms"], "jitter": 0}
         for link in self.around([member]):
@@ -72,8 +76,11 @@ class SlightlySlowDisk(SlowDisk):
 
 
 def with_sharp_phases(drawn: FaultPlan, usable: Collection[type[Fault]], scale: float) -> FaultPlan:
-    """Adds them to a drawn plan. `usable` are the kinds of faults that the run may have, and `scale` is the
-    factor of its times."""
+    """Returns the plan with sharp phases added, in which the workloads pause and one member is slightly slow.
+
+    `usable` are the kinds of faults that the run may have, and `scale` is the factor by which its times are
+    multiplied.
+    """
     if Latency not in usable or drawn.duration < LEAST_DURATION * scale or len(drawn.phases) < 2:
         return drawn
     random, numbers = Random(f"{drawn.seed}:sharp phases"), itertools.count(1)

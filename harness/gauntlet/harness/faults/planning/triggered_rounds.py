@@ -1,10 +1,11 @@
-"""Where triggered faults come in a schedule.
+"""Places the faults that are triggered by the service's traffic in a schedule.
 
 Rules:
-1. A round of the short ones comes first, and again between the drawn phases.
-2. The outages follow the first turn of those, and come again now and then.
-3. `hold-watch` comes last. A later fault could make the copy list its keys again, and so hide a gap.
-4. The faults of rules 2 and 3 are numbered last, so that `--only` names the same others without them.
+1. A round of the short triggered faults comes first, and again between the drawn phases.
+2. The long outages come after each short fault has had one turn, and repeat now and then.
+3. `hold-watch` comes last. A later fault could make the service list its keys again, and so hide a gap.
+4. The faults of rules 2 and 3 are numbered last, so that the other faults have the same IDs for `--only` with
+   or without them.
 """
 
 from __future__ import annotations
@@ -50,8 +51,11 @@ def with_rounds(
     capabilities: Collection[str],
     may_kill: bool = False,
 ) -> FaultPlan:
-    """It has more than fits its duration, since only the traffic says how long a round takes. With
-    `may_kill`, `hold-watch` restarts a copy, and so reaches its very first watch."""
+    """Returns the plan with rounds of the traffic-triggered faults `kinds` added.
+
+    The result has more faults than fit its duration, since the length of a round depends on the traffic. With
+    `may_kill`, `hold-watch` restarts a copy of the service, and so can hit its very first watch.
+    """
     refused = {kind.name(): why for kind in kinds if (why := kind.refusal(capabilities, members))}
     drawn = replace(drawn, refused={**drawn.refused, **refused})
     usable = [kind for kind in kinds if kind.name() not in drawn.refused]
@@ -66,7 +70,10 @@ def with_rounds(
         return Phase(quiet, (PlannedFault(f"f{next(numbers)}", kind, 0.0, 0.0, params),))
 
     def one_round(quiet: float) -> Iterator[Phase]:
-        """A compaction may end a watch for good, so it comes after the other faults of watchers."""
+        """Yields the phases of one round of the short triggered faults, shuffled, after `quiet` seconds.
+
+        A compaction may end a watch for good, so it comes after the other faults that hit watchers.
+        """
         for turn in range(max((kind.turns for kind in short), default=0)):
             shuffled = random.sample(short, len(short))
             for kind in sorted(shuffled, key=lambda kind: kind is CompactWhileAway):

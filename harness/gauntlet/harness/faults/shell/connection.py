@@ -24,7 +24,7 @@ class ShellLost(TargetError):
 
 
 class Reply(NamedTuple):
-    """The first word after the mark, the rest of that line, and the lines that came before it."""
+    """A marked reply line of the shell: its first word, the rest of the line, and the output before it."""
 
     word: str
     text: str
@@ -83,7 +83,7 @@ class Shell:
         raise self._lost(await self._ending(), output)
 
     async def close(self) -> None:
-        """Ends the shell's input, and then the command if that has not ended it."""
+        """Closes the shell's input, and kills the command if it does not exit within a second."""
         self._writer.close()
         await asyncio.wait([self._child.ended], timeout=_EXIT_SECONDS)
         await self._child.stop(grace=0.0)

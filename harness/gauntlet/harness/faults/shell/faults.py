@@ -1,7 +1,7 @@
-"""`kill`, `pause`, `isolate` and `cut` for a cluster that is not ours.
+"""The faults `kill`, `pause`, `isolate` and `cut` for an external cluster, injected through a shell.
 
-They take the place of the built-in faults of the same names, and only where the user has named one. They are
-in no group, and a seed never lets them take more than a minority.
+They replace the built-in faults of the same names, and only where the user has named one. They are in no
+group, and a generated schedule never lets them take more than a minority.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ LOOKS: Final = 5  # further heartbeats for a proof: followers send each other no
 
 
 class ShellFault(Fault):
-    """Opens a shell at each of its members, finds their processes, and only then begins."""
+    """Base class for faults that run shell commands on the members' machines.
+
+    The fault begins only after it has opened a shell at each of its members and found their processes.
+    """
 
     needs = SHELL
     whom = "one minority"
@@ -51,10 +54,12 @@ class ShellFault(Fault):
 
     @abstractmethod
     def _steps(self, name: str) -> Steps:
-        """Returns the commands for one of its members. Raises Refused."""
+        """Returns the shell commands that apply, prove and undo the fault at one member. May raise
+        Refused.
+        """
 
     def _taken(self) -> list[str]:
-        """Returns the members that the quorum has to do without."""
+        """Returns the members that this fault makes unavailable for a quorum."""
         return self.members
 
     async def start(self) -> None:
@@ -77,7 +82,9 @@ class ShellFault(Fault):
         await together(hold.begin(steps[name]) for name, hold in self._holds.items())
 
     async def took_effect(self) -> bool:
-        """One that has ended early is not the fault that was asked for."""
+        """Returns whether the shells reported evidence of the fault, and it did not end early at any
+        member.
+        """
         holds = self._holds.values()
         for _ in range(LOOKS):
             if not self._is_proven([hold.proof for hold in holds]):
@@ -165,7 +172,9 @@ class Pause(ShellFault):
         )
 
     async def heal(self) -> None:
-        """The checks of leases have to know when a member went on."""
+        """Resumes the members, and records when each pause ended if it ended early. The lease checks need
+        that.
+        """
         for name, hold in self._holds.items():
             if hold.lost_at is not None:
                 self.spans[name] = self._began, hold.lost_at
@@ -229,11 +238,11 @@ class Cut(_Partition):
         return network.Cut.draw(random, members)
 
     def _taken(self) -> list[str]:
-        """A quorum can have one of the two."""
+        """Returns only the first of the two members, because a quorum can still include one of them."""
         return self.members[:1]
 
     def _is_proven(self, proofs: Sequence[str]) -> bool:
-        """One side may have had nothing to say."""
+        """Returns whether at least one side has dropped packets. The other side may have sent nothing."""
         return any(proofs)
 
     def _steps(self, name: str) -> Steps:
@@ -260,5 +269,7 @@ BY_SHELL: Final[Mapping[type[Fault], type[Fault]]] = {
 
 
 def by_shell(kind: type[Fault]) -> type[Fault]:
-    """Returns what a fault that the user has named is on an external cluster."""
+    """Returns the shell-based variant of a fault for an external cluster, or the fault itself if it has
+    none.
+    """
     return BY_SHELL.get(kind, kind)

@@ -54,7 +54,10 @@ class PeerUrl(NamedTuple):
 
 
 class Socket(NamedTuple):
-    """`local` is None for a listener on all addresses, and `remote` for any listener."""
+    """A TCP socket as `ss` lists it, with the processes that own it.
+
+    `local` is None for a listener on all addresses, and `remote` is None for any listener.
+    """
 
     local: Address | None
     local_port: int
@@ -64,7 +67,10 @@ class Socket(NamedTuple):
 
 
 def peer_urls(member: ListedMember) -> list[PeerUrl]:
-    """Raises Refused for a URL that has no TCP port, or whose host is not a plain word."""
+    """Returns the host and port of each of the member's peer URLs.
+
+    Raises Refused for a URL that has no TCP port, or whose host is not safe to use in a shell command.
+    """
     found = []
     for text in member.peer_urls:
         try:
@@ -117,7 +123,9 @@ class Machine:
         return address.is_loopback or address in self.addresses
 
     def dialled(self, peers: Iterable[ListedMember]) -> set[tuple[Address, int]]:
-        """Returns the addresses at which the member has connections to a peer port of these."""
+        """Returns the remote address and port of each connection from the member to a peer port of
+        `peers`.
+        """
         ports = {url.port for peer in peers for url in peer_urls(peer)}
         return {
             (own.remote, own.remote_port) for own in self.sockets if own.remote and own.remote_port in ports
@@ -135,7 +143,7 @@ class Wanted(NamedTuple):
 async def survey(
     shell: Shell, wanted: Wanted, members: Sequence[ListedMember], tools: Sequence[str]
 ) -> Machine:
-    """Returns the machine of the wanted one among the members.
+    """Runs a script in the shell to find the wanted member's process, addresses and sockets.
 
     Raises TargetError if the shell lacks one of the `tools`, or the member's process is not there.
     """
@@ -153,7 +161,10 @@ async def survey(
 
 
 def read_survey(output: Iterable[str], wanted: Wanted, urls: Iterable[PeerUrl]) -> Machine:
-    """Returns what the lines of a survey show. `urls` are those of all members."""
+    """Parses the output of the survey script, and identifies the wanted member's process in it.
+
+    `urls` are the peer URLs of all members.
+    """
     label, member = wanted.label, wanted.member
     said: dict[str, list[list[str]]] = defaultdict(list)
     for kind, *words in filter(None, map(str.split, output)):
@@ -195,7 +206,10 @@ def read_survey(output: Iterable[str], wanted: Wanted, urls: Iterable[PeerUrl]) 
 
 
 def _has_the_id(wal: Sequence[str], member_id: int) -> bool | None:
-    """`wal` has the first bytes of a log in hex, if there is one. Its metadata begins with the ID."""
+    """Returns whether a write-ahead log belongs to this member, or None if no log was found.
+
+    `wal` has the first bytes of the log in hex. The log's metadata begins with the member's ID.
+    """
     if not wal:
         return None
     field = bytearray(b"\x08")  # The number 1, and then a varint.
@@ -206,7 +220,10 @@ def _has_the_id(wal: Sequence[str], member_id: int) -> bool | None:
 
 
 def _started_then(start: Sequence[str], expected: int) -> bool | None:
-    """`start` has the time of the boot, and the ticks from then to the start of the process."""
+    """Returns whether a process started at about the Unix time `expected`, or None if that is unknown.
+
+    `start` has the time of the boot, and the ticks from then to the start of the process.
+    """
     if not (expected and len(start) == 2 and all(map(str.isdecimal, start))):
         return None
     return abs(int(start[0]) + int(start[1]) / TICKS - expected) <= SAME_START_SECONDS
@@ -243,7 +260,7 @@ def _addresses(texts: Iterable[str]) -> set[Address]:
 
 
 def _address(text: str) -> Address | None:
-    """Returns None for a name, and for a wildcard."""
+    """Parses an IP address. Returns None for a host name and for a wildcard address."""
     try:
         address = ip_address(text.partition("%")[0].strip("[]"))
     except ValueError:

@@ -1,8 +1,8 @@
-"""Partitions as nftables rules, in a table that belongs to one fault.
+"""Implements partitions as nftables rules, in a table that belongs to one fault.
 
 The rules match only a member's peer port, and the peer ports of other members at their addresses. They also
-need the set `armed` to hold TCP, and the kernel takes that out unless it is renewed. So even rules that
-nobody deletes stop dropping packets.
+apply only while the set `armed` contains TCP, an element that the kernel expires unless it is renewed. So
+even rules that are never deleted stop dropping packets.
 """
 
 from __future__ import annotations
@@ -48,7 +48,10 @@ def drop(dialled: Iterable[tuple[Address, int]], listeners: Iterable[Socket] = (
 
 
 def _match(address: Address | None, port: int, side: str) -> str:
-    """`side` is `s` for the source of a packet, and `d` for its destination."""
+    """Returns the nftables expression that matches a TCP port, and the address if one is given.
+
+    `side` is `s` for the source of a packet, and `d` for its destination.
+    """
     if address is None:
         return f"tcp {side}port {port}"
     return f"{'ip' if address.version == 4 else 'ip6'} {side}addr {address} tcp {side}port {port}"

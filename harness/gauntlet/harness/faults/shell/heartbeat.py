@@ -1,4 +1,4 @@
-"""Keeps a fault in force at a member's machine for as long as Gauntlet asks for it twice a second.
+"""Keeps a fault active on a member's machine only while Gauntlet sends a heartbeat twice a second.
 
 Healing never depends on a new connection:
 
@@ -67,7 +67,10 @@ class Steps(NamedTuple):
 
 
 class Hold:
-    """One fault at one member. `proof` is the latest evidence, and `lost` says why it has ended early."""
+    """Keeps one fault active at one member, by sending heartbeats to a shell on its machine.
+
+    `proof` is the latest evidence of the effect. `lost` is the reason if the fault has ended early.
+    """
 
     def __init__(self, member: str, open_shell: Callable[[], Awaitable[Shell]]) -> None:
         self.proof = self.lost = ""
@@ -84,7 +87,9 @@ class Hold:
         return self._shell
 
     async def begin(self, steps: Steps) -> None:
-        """Returns once the fault is in force. Raises TargetError."""
+        """Starts the fault and its heartbeats, and returns once it is active. Raises TargetError on
+        failure.
+        """
         assert self._shell is not None
         self._steps = steps
         guardian = _GUARDIAN.format(next_word=_NEXT_WORD.format(DEADLINE_SECONDS))
@@ -102,13 +107,15 @@ class Hold:
         self._beating = asyncio.create_task(self._keep(self._shell), name=f"heartbeat to {self._member}")
 
     async def next_heartbeat(self) -> None:
-        """Waits until `proof` has been looked for again, unless the fault has ended."""
+        """Waits for the next heartbeat, which updates `proof`. Returns at once if the fault has ended
+        early.
+        """
         if not self.lost:
             self._beat.clear()
             await self._beat.wait()
 
     async def end(self) -> None:
-        """Returns once the machine has confirmed that nothing is left. Raises TargetError."""
+        """Undoes the fault, and waits for the machine to confirm that. Raises TargetError if it does not."""
         if self._failure:
             raise self._failure
         if self._beating is not None:
