@@ -1,7 +1,8 @@
-"""What a hunt has learned from its runs, and what it has tried. It is stored as episodes.json.
+"""Statistics on the code sites that a hunt's episodes have reached and the actions tried there
+(episodes.json).
 
-A try counts when it is drawn, so that runs which are under way at the same time make different ones. It is
-taken back if the action did not take place.
+A try is counted when it is drawn, so that concurrent runs make different tries. It is subtracted again if the
+action did not take place.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ MISSED: Final = 0.5  # of a try: what remains of it when its trap was not reache
 
 
 class Reach(Struct, array_like=True):
-    """How often one stimulus has reached one site."""
+    """Counts how often one stimulus (a workload step or fault) has reached one site in etcd's code."""
 
     times: int = 0  # episodes that reached it
     early: int = 0  # episodes that say something of the site, although they were not complete
@@ -28,7 +29,9 @@ class Reach(Struct, array_like=True):
 
 
 class Stimulus(Struct):
-    """What is known of one stimulus at one role."""
+    """The cost of one stimulus (a workload step or fault) at one member role, and the code sites it
+    reaches.
+    """
 
     surveys: int = 0
     complete: int = 0  # episodes in which it ran to its end before any action
@@ -100,7 +103,10 @@ class Table(Struct):
                     reach.early += 1
 
     def _learn_order(self, sites: list[str]) -> None:
-        """The sites are in the order of their first visits."""
+        """Records, for each new site, the last file operation or send to a peer that preceded it.
+
+        `sites` are in the order of their first visits.
+        """
         last_trace = ""
         for site in sites:
             if leaves_a_trace(site):
@@ -109,7 +115,9 @@ class Table(Struct):
 
 
 def role_in(plan: Plan, role: str) -> str:
-    """Returns the role as the table knows it. Followers are alike."""
+    """Returns the role under which statistics are kept: ALONE for a single member, FOLLOWER for any
+    follower.
+    """
     if plan.nodes == 1:
         return ALONE
     return FOLLOWER if role == OTHER else role

@@ -1,17 +1,19 @@
-"""What many runs showed, sorted by what they met: one bug is one finding, with a count.
+"""Groups the failures of many runs into findings: one finding per bug, with a count of its runs.
 
-One bug has many symptoms. So a run tells of as few findings as explain it:
-1. a known bug is one by its name. After one that spoils a cluster nothing else counts in that run;
-2. a store that stays wrong explains all that follows; otherwise a panic that nobody knows is one of its own;
-3. what fits a grave bug of the release counts for that bug, whatever its symptom;
-4. of all else, what shows a finding that there is already counts for that; otherwise the first that went
-   wrong is a new one, or that members hold different data, for then much else is wrong. What the same runs
-   showed besides is noted with it, until a run shows it alone;
-5. but one finding hides no other: a broken promise that its runs so far kept, it explains only while it is
-   rare, and only if that came after it;
-6. the same harm after crashes in different activities is several findings, until a crash in none does it too.
+One bug has many symptoms. So a run is attributed to as few findings as explain it:
+1. A known bug is one finding, under its name. After a bug that spoils the cluster's data, nothing else in
+   that run counts.
+2. Lasting damage to a store explains all later symptoms. Otherwise, an unknown panic is a finding of its own.
+3. A symptom that fits a grave known bug of the release counts for that bug.
+4. Of the other symptoms, any that is already a finding counts for that finding. Otherwise the earliest
+   becomes a new finding; but diverged data between members takes precedence, since it causes many other
+   symptoms. The other symptoms of these runs are noted with the finding, until a run shows one of them alone.
+5. One finding must not hide another. If its runs so far have kept a guarantee, the finding explains a
+   violation of that guarantee only while the finding is rare, and only if the violation came after it.
+6. The same damage after crashes in different activities counts as several findings, until it also follows a
+   crash outside any activity.
 
-Grouping can be wrong, so a finding keeps a run for each symptom that it has taken in.
+Grouping can be wrong, so a finding keeps a run for each symptom that it has absorbed.
 """
 
 from __future__ import annotations
@@ -42,9 +44,12 @@ FAILING = 4  # runs without any that could be carried out, after which one gives
 
 @dataclass(slots=True)
 class Finding:
-    """`small`: the smallest run that still shows it, once somebody has looked for one. It did so `showed`
-    times of `tries`. `besides`: how many of its runs had each other symptom; `runs_with`: the first of
-    those runs."""
+    """One distinct failure of a hunt, with the runs that showed it.
+
+    `small` is the smallest run that still shows it, once it has been shrunk. It was reproduced `showed` times
+    in `tries` tries. `besides` counts how many of its runs had each other symptom, and `runs_with` has the
+    first such run for each.
+    """
 
     symptom: Symptom
     first: Outcome
@@ -62,19 +67,23 @@ class Finding:
 
     @property
     def fixed_in(self) -> str:
-        """The release that fixes its bug; empty if there is none, or the target names no release."""
+        """The release that fixes the finding's known bug; empty if there is none, or the target names no
+        release.
+        """
         plan = self.first.plan
         releases = (*releases_used(plan.spec), plan.bugs_of)
         return next(filter(None, map(self.bug.fixed_in, releases)), "") if self.bug else ""
 
     @property
     def sign(self) -> Symptom:
-        """The symptom that the checks gave it in its example."""
+        """The symptom that the checks reported for this finding in its example run."""
         return self.example.sign_of(self.symptom)
 
     @property
     def title(self) -> str:
-        """With what is known of a known bug."""
+        """The finding's title: its symptom, with the title and fix of a known bug, or a note if it is
+        unconfirmed.
+        """
         if self.bug:
             fix = f" (fixed in {self.fixed_in})" if self.fixed_in else ""
             return f"{self.symptom}: {self.bug.title}{fix}"
@@ -86,26 +95,31 @@ class Finding:
 
     @property
     def sure(self) -> bool:
-        """Is it more than a slow machine?"""
+        """Whether the finding is confirmed, so that a slow machine cannot explain it."""
         return self.symptom.proven or self.showed > 0 or self.first.plan.spec.features.virtual_time
 
     @property
     def counts(self) -> bool:
-        """Does it fail its run? A known bug does so only in a strict one."""
+        """Whether the finding makes its run fail. A known bug does so only in a strict run."""
         return self.first.plan.strict or not self.symptom.known
 
     def keeps(self, outcome: Outcome) -> bool:
-        """Returns whether this is its first run, or the first with one of its symptoms."""
+        """Returns whether the run must be kept: it is the finding's first, or the first with one of its
+        symptoms.
+        """
         return any(outcome is run for run in (self.first, *self.runs_with.values()))
 
     def take_in(self, other: Finding) -> None:
-        """Counts the runs of another finding for this one."""
+        """Merges another finding into this one, with its run count and its symptoms."""
         self.times += other.times
         self.besides.update({other.symptom: other.times} | other.besides)
         self.runs_with = {other.symptom: other.first} | self.runs_with | other.runs_with
 
     def may_explain(self, symptom: Symptom, shown: Sequence[Symptom]) -> bool:
-        """shown: both and all else of one run, in order."""
+        """Returns whether another symptom of the same run may be a consequence of this finding.
+
+        `shown` has all symptoms of that run in order, including both.
+        """
         broken = {(each.check, each.promise) for each in (self.symptom, *self.besides)}
         follows = self.times < FREQUENT and shown.index(self.symptom) <= shown.index(symptom)
         return follows or (symptom.check, symptom.promise) in broken
@@ -141,12 +155,12 @@ class Findings(Watched):
 
     @property
     def counting(self) -> list[Finding]:
-        """Those that fail their runs."""
+        """The findings that make their runs fail, which excludes known bugs unless the run is strict."""
         return [each for each in self if each.counts]
 
     @property
     def hopeless(self) -> bool:
-        """Could none of several runs be carried out?"""
+        """Whether there have been at least FAILING runs, and the harness could carry out none of them."""
         return self.runs == self.failed.total() >= FAILING
 
     @property
@@ -156,16 +170,23 @@ class Findings(Watched):
 
     @property
     def spoilers(self) -> tuple[str, ...]:
-        """Known bugs that have been found, and would only keep further runs from finding others. Not those
-        whose requests may still show another one, unless they have failed to often enough."""
+        """The references of the known bugs that were already found, and whose triggering requests later runs
+        avoid.
+
+        They would only keep those runs from finding other bugs. A bug is not listed while the same requests
+        may still show another known bug, unless it has been hit ENOUGH times.
+        """
         met = {each.symptom.label: each.times for each in self if each.symptom.known}
         wanted = {bug.asks for bug in KNOWN_BUGS if bug.reference not in met}
         wanted -= {bug.asks for bug in KNOWN_BUGS if met.get(bug.reference, 0) >= ENOUGH}
         return tuple(bug.reference for bug in KNOWN_BUGS if bug.asks is not None and bug.asks not in wanted)
 
     def check(self) -> None:
-        """AssertionError with every finding or failure of the harness, and the command that repeats it; also
-        where most runs were undecided."""
+        """Raises AssertionError if there is a finding or a harness failure, or if most runs were
+        inconclusive.
+
+        The message lists each finding and failure with the command that repeats it.
+        """
         note_seen(self)
         series = campaign_series(self)
         if series.verdict is not Verdict.VALID:
@@ -174,16 +195,20 @@ class Findings(Watched):
             )
 
     def describe_undecided(self) -> list[str]:
-        """How many runs prove nothing, and why the first few do not."""
+        """Returns lines that say how many runs are inconclusive, and why the first few are."""
         head = f"{len(self.undecided)} of {self.runs} runs are inconclusive"
         return [head, *(f"  {each}" for each in self.undecided[:NAMED])] if self.undecided else []
 
     def describe(self) -> list[str]:
-        """Two lines for each of the `examples`."""
+        """Returns two lines for each finding or harness failure: an example run, and the command that repeats
+        it.
+        """
         return [line for what, command in self.examples() for line in (what, f"{REPEAT}{command}")]
 
     def examples(self) -> Iterator[tuple[str, str]]:
-        """For each finding or failure: an example, and the command that repeats it."""
+        """Yields, for each finding or harness failure, a description of one run and the command that repeats
+        it.
+        """
         for finding in self.counting:
             more = f" (and {finding.times - 1} more)" if finding.times > 1 else ""
             yield f"{finding.example}{more}", finding.example.plan.command()
@@ -193,11 +218,11 @@ class Findings(Watched):
             yield what, outcome.plan.command()
 
     def new(self, strict: bool = False) -> list[Finding]:
-        """Those that count: no known bugs, unless it is strict."""
+        """Returns the confirmed findings that are not known bugs. With `strict`, known bugs are included."""
         return [each for each in self if each.sure and (strict or not each.symptom.known)]
 
     def add(self, outcome: Outcome) -> list[Finding]:
-        """Takes a run in, and gives the findings that it is the first to show."""
+        """Adds a run's outcome, and returns the findings that this run is the first to show."""
         self.runs += 1
         self.seconds += outcome.seconds
         self.tested = self.tested or tested_in([outcome])
@@ -237,12 +262,16 @@ class Findings(Watched):
         return fresh
 
     def _widened(self, symptom: Symptom) -> Symptom:
-        """Applies rule 6."""
+        """Returns a damage symptom without its activity if that more general finding exists (the module's
+        rule 6).
+
+        Any other symptom is returned unchanged.
+        """
         plain = replace(symptom, call="")
         return plain if symptom.check == DAMAGE and plain in self.found else symptom
 
     def _explaining(self, outcome: Outcome) -> list[Symptom]:
-        """Returns the symptoms of the findings that the run counts for."""
+        """Returns the symptoms that identify the findings to which this run is attributed."""
         known = [symptom for symptom in outcome.symptoms if symptom.known]
         if any(symptom.label in SPOILING for symptom in known):
             return known
@@ -264,7 +293,11 @@ class Findings(Watched):
         return list(dict.fromkeys(met))
 
     def _causes(self, rest: list[Symptom]) -> list[Symptom]:
-        """Returns the findings to file symptoms under that neither damage nor a listed bug explains."""
+        """Returns those of a run's remaining symptoms that count as findings, taking the others as
+        consequences.
+
+        `rest` are the symptoms that neither lasting damage nor a known bug explains.
+        """
         panics = [each for each in rest if each.check == LOGS]
         differing = [each for each in rest if "hashes" in (each.check, each.promise)]
         there = [each for each in differing or rest if each in self.found and each not in panics]
@@ -279,14 +312,19 @@ class Findings(Watched):
 
 
 def hunt_series(findings: Findings, strict: bool = False, is_cut_short: bool = False) -> Series:
-    """Returns what decides a hunt. A run that the machine has kept from being made is only undecided."""
+    """Returns the summary of runs from which a hunt's verdict follows.
+
+    A run that could not be carried out because of the machine counts only as undecided.
+    """
     has_violation = bool(findings.new(strict))
     return replace(_apart_from_findings(findings), has_violation=has_violation, is_incomplete=is_cut_short)
 
 
 def campaign_series(findings: Findings) -> Series:
-    """Returns what decides `simulate` and a campaign. Every seed was asked for, so one that could not be run
-    is an error."""
+    """Returns the summary of runs from which the verdict of `simulate` or of a pytest campaign follows.
+
+    The user asked for every seed, so a seed that could not be run is an error.
+    """
     has_violation, has_error = bool(findings.counting), bool(findings.failed)
     return replace(_apart_from_findings(findings), has_violation=has_violation, has_error=has_error)
 
@@ -297,7 +335,9 @@ def _apart_from_findings(findings: Findings) -> Series:
 
 
 def exception_in(findings: Findings) -> str:
-    """Returns a sentence on the first run that had an exception and no violation, or an empty text."""
+    """Describes the first run that raised an exception and had no violation, or returns "" if there is
+    none.
+    """
     for outcome in findings.first_failed.values():
         if outcome.raised:
             return f"{outcome}; repeat with: {outcome.plan.command()}"
@@ -327,7 +367,11 @@ def counts(findings: Findings) -> str:
 
 
 def _is_undecided(outcome: Outcome) -> bool:
-    """A hunt excuses every known bug, to learn its name. A strict run is invalid by one all the same."""
+    """Returns whether the run is inconclusive: its verdict is unknown, or invalid without any symptom.
+
+    A hunt checks with known bugs suppressed, in order to name them. A strict run that hit one is still
+    invalid, and so not inconclusive.
+    """
     if outcome.verdict is Verdict.UNKNOWN:
         return not (outcome.plan.strict and any(symptom.known for symptom in outcome.symptoms))
     return outcome.verdict is Verdict.INVALID and not outcome.symptoms

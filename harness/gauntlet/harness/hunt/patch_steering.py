@@ -1,4 +1,4 @@
-"""What leads a hunt's episodes to a patch. steered_episodes.py chooses them by it.
+"""Learns which stimuli reach the code that a patch changes. steered_episodes.py chooses episodes accordingly.
 
 Rules:
 1. The goals are the blocks of the changed functions, and the sites near them. Nearer ones count more.
@@ -39,7 +39,10 @@ _EVERY_RUN: Final = "every run"
 
 
 class Steering:
-    """What it learns is kept in the table, so a hunt that is resumed goes on from there."""
+    """Learns from runs which stimuli (workload steps and faults) reach the code that a patch changes.
+
+    The statistics are kept in the hunt's table, so a resumed hunt continues with them.
+    """
 
     def __init__(self, patch: Patch, table: Table) -> None:
         self.patch, self.table = patch, table
@@ -52,7 +55,9 @@ class Steering:
         return bool(self.patch.functions) and Random(f"{seed}:steered").random() < STEERED
 
     def is_named(self, name: str) -> bool:
-        """Says whether the patch shares a word with the name of a fault, or of a step's method."""
+        """Returns whether the name of a fault or workload step shares a word with a patched function or
+        file.
+        """
         return not self._stems.isdisjoint(_stems(name.rpartition(".")[2]))
 
     def distance(self, site: str) -> Distance | None:
@@ -81,7 +86,9 @@ class Steering:
         self._lifts.clear()
 
     def lift(self, stimulus: str) -> float:
-        """Returns a number from 0 to 1."""
+        """Returns how much more often runs with this stimulus reach code near the patch than others, from 0
+        to 1.
+        """
         if stimulus not in self._lifts:
             self._lifts[stimulus] = max([0.0, *self._lifts_by_goal(stimulus)])
         return self._lifts[stimulus]
@@ -98,7 +105,7 @@ class Steering:
             yield self._importance(goal) * (with_it - without_it)
 
     def _blocks_reached(self, profile: Profile) -> Iterator[str]:
-        """Yields those of the changed functions, as `FILE FIRST LAST`."""
+        """Yields the coverage blocks of the changed functions that the run reached, as `FILE FIRST LAST`."""
         files = {function.file for function in self.patch.functions}
         for block, is_reached in profile.reached.items():
             if is_reached and block.file in files:
@@ -107,7 +114,9 @@ class Steering:
                     yield goal
 
     def _importance(self, goal: str) -> float:
-        """It is 0 for a block or site that is not near the patch."""
+        """Returns the weight of a coverage block or code site by its nearness to the patch; 0 if it is not
+        near.
+        """
         if goal not in self._importances:
             is_block = " " in goal
             self._importances[goal] = self._of_block(goal) if is_block else self._of_site(goal)

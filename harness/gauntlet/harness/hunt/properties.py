@@ -1,4 +1,4 @@
-"""The results for properties and their guarantees over the many runs of a search."""
+"""Aggregates the results for properties, such as linearizability, and their guarantees over many runs."""
 
 from __future__ import annotations
 
@@ -29,18 +29,22 @@ GUARANTEES: Final = {
     if check.name != APPLICATION
     for name, guarantee in check.guarantees.items()
 }
-"""What each guarantee of a store says. Those of an application or a user's check come with the runs."""
+"""The text of each guarantee of a store, by `check.name`. Those of a service or a user's check are not
+here.
+"""
 
 
 def states_of(properties: Mapping[str, PropertyResult]) -> tuple[tuple[str, str], ...]:
-    """Returns the name and the state of each property, which is all that a search keeps of a run's."""
+    """Returns the name and the state of each property, which is all that a search keeps of these results."""
     return tuple(
         (name, IN_PART if result.qualified else result.state.value) for name, result in properties.items()
     )
 
 
 def linearizability_bugs(properties: Mapping[str, PropertyResult]) -> tuple[str, ...]:
-    """Returns the references of the known bugs, if only those have made a run's history not linearizable."""
+    """Returns the references of the known bugs that broke linearizability in a run, if nothing else broke
+    it.
+    """
     result = properties[Property.LINEARIZABILITY]
     return tuple(bug.reference for bug in result.known_bugs) if result.state is State.KNOWN_BUG else ()
 
@@ -56,10 +60,10 @@ def guarantees_of(checks: Iterable[CheckResult]) -> tuple[tuple[str, bool], ...]
 
 @dataclass(slots=True)
 class PropertyCounts:
-    """In how many runs each property had each state.
+    """Counts in how many runs each property, such as linearizability, had each state.
 
-    `judged` says of each guarantee whether any run has judged it. It is None once a run does not tell, as
-    those of earlier releases do not.
+    `judged` maps each guarantee to whether any run has judged it. It becomes None if a run lacks that
+    information, as runs of earlier releases do.
     """
 
     runs: dict[str, Counter[str]] = field(default_factory=dict)
@@ -85,8 +89,11 @@ class PropertyCounts:
         return [name for name in (*users_own, *GUARANTEES) if not self.judged.get(name)]
 
     def state(self, name: str) -> str:
-        """Returns the gravest state that any run gave the property. One run that tested it is enough, except
-        that a qualification of linearizability is an objection, and stays."""
+        """Returns the most serious state that the property had in any run.
+
+        One run in which it held outranks runs in which it held only in part or was not tested. For
+        linearizability, however, "held in part" in any run prevails over "held".
+        """
         counts = self.runs[name]
         state = next(str(state) for state in _GRAVEST_FIRST if counts[state])
         if state == State.HELD and name == Property.LINEARIZABILITY and counts[IN_PART]:
@@ -94,7 +101,9 @@ class PropertyCounts:
         return state
 
     def lines(self) -> Iterator[str]:
-        """Yields one for each state that a property has."""
+        """Yields one line for each overall state, such as "violated", that lists the properties in that
+        state.
+        """
         for state in _GRAVEST_FIRST:
             names = [name for name in self.runs if self.state(name) == state]
             if state in (State.VIOLATED, State.ACCEPTED, State.KNOWN_BUG):

@@ -1,4 +1,6 @@
-"""A finding for those who maintain the store: what was promised, what happened, how to see it."""
+"""Writes a finding's bug report for the store's maintainers: the guarantee, what happened, how to reproduce
+it.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +45,9 @@ LAST_CALLS: Final = 15  # that are told of a member that ended
 
 
 def write_report(finding: Finding, folder: Path) -> None:
-    """report.md in the folder of the finding, and the page of the run that shows it, which begins with it."""
+    """Writes report.md into the finding's folder, and the HTML page of the example run, led by this
+    finding.
+    """
     example = finding.example
     about: Explanation = {"check": finding.sign.check, "text": "; ".join(example.reasons)}
     programs: Mapping[str, Any] = {}
@@ -63,7 +67,11 @@ def write_report(finding: Finding, folder: Path) -> None:
 
 
 def _circumstances(run: RunDirectory, finding: Finding, diagnosis: Diagnosis) -> list[str]:
-    """Of what needs a fault or a trap. Requests alone have a script."""
+    """Returns the report's lines on the faults or traps that led up to the finding.
+
+    There are none for a long run, a run of the user's service, or a finding that requests alone show, which
+    gets a script instead.
+    """
     plan = finding.example.plan
     if run.is_long or plan.application or not (finding.example.faults or plan.episodes):
         return []
@@ -73,7 +81,10 @@ def _circumstances(run: RunDirectory, finding: Finding, diagnosis: Diagnosis) ->
 
 
 def _hints(run: RunDirectory, finding: Finding) -> Iterator[str]:
-    """Such as the known bugs that may be behind a finding which fits none of them alone."""
+    """Yields the run's hints as Markdown lines, unless the finding is a known bug.
+
+    A hint may name known bugs that could be behind a finding which fits none of them alone.
+    """
     if finding.bug:
         return
     for hint in run.read_results().get("hints", ()):
@@ -81,8 +92,12 @@ def _hints(run: RunDirectory, finding: Finding) -> Iterator[str]:
 
 
 def _explanation(directory: RunDirectory, finding: Finding) -> tuple[Explanation, Diagnosis]:
-    """What the run tells of it. From then on results.json is what `gauntlet recheck` would write, unless the
-    run's diagnosis is about something else: then this finding comes first, if it fails the run."""
+    """Returns the finding's explanation and diagnosis from its example run, and rewrites the run's
+    results.json.
+
+    That file becomes what `gauntlet recheck` would write, except that this finding comes first if it fails
+    the run and the run's diagnosis is about something else.
+    """
     results, symptom = directory.read_results(), finding.sign
     found = results[FINDINGS] if FINDINGS in results else _told(directory)
     results = {**judge(directory), FINDINGS: found}
@@ -101,8 +116,11 @@ def _explanation(directory: RunDirectory, finding: Finding) -> tuple[Explanation
 
 
 def _told(directory: RunDirectory) -> dict[str, Explanation]:
-    """The explanation of everything that the run shows, by symptom: that with the most operations, for one
-    alone convinces nobody."""
+    """Returns an explanation for each symptom of the run, by `Symptom.bare`.
+
+    Of several for one symptom it takes the one with the most operations, since a single operation is weak
+    evidence.
+    """
     found: dict[str, Explanation] = {}
     result = RunResult(directory, judge(directory, strict=False))
     for symptom, about in evidence(result.record.checks):
@@ -123,8 +141,10 @@ def _told(directory: RunDirectory) -> dict[str, Explanation]:
 
 
 def _last_calls(history: Sequence[Operation], member: str, crash: Crash) -> list[int]:
-    """Returns the last calls of all clients, before the first one noticed that the member was gone. There
-    are none for a process that crashed before it had served anybody."""
+    """Returns the IDs of the last operations of all clients before any of them noticed the member's crash.
+
+    There are none for a process that crashed before it had served a request.
+    """
     its = [each for each in history if each.tags.get("member") == member]
     served = [each.call_time_ns for each in its if each.is_ok]
     alive = max((called for called in served if crash.started_ns <= called < crash.at_ns), default=None)
@@ -146,8 +166,12 @@ def markdown(
     built: str = "",
     told: Sequence[str] = (),
 ) -> Iterator[str]:
-    """The lines of the report. about: the explanation, told, with the name of its `check`. script: that shows
-    the finding, by requests alone. built: the instrumented binaries. told: the circumstances."""
+    """Yields the lines of a finding's bug report in Markdown.
+
+    `about` is the finding's explanation, including the name of its `check`. `script` is the code of a script
+    that shows the finding by requests alone. `built` names the instrumented binaries. `told` are further
+    lines on the circumstances.
+    """
     plan = finding.example.plan.redacted()
     head, *rest = in_words(about)
     title = _title(finding, head)
@@ -193,7 +217,9 @@ def markdown(
 
 
 def _title(finding: Finding, head: str) -> str:
-    """head: the label, and the contradiction."""
+    """Returns the report's title. `head`, the explanation's first line, is used if it fits and nothing is
+    better.
+    """
     label = finding.symptom.label
     if finding.bug:
         return f"{finding.symptom}: {finding.bug.title}"

@@ -24,7 +24,11 @@ LOG_LINES: Final = 10  # before the fault, and after it
 def circumstances(
     run: RunDirectory, diagnosis: Diagnosis, lines: Sequence[Line], version: str
 ) -> Iterator[str]:
-    """As Markdown. lines: of the history. version: of the release whose source is linked; empty for none."""
+    """Yields the Markdown of a bug report on the affected member, the preceding faults, its log and a script.
+
+    `lines` are the lines of the history. `version` is the etcd release whose source is linked; empty for
+    none.
+    """
     end_ns = max((line.get("return_ns") or line.get("at_ns") or 0 for line in lines), default=0)
     since_ns, at_ns = lead_up(diagnosis, members_of(run), end_ns)
     if diagnosis.member:
@@ -60,12 +64,14 @@ def _at(ns: int) -> str:
 
 
 def _stack(trap: Line) -> list[str]:
-    """`FUNCTION FILE:LINE`, the innermost first."""
+    """Returns the stack of the goroutine that a trap held, as `FUNCTION FILE:LINE`, the innermost frame
+    first.
+    """
     return str(trap["evidence"]["proof"]).split(" < ")
 
 
 def source_line(trap: Line) -> str:
-    """Of the site, as `FILE:LINE`."""
+    """Returns the `FILE:LINE` in etcd's source at which the trap held its goroutine."""
     function = re.split("[:+]", trap["params"]["site"])[1]
     frames = [frame.partition(" ") for frame in _stack(trap)]
     return next((place for name, _, place in frames if name == function), frames[0][2])
@@ -80,7 +86,7 @@ def _linked(frame: str, version: str) -> str:
 
 
 def _log(run: RunDirectory, diagnosis: Diagnosis, since_ns: int, at_ns: int) -> Iterator[str]:
-    """Before the crash and after it, the lines that the member logs least."""
+    """Yields a Markdown excerpt of the member's log: its rarest messages before the crash and after it."""
     logs = read_logs(run.path, members_of(run))
     own = [line for line in logs.lines if line.member == diagnosis.member]
     times = Counter(_message(line.raw) for line in own)

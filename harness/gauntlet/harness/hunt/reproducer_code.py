@@ -1,6 +1,6 @@
-"""The code of the scripts that show a finding. It runs where only grpcio and protobuf are installed.
+"""The template of the standalone scripts that reproduce a finding. It needs only grpcio and protobuf.
 
-`reproducer_writer.py` fills in the constants, writes down what stands below the mark, and uses `classes`
+`reproducer_writer.py` fills in the constants, copies the code below the mark, and also calls `classes`
 itself.
 """
 
@@ -33,7 +33,11 @@ SHOWN = "reproduced"
 
 
 def classes(messages: str) -> dict[str, Any]:
-    """Of lines like `Pair key=1:bytes items=2:*Item`: field, number, type; a star is for many."""
+    """Builds protobuf message classes from a compact schema, and returns them by name.
+
+    A line such as `Pair key=1:bytes items=2:*Item` gives each field's name, number and type. `*` means
+    repeated.
+    """
     file = descriptor_pb2.FileDescriptorProto(name="etcd.proto", package="etcd", syntax="proto2")
     for line in messages.strip().splitlines():
         name, *fields = line.split()
@@ -53,7 +57,7 @@ def classes(messages: str) -> dict[str, Any]:
 
 
 def words(answer: Any) -> str:
-    """Without its header, which is another one each time."""
+    """Returns a response as one line of text, after clearing its header, which differs from run to run."""
     headed = answer.range_response if hasattr(answer, "range_response") else answer
     if hasattr(headed, "header"):
         headed.ClearField("header")
@@ -61,7 +65,7 @@ def words(answer: Any) -> str:
 
 
 def listen(channel: Any, path: str, response: Any, told: list[str]) -> Any:
-    """A stream: it takes requests by `put`, and what the server says is added to `told`."""
+    """Opens a gRPC stream, and returns a queue for its requests. Responses are appended to `told` as text."""
     asked: queue.SimpleQueue[Any] = queue.SimpleQueue()
     call = channel.stream_stream(path, lambda each: each.SerializeToString(), response.FromString)
 
@@ -85,7 +89,11 @@ def listens(endpoint: str, seconds: float = 10) -> bool:
 
 
 def main(endpoint: str) -> int:
-    """Sends the requests to a member that has just begun. 1: what it said last, or on a stream, was wrong."""
+    """Sends the requests to a fresh member, and returns the exit code.
+
+    1 means that the last response, or the stream's output, was the wrong one; 0 that it was not; 2 that no
+    member listens.
+    """
     if not listens(endpoint):
         print(f"no member at {endpoint}: nothing was tried")
         return 2

@@ -1,4 +1,6 @@
-"""Writes a script of its own for a finding that a few requests show, and keeps it if it does show it."""
+"""Writes a standalone script for a finding that a few requests show, and keeps it if it reproduces the
+finding.
+"""
 
 from __future__ import annotations
 
@@ -43,9 +45,12 @@ _KINDS: Final = {
 
 
 def write_script(finding: Finding, folder: Path, tries: int, seconds: float) -> int:
-    """The script, in the folder, and how many of so many tries, each on a fresh member, it shows the finding
-    in. 0: there is none, because requests alone do not show it, or nothing can be started that they could be
-    sent to. seconds: that it should take at most."""
+    """Writes a script that reproduces the finding into `folder`, and returns in how many of `tries` it did
+    so.
+
+    Each try uses a fresh member. 0 means that no script was written, because requests alone do not show the
+    finding or no member can be started. `seconds` is the intended time limit.
+    """
     directory = finding.example.directory
     if directory is None:
         return 0
@@ -77,7 +82,7 @@ async def _write(
 
 
 async def _shows(path: Path, bench: Bench) -> bool:
-    """On a member of its own."""
+    """Runs the script against a fresh member, and returns whether it reproduced the finding."""
     async with bench.member() as (endpoint, _, _):
         child = spawn(python_command("-I", str(path), endpoint), log := path.with_suffix(".out"))
         try:
@@ -91,14 +96,17 @@ async def _shows(path: Path, bench: Bench) -> bool:
 
 
 def _answered_wrongly(shown: Shown) -> bool:
-    """Is it an answer that is wrong, and not something that only who watched the store would see?"""
+    """Returns whether the client itself can see the violation, as a wrong response or a crash.
+
+    It is False for a violation that shows only to an observer that watches the whole store.
+    """
     told = shown.lines if "stream" in shown.lines[-1] else shown.lines[-1:]
     accused = set(shown.about.get("operations") or ()) & {line["id"] for line in told}
     return shown.ended or shown.about["check"] == "watch" or bool(accused)
 
 
 def script(finding: Finding, sent: Sequence[Sent], shown: Shown) -> Iterator[str]:
-    """The text of it: constants, and the code of `standalone`."""
+    """Yields the text of the reproducer script: its constants, then the code of reproducer_code.py."""
     infos = [INFO[each.rpc] for each in sent]
     schema = "\n".join(_schema([each.request for each in sent], [info.response for info in infos]))
     known = reproducer_code.classes(schema)
@@ -148,15 +156,19 @@ def _in_docstring(line: str) -> str:
 
 
 def _literal(text: str) -> str:
-    """As Python has it; a character that comes very often is written once."""
+    """Returns a Python expression for the text, in which a long run of one character is written as `'x' *
+    n`.
+    """
     pieces = re.split(r"((.)\2{99,})", text)
     told = [f"{many[0]!r} * {len(many)}" for many in pieces[1::3]]
     return " + ".join(each for pair in zip_longest(map(repr, pieces[::3]), told) for each in pair if each)
 
 
 def _schema(requests: Iterable[Message], responses: Iterable[type[Message]]) -> Iterator[str]:
-    """etcd's messages as `standalone.classes` takes them: what the requests have, and all that may be
-    answered."""
+    """Yields the schema lines for `reproducer_code.classes`.
+
+    They cover the fields that the requests use, and all fields of the responses.
+    """
     fields: dict[str, dict[str, FieldDescriptor]] = {}
     whole: set[str] = set()
 

@@ -1,7 +1,7 @@
-"""The fewest requests that show a finding, sent one after the other to a single member that has just begun.
+"""Finds the fewest requests that reproduce a finding when sent sequentially to a single fresh member.
 
-What clients asked in a run is asked again, in the order of the calls and without any fault, and judged by the
-check that found it. So only findings that need no fault and no second client at the same moment come out.
+The requests of a run are sent again, in the order of the calls and without any fault, and judged by the check
+that reported the finding. So this works only for findings that need no fault and no concurrent clients.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ INFO: Final = {path.rpartition(".")[2]: info for path, info in services.items()}
 
 @dataclass(frozen=True, slots=True)
 class Sent:
-    """`stream`: which it is sent on, None for a unary call."""
+    """A request to replay. `stream` identifies the stream that it is sent on, or is None for a unary call."""
 
     rpc: str
     request: Message
@@ -65,8 +65,11 @@ class Sent:
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """What the requests brought about: the explanation, the lines of the history of whoever sent them, and
-    whether the member has ended."""
+    """The result of a replay that reproduced the finding.
+
+    `about` is the explanation, `lines` is the sending client's history, and `ended` is whether the member
+    exited.
+    """
 
     about: Mapping[str, Any]
     lines: Sequence[Mapping[str, Any]]
@@ -74,7 +77,10 @@ class Shown:
 
 
 def requests(directory: RunDirectory, until_ns: int | None) -> list[Sent]:
-    """All that clients sent in a run, in order, up to a moment. A lease keeps the id that it was given."""
+    """Returns the requests that clients sent in a run up to `until_ns`, in order.
+
+    Each lease grant asks for the ID that it got in the run.
+    """
     times, has_root = {}, False
     for _, line in Unpacker(digests=False).unpack(enumerate(read_lines(directory.history_file), 1)):
         at = line.get("call_ns", line.get("at_ns", 0))
@@ -92,16 +98,21 @@ def requests(directory: RunDirectory, until_ns: int | None) -> list[Sent]:
 
 
 def _unreachable(url: str) -> str:
-    """The ports of a run are not reserved after it. Different URLs stay different, all on port 0."""
+    """Rewrites a loopback URL to one on port 0, where nothing can listen. Different URLs stay different.
+
+    The ports of a run are not reserved after it has ended.
+    """
     port = r"127\.0\.0\.1:([1-9]\d*)"
     return re.sub(port, lambda found: "127.1.{}.{}:0".format(*divmod(int(found[1]), 256)), url)
 
 
 class Bench:
-    """Single members of the target, each started for one try, without proxies. `folder`: where they live."""
+    """Starts a fresh single member of the target for each replay, without proxies. Their data goes in
+    `folder`.
+    """
 
     def __init__(self, plan: Plan, folder: Path) -> None:
-        """TargetError where the target is no program that we can start."""
+        """Raises TargetError if the target is not a program that Gauntlet can start locally."""
         target = provide(Options(plan.spec.members, nodes=1), directory=folder)
         if not isinstance(target, LocalCluster):
             raise TargetError(f"{plan.target} is no program of ours to start")
@@ -114,7 +125,9 @@ class Bench:
 
     @asynccontextmanager
     async def member(self) -> AsyncIterator[tuple[str, Path, Child]]:
-        """(HOST:PORT, the folder of its log, its process); it serves."""
+        """Starts a fresh member, waits until it serves, and yields its HOST:PORT, its log's folder and its
+        process.
+        """
         self._tries += 1
         folder, ports = self.folder / str(self._tries), PortPool()
         client, peer = (f"http://127.0.0.1:{ports.take()}" for _ in range(2))
@@ -131,7 +144,9 @@ class Bench:
             shutil.rmtree(folder, ignore_errors=True)
 
     async def shows(self, sent: Sequence[Sent], symptom: Symptom, check: str) -> Shown | None:
-        """Whether the requests bring the symptom about, by the check that knows it."""
+        """Replays the requests on a fresh member. Returns the evidence if `check` reports the symptom, or
+        else None.
+        """
         lines = _Lines()
         async with self.member() as (endpoint, folder, child):
             await _send(sent, endpoint, lines)
@@ -178,7 +193,9 @@ async def _serving(connection: EtcdClient) -> None:
 
 
 async def _send(sent: Sequence[Sent], endpoint: str, lines: _Lines) -> None:
-    """The whole store is watched meanwhile, as in a run."""
+    """Sends the requests in order and records them in `lines`, while watching the whole store as a run
+    does.
+    """
     async with EtcdClient(endpoint) as looking, EtcdClient(endpoint) as asking:
         store = StoreWatch({"m1": Client(LOOKING, "m1", looking, lines, TIMEOUT)}, b"\0", ALL)
         client = Client(ASKING, "m1", asking, lines, TIMEOUT, witnessed=store.told)
@@ -200,7 +217,7 @@ async def _send(sent: Sequence[Sent], endpoint: str, lines: _Lines) -> None:
 
 
 class _Streams:
-    """The streams of one client; whatever they say is read at once."""
+    """The open streams of one client. Their responses are read as soon as they arrive."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -235,8 +252,10 @@ Shows = Callable[[Sequence[Sent]], Awaitable[Shown | None]]
 async def fewest(
     sent: Sequence[Sent], shows: Shows, seconds: float = MOST_SECONDS
 ) -> tuple[Sequence[Sent], Shown] | None:
-    """The fewest and simplest requests that so many seconds of trying come upon; None when not even all of
-    them, one after the other, show it."""
+    """Shrinks the requests, for at most `seconds`, to the fewest and simplest that still show the finding.
+
+    Returns them with the evidence, or None if not even the full sequence shows it.
+    """
     until, found = time.monotonic() + min(seconds, MOST_SECONDS), None
     for size in (*(each for each in LAST if each < len(sent)), len(sent)):
         found = await shows(sent[-size:])
@@ -272,7 +291,7 @@ async def fewest(
 
 
 def simpler(message: Message) -> Iterator[Message]:
-    """The message without one of its fields, or without one item of a list, at any depth."""
+    """Yields copies of the message that each lack one field or one list item, at any depth."""
     for field, value in message.ListFields():
         name = field.name
         less = _copy(message)

@@ -1,4 +1,4 @@
-"""Many runs, each with a seed of its own: what they show is sorted, and each finding made small."""
+"""The search loop: makes many runs with different seeds, groups their failures and shrinks each finding."""
 
 from __future__ import annotations
 
@@ -28,16 +28,19 @@ TRIES: Final = 10  # of the smallest run, to say how often it shows the finding
 
 
 class _Broken(Exception):
-    """No further run may begin."""
+    """Raised in place of a new run after a failure that may have left the shared cluster broken."""
 
 
 class _Enough(Exception):
-    """The search has found what it was to find."""
+    """Raised to abandon the runs in progress once the search has found enough."""
 
 
 class Search:
-    """`directory`: where runs that show something stay; without one none does. `strict`: known bugs are made
-    small like new ones."""
+    """Runs plans on a pool of workers, collects their findings, and shrinks them.
+
+    `directory` is where runs with findings are kept; without it, none are. With `strict`, known bugs are
+    shrunk like new ones.
+    """
 
     def __init__(
         self,
@@ -52,7 +55,10 @@ class Search:
         self.strict = strict
         self.findings = Findings() if directory is None else directory.findings()
         self.broken = ""
-        """Why a run with commands failed. What they have left, the next one would add to: there is none."""
+        """The reason why a run with the user's fault commands failed, or empty.
+
+        No further run begins then, because it would add to the damage that those commands have left.
+        """
         self._cluster = asyncio.Lock()
         self.budget: Budget | None = None
 
@@ -65,7 +71,7 @@ class Search:
 
     @property
     def within_budget(self) -> bool:
-        """May the search begin another run?"""
+        """Whether the write budget allows the search to begin another run."""
         return self.budget is None or self.budget.allows_search(bool(self.unexamined))
 
     async def _in_turn(self, plan: Plan, place: Path | None) -> Outcome:
@@ -81,8 +87,11 @@ class Search:
     async def seek(
         self, plans: Iterator[Plan], more: Callable[[], bool], enough: Callable[[], bool] = lambda: False
     ) -> None:
-        """One plan after the other, side by side, while there is one and `more` says so. What is known to end
-        clusters is avoided once it has been met. Once there is `enough`, runs under way are given up."""
+        """Runs the plans concurrently, until they are exhausted or `more` returns False.
+
+        Known bugs that destroy a cluster are avoided once they have been found. When `enough` returns True,
+        the runs in progress are abandoned.
+        """
 
         async def one_after_the_other() -> None:
             while more() and self.within_budget and not self.broken and (plan := next(plans, None)):
@@ -96,7 +105,10 @@ class Search:
         await self.write_missing_reports()
 
     async def _look(self, plan: Plan) -> None:
-        """Runs it; the run stays when it is the first to show a finding, or one of its symptoms."""
+        """Runs the plan, and records its outcome and findings.
+
+        The run's directory is kept only if it is the first to show a finding, or one of a finding's symptoms.
+        """
         outcome = await self._run(plan, self._place(plan))
         before = list(self.findings)
         fresh = self.findings.add(outcome)
@@ -119,7 +131,9 @@ class Search:
                 await self._write(finding)
 
     async def examine(self, left: Callable[[], float] = lambda: math.inf) -> None:
-        """Makes every finding small that counts and was not looked at yet, while there are seconds left."""
+        """Shrinks each finding that counts and has not been shrunk yet, while `left` reports seconds
+        remaining.
+        """
         if any(each.first.plan.spec.features.controls_goroutines for each in self.unexamined):
             await self._examine_in_turn(left)
             return
@@ -127,8 +141,10 @@ class Search:
             await until_one_fails(*(self._examine(finding, left) for finding in self.unexamined))
 
     async def _examine_in_turn(self, left: Callable[[], float]) -> None:
-        """A race takes many runs to shrink: side by side none would get far. Diverged data comes first, then
-        the shortest runs."""
+        """Shrinks the findings one at a time: diverged data first, then those with the shortest runs.
+
+        A race takes many runs to shrink, so with all findings at once none would get far.
+        """
 
         def rank(finding: Finding) -> tuple[bool, int]:
             return finding.sign.check not in ("hashes", DAMAGE), (
@@ -144,7 +160,10 @@ class Search:
         return [each for each in self.findings if not each.tries and (self.strict or not each.symptom.known)]
 
     async def _examine(self, finding: Finding, left: Callable[[], float]) -> None:
-        """A few requests that show it on a single member say more than any smaller run."""
+        """Reduces a finding to a script of a few requests for a single member, or else shrinks its run.
+
+        A script is preferred, because it is more informative than any smaller run.
+        """
         plan = finding.first.plan
         if self.directory is not None and not (
             plan.spec.features.virtual_time or plan.application or finding.sign.check == DAMAGE
@@ -172,7 +191,10 @@ class Search:
             await self._count(finding, outcome.plan, repeats.of if plan.application else times)
 
     async def _count(self, finding: Finding, plan: Plan, times: int) -> None:
-        """How often the plan shows it; the first run that does is the example."""
+        """Runs the plan `times` times and records how often it shows the finding.
+
+        The first run that does becomes the finding's example.
+        """
         outcomes = await asyncio.gather(*(self._run(plan, self._place(plan)) for _ in range(times)))
         showing = [each for each in outcomes if each.shows(finding.symptom)]
         finding.tries, finding.showed = times, len(showing)
@@ -197,7 +219,7 @@ def _removed(outcome: Outcome) -> Outcome:
 
 
 async def every(seconds: float, act: Callable[[], None]) -> None:
-    """Until it is cancelled."""
+    """Calls `act` at intervals of `seconds` until it is cancelled."""
     while True:
         await asyncio.sleep(seconds)
         act()

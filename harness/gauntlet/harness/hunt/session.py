@@ -1,4 +1,4 @@
-"""One sitting of a hunt: begins or resumes it, and searches until the time is up."""
+"""Runs one invocation of `gauntlet hunt`: begins or resumes the hunt, and searches until the time is up."""
 
 from __future__ import annotations
 
@@ -74,7 +74,10 @@ def hunt_for(
     shrink: bool = True,
     patch: Patch | None = None,
 ) -> tuple[HuntDirectory, Search, bool]:
-    """The last of the three says whether it was interrupted."""
+    """Begins a hunt, or resumes the one in `out`, and runs it for `seconds`.
+
+    Returns the hunt's directory, the search with its findings, and whether it was interrupted.
+    """
     if out is not None and (out / HUNT).exists():
         directory = _again(out, given)
         if seconds is not None:
@@ -127,7 +130,10 @@ def _workers(given: Mapping[str, Any], jobs: int | None, dask: str | None) -> Wo
 
 
 def _again(path: Path, given: Mapping[str, Any]) -> HuntDirectory:
-    """A hunt that is there. It stays what it was, apart from what it may do to an external cluster."""
+    """Opens an existing hunt in order to resume it. Raises HarnessError if `given` contradicts its options.
+
+    Only the options that say what it may do to an external cluster can change.
+    """
     directory = HuntDirectory(path, given)
     directory.asked["given"].update({name: given[name] for name in given.keys() & _CHANGEABLE})
     for name, value in given.items():
@@ -141,7 +147,9 @@ def _again(path: Path, given: Mapping[str, Any]) -> HuntDirectory:
 def _begin(
     path: Path, seconds: float, given: Mapping[str, Any], jobs: int | None, dask: str | None, say: Say
 ) -> HuntDirectory:
-    """Whatever is wrong with what was asked for shows here, before anything is written."""
+    """Validates the options of a new hunt, and creates its directory. Errors are raised before anything is
+    written.
+    """
     given = {"target": Plan().target, "first": secrets.randbelow(2**31), **given}
     asked: dict[str, Any] = {"given": given, "seconds": seconds, "jobs": jobs, "settings": []}
     asked["episodes"] = True  # a hunt of an earlier release goes on without
@@ -164,7 +172,10 @@ def _begin(
 
 
 def _draws_delays(plan: Plan, dask: str | None, say: Say) -> bool:
-    """Seeds choose lock delays wherever Gauntlet builds etcd. Workers of dask may have no Go."""
+    """Returns whether the hunt's seeds may choose lock delays, which need an etcd that Gauntlet builds.
+
+    It builds that etcd if necessary. dask workers may have no Go toolchain for that.
+    """
     spec = plan.spec
     if plan.delays_locks:
         found_programs(plan.target, say, plan.lock_delays, plan.coverage)
@@ -188,7 +199,9 @@ def _plans(
     table: Table | None = None,
     steering: Steering | None = None,
 ) -> Iterator[Plan]:
-    """Of one seed after the other, without those that had their run. Episodes are drawn only with a table."""
+    """Yields the plan of each consecutive seed, skipping those in `done`. Episodes are drawn only with a
+    `table`.
+    """
     given = dict(asked["given"])
     target, first = given.pop("target"), given.pop("first")
     given = {name: tuple(value) if isinstance(value, list) else value for name, value in given.items()}
@@ -219,7 +232,10 @@ async def _go(
     shown: Path,
     shrink: bool,
 ) -> tuple[Search, bool]:
-    """Until the time is up, or somebody asks to stop: then the second is true."""
+    """Searches, and then shrinks the findings, until the time is up or a signal stops the hunt.
+
+    Returns the search, and whether it was interrupted.
+    """
     loop, stop = asyncio.get_running_loop(), Stop()
     search = Search(workers, say, directory, bool(directory.asked["given"].get("strict")))
     findings, until = search.findings, float(directory.asked["seconds"])
@@ -236,7 +252,10 @@ async def _go(
         return seconds < until and not enough
 
     def end_of_shrinking() -> float:
-        """Returns the second of the hunt. Time that --fail-fast has saved is not spent on shrinking."""
+        """Returns the deadline for shrinking, in seconds since the hunt began.
+
+        Time that --fail-fast has saved is not spent on shrinking.
+        """
         if "application" in directory.asked["given"]:
             return until + max((until - searched_from) * AFTERWARDS, FOR_A_COMMAND)
         latest = until + (until - searched_from) * AFTERWARDS
@@ -288,7 +307,9 @@ async def _go(
 
 
 def _set_terms(search: Search, asked: Mapping[str, Any], budget: float, say: Say) -> None:
-    """Gives the search its write budget on an external cluster, and says what will be done there."""
+    """Gives the search its write budget on an external cluster, and prints what the hunt will do to that
+    cluster.
+    """
     plan, jobs = next(_plans(asked)), search.workers.size
     load = f"{jobs} at a time, runs of up to {asked['given'].get('rate', max(RATES)):g} steps a second each"
     if plan.confined:

@@ -79,11 +79,14 @@ trap 'kill -KILL $(cat *.pid)' EXIT"""
 
 
 class Incomplete(Exception):
-    """The run has something that the script cannot do."""
+    """Raised when the run contains something that a shell script with etcdctl cannot reproduce."""
 
 
 class _Step(NamedTuple):
-    """`member`: the one that has to serve first; empty for a fault."""
+    """A command of the script, with its time in the run.
+
+    `member` has to be serving before the command runs; it is empty for a fault.
+    """
 
     at_ns: int
     command: str
@@ -91,7 +94,10 @@ class _Step(NamedTuple):
 
 
 def stock_script(run: RunDirectory, about: Explanation, lines: Sequence[Line], until_ns: int) -> list[str]:
-    """Returns the lines of the script, or none. about: the finding. lines: of the history."""
+    """Returns the lines of a shell script that repeats the run with stock etcd, or [] if that is impossible.
+
+    `about` is the finding's explanation, and `lines` are the lines of the history.
+    """
     stored = run.read_plan()
     plan, versions = Plan.from_json(stored), stored.get("etcd_versions") or []
     if len(versions) != 1 or not plan.spec.etcds or plan.spec.features.behind_proxy:
@@ -107,7 +113,11 @@ def stock_script(run: RunDirectory, about: Explanation, lines: Sequence[Line], u
 
 
 def _stock_flags(run: RunDirectory, members: Sequence[str], version: str) -> list[str]:
-    """How much log a member keeps for others matters only if one of them needed a snapshot."""
+    """Returns the run's member flags in a form that stock etcd of this version accepts.
+
+    If the version lacks `--snapshot-catchup-entries`, that flag is dropped. It matters only if a member
+    needed a snapshot, and then Incomplete is raised.
+    """
     flags = run.read_plan().get("member_flags") or ()
     if run.simulation_file.exists():
         flags = json.loads(run.simulation_file.read_text(encoding="utf-8")).get("flags", {}).get("m1", flags)
@@ -128,7 +138,12 @@ def script(
     lines: Sequence[Line],
     until_ns: int,
 ) -> list[str]:
-    """Raises Incomplete. etcd: the words that start a member, without its name and URLs."""
+    """Returns the lines of a shell script that starts a cluster and repeats the faults and requests up to
+    `until_ns`.
+
+    `etcd` is the command that starts a member, without its name and URLs. Raises Incomplete if the script
+    cannot repeat the run.
+    """
     faults = [fault for fault in faults if fault.start_ns <= until_ns and not fault.evidence.refused]
     steps = [*_fault_steps(faults, until_ns), *_request_steps(about, lines, faults, until_ns)]
     if len(steps) > MOST_STEPS or any(step.member not in ("", *members) for step in steps):
@@ -169,7 +184,10 @@ def _fault_steps(faults: Sequence[FaultRecord], until_ns: int) -> Iterator[_Step
 def _request_steps(
     about: Explanation, lines: Sequence[Line], faults: Sequence[FaultRecord], until_ns: int
 ) -> Iterator[_Step]:
-    """Concurrent requests come in the order of their responses."""
+    """Yields a script step for each request that changed the store or that shows the finding.
+
+    Concurrent requests are ordered by the times of their responses.
+    """
     named = set(about.get("operations") or ())
     calls = [line for line in lines if "call_ns" in line and line["call_ns"] <= until_ns]
     is_crash = about.get("check") == LOGS
@@ -190,7 +208,9 @@ def _request_steps(
 
 
 def _moment(line: Line, faults: Sequence[FaultRecord]) -> int:
-    """Returns a time of the call at which its member was running. A response can outlive its member."""
+    """Returns a time during the call at which its member was running. A response can arrive after it went
+    down.
+    """
     at_ns: int = line.get("return_ns") or line["call_ns"]
     for fault in faults:
         is_down = fault.start_ns <= at_ns and (fault.end_ns is None or at_ns < fault.end_ns)
@@ -202,7 +222,9 @@ def _moment(line: Line, faults: Sequence[FaultRecord]) -> int:
 
 
 def _lease_variables(calls: Sequence[Line], until_ns: int) -> dict[int, str]:
-    """Returns the name of a shell variable by the ID of each lease. None of them may have expired."""
+    """Returns the name of a shell variable for each lease ID. Raises Incomplete if a lease may have
+    expired.
+    """
     served = [line for line in calls if line["outcome"] == "ok"]
     ends = {
         line["request"].get("ID"): line["return_ns"] for line in served if line["rpc"] == "Lease/LeaseRevoke"
@@ -248,7 +270,7 @@ def _comparison(comparison: Line) -> str:
 
 
 def _request(rpc: str, request: Line, leases: Mapping[int, str]) -> str:
-    """Returns the arguments of etcdctl."""
+    """Returns the etcdctl arguments that send this request. Raises Incomplete if etcdctl cannot send it."""
     if rpc not in _COMMANDS:
         raise Incomplete
     command, arguments, flags = _COMMANDS[rpc]
@@ -275,14 +297,16 @@ def _request(rpc: str, request: Line, leases: Mapping[int, str]) -> str:
 
 
 def _plain(text: object) -> str:
-    """Returns text that neither the shell nor etcdctl reads as anything else."""
+    """Returns the text if both the shell and etcdctl take it literally. Raises Incomplete otherwise."""
     if not (isinstance(text, str) and _PLAIN.fullmatch(text)) or len(text) > LONGEST_ARGUMENT:
         raise Incomplete
     return text
 
 
 def _value(value: object) -> str:
-    """A long one keeps its beginning and its length."""
+    """Returns a value as a shell word. A long value keeps its beginning, and is padded with zeros to its
+    length.
+    """
     text = _plain(value)
     if len(text) <= LONGEST_VALUE:
         return text

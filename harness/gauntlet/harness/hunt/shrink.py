@@ -1,11 +1,15 @@
-"""The same finding from a smaller run: fewer episodes, faults, settings, members, clients and kinds of
-requests, less load, fewer sites of lock delays.
+"""Shrinks a failing run: looks for a smaller plan that still shows the same finding.
 
-A simulated run repeats to the last byte, so one try tells. A real cluster shows a thing now and then: there a
-smaller plan is taken when `need` of `of` tries show it, and how often the last one does is counted.
+Smaller means fewer episodes, faults, settings, members, clients and kinds of requests, less load, and fewer
+sites of lock delays.
 
-Simulated etcd repeats too, but any change to the plan reorders its goroutines, and a race may then not
-happen. So a smaller plan gets several interleavings, and one that shows the finding becomes part of it.
+A simulated run is deterministic, so one try decides. A real cluster shows a finding only some of the time:
+there a smaller plan is accepted when `need` of `of` tries show it, and the final plan's reproduction rate is
+measured.
+
+Simulated etcd is deterministic too, but any change to the plan reorders its goroutines, and a race may then
+not happen. So a smaller plan is tried with several interleavings, and one that shows the finding becomes part
+of the plan.
 """
 
 from __future__ import annotations
@@ -35,7 +39,7 @@ Run = Callable[[Plan], Awaitable[Outcome]]
 
 @dataclass(frozen=True, slots=True)
 class Repeats:
-    """How often a plan has to show a finding."""
+    """The requirement that a plan shows a finding in at least `need` out of `of` runs."""
 
     need: int
     of: int
@@ -46,15 +50,18 @@ class Repeats:
 
     @property
     def always(self) -> bool:
-        """Does one run tell?"""
+        """Whether a single run decides, as on a deterministic target."""
         return self.of == 1
 
 
 async def shrink(
     outcome: Outcome, symptom: Symptom, run: Run, at_once: int, more: Callable[[], bool] = lambda: True
 ) -> Outcome:
-    """The smallest run that a number of tries comes upon, while `more` allows them. One thing is made smaller
-    after the other. at_once: as many runs as go on side by side."""
+    """Returns the smallest run with the symptom that a limited number of tries finds, while `more` returns
+    True.
+
+    It reduces one aspect of the plan after another. `at_once` is the number of concurrent runs.
+    """
     if outcome.plan.spec.features.controls_goroutines:
         return await _shrink_race(outcome, symptom, run, at_once, more)
     repeats = Repeats.on(outcome.plan.target)
@@ -78,8 +85,11 @@ async def shrink(
 async def _shrink_race(
     outcome: Outcome, symptom: Symptom, run: Run, at_once: int, more: Callable[[], bool]
 ) -> Outcome:
-    """Ending the load early keeps the race, and makes every later try cheaper. With fewer sites, each gets
-    more of the delay, and the race becomes likelier."""
+    """Shrinks a run of simulated etcd, trying several goroutine interleavings for each smaller plan.
+
+    Ending the load early keeps the race, and makes every later try cheaper. With fewer sites of lock delays,
+    each gets more of the delay, and the race becomes likelier.
+    """
     tried: set[Plan] = set()
 
     def candidates(less: Callable[[Outcome], Iterator[Plan]], times: int, boldest: int) -> Iterator[Plan]:
@@ -103,7 +113,7 @@ async def _shrink_race(
 
 
 async def showing(plan: Plan, symptom: Symptom, run: Run, repeats: Repeats) -> bool:
-    """Whether so many of so many runs show it."""
+    """Runs the plan `repeats.of` times, and returns whether at least `repeats.need` runs show the symptom."""
     outcomes = await asyncio.gather(*(run(plan) for _ in range(repeats.of)))
     return sum(each.shows(symptom) for each in outcomes) >= repeats.need
 
@@ -112,7 +122,10 @@ async def showing(plan: Plan, symptom: Symptom, run: Run, repeats: Repeats) -> b
 
 
 def _episodes(outcome: Outcome) -> Iterator[Plan]:
-    """An audit that finds damage ends the run, so the last that was played comes first."""
+    """Yields plans with fewer episodes, beginning with only the last one that ran.
+
+    An audit that finds damage ends the run, so that episode is the likeliest cause.
+    """
     plan = outcome.plan
     played = [each.episode for each in outcome.episodes] or plan.episodes  # with their seeds
     for episodes in dict.fromkeys((*((episode,) for episode in reversed(played)), *_without(played))):
@@ -134,7 +147,10 @@ def _parts(outcome: Outcome) -> Iterator[Plan]:
 
 
 def _faults(outcome: Outcome) -> Iterator[Plan]:
-    """What needs none mostly needs a single member, too."""
+    """Yields plans with no faults or fewer faults, and plans with a single member.
+
+    A finding that needs no fault usually needs only one member, too.
+    """
     plan = outcome.plan
     if plan.faults != "none":
         plain = replace(plan, faults="none", only="")
@@ -147,7 +163,10 @@ def _faults(outcome: Outcome) -> Iterator[Plan]:
 
 
 def _one_fault(outcome: Outcome) -> Iterator[Plan]:
-    """Of a command. Failing that, fewer of the schedule."""
+    """Yields smaller plans for a run of the user's service.
+
+    First come short runs with one kind of fault or none, then the same schedule with fewer faults.
+    """
     plan = outcome.plan
     if plan.faults == "none":
         return
@@ -203,7 +222,9 @@ def _calls(outcome: Outcome) -> Iterator[Plan]:
 
 
 def _without(items: Sequence[str]) -> Iterator[tuple[str, ...]]:
-    """The items without all of them, without each half, each quarter, and so on to each single one."""
+    """Yields subsets of the items: none of them, then all but each half, each quarter, down to each single
+    item.
+    """
     size = len(items)
     while size:
         for begin in range(0, len(items), size):

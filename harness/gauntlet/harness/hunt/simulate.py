@@ -1,4 +1,4 @@
-"""Many seeds of the simulated cluster, one a core: what they find is collected and made small."""
+"""Runs the simulated cluster with many seeds, one per core, and collects and shrinks the findings."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ def campaign(
 ) -> Findings:
     """Runs the plan with each of the seeds, `jobs` at a time (None: as many as there are cores).
 
-    It ends with the first finding, unless it is to keep going. `say` gets a line of progress every so many
-    seconds.
+    It stops at the first finding unless `keep_going` is set. `say` gets a line of progress at intervals of
+    `seconds`.
     """
     require_posix()
     read_profile(plan.profile)  # else every seed would fail on a wrong one
@@ -63,8 +63,10 @@ def campaign(
 
 @interrupted_by_signal_errors()
 def warm_up() -> None:
-    """A short run in this process, so that the seeds' processes inherit the node's modules and tables.
-    Loading them costs about half as much as a seed."""
+    """Makes a short run in this process, so that forked workers inherit the node's loaded modules and tables.
+
+    Loading them costs about half as much as running a seed.
+    """
     plan = SIMULATED.changed({"workload": "kv", "faults": "none", "duration": 0.5})
     with TemporaryDirectory(prefix="gauntlet-") as parent:
         outcome_of(plan, Path(parent, "run"))

@@ -1,4 +1,4 @@
-"""What the name of a site says, as in `sync:wal.WAL.sync+12:storage.storage.Save`."""
+"""Parses the names of sites (places in etcd's code), such as `sync:wal.WAL.sync+12:storage.storage.Save`."""
 
 from __future__ import annotations
 
@@ -20,7 +20,9 @@ def functions_of(site: str) -> list[str]:
 
 @cache
 def object_of(site: str) -> str:
-    """Returns the type whose method has the site, as `mvcc.store`. Its methods share its locks and data."""
+    """Returns the Go type whose method contains the site, such as `mvcc.store`. Its methods share locks and
+    data.
+    """
     return ".".join(functions_of(site)[0].split(".")[:2])
 
 
@@ -30,10 +32,14 @@ def package_of(site: str) -> str:
 
 @cache
 def is_of_metrics(site: str) -> bool:
-    """Says whether the site only serves metrics, so that no action there can change what clients see."""
+    """Returns whether this place in etcd's code only serves metrics, so that no action there can affect
+    clients.
+    """
     return bool(_OF_METRICS.search(functions_of(site)[0]))
 
 
 def leaves_a_trace(site: str) -> bool:
-    """Says whether the site operates on a file or sends to a peer, which outlasts a crash."""
+    """Returns whether this place in etcd's code operates on a file or sends to a peer, which outlasts a
+    crash.
+    """
     return is_file_site(site) or package_of(site) == _SENDING_PACKAGE

@@ -1,11 +1,11 @@
-"""Chooses the episodes of a run that a patch steers.
+"""Chooses the episodes of a run so that they exercise the code that a patch changes.
 
 Rules:
 1. A stimulus is *relevant* by its share of the sites near the patch, by its lift, and a little by its name
    (patch_steering.py). So a changed function needs no site of its own.
 2. Each distance from the patch has a fixed share of the weight, however many sites it has. The sites of a
-   changed function say when it runs. Those of its file say which stimuli make the state that it works on.
-3. An episode puts a trap near the patch, or anywhere on the way of a relevant stimulus, or runs one such
+   changed function show when it runs. Those of its file show which stimuli make the state that it works on.
+3. An episode puts a trap near the patch, or anywhere on the path of a relevant stimulus, or runs one such
    stimulus undisturbed, or several in a row, or runs them while a follower is away and must take a snapshot.
 4. A recovery follows between two audits, which shows state that was not saved or not restored.
 """
@@ -69,7 +69,11 @@ class SteeredAim(Aim):
         return self._one_of(ways)()
 
     def recovery(self, episode: Episode) -> str:
-        """A recovery that reaches the patch comes more often. Surveys of other stimuli get fewer."""
+        """Draws the crash, restart or snapshot recovery between the episode's two audits, or "" for none.
+
+        A recovery that reaches the patched code is chosen more often. Surveys of irrelevant stimuli get one
+        less often.
+        """
         weights = {
             name: weight * affordable(self.routes.price(name)) * (1 + len(RECOVERIES) * self._relevance[name])
             for name, weight in RECOVERIES.items()
@@ -96,7 +100,10 @@ class SteeredAim(Aim):
         return self.trapped(self._near[distance], stimuli)
 
     def _trap_on_the_way(self) -> Episode:
-        """The sites that few other stimuli reach come most."""
+        """Draws an episode with a trap in the code that a stimulus relevant to the patch runs.
+
+        Sites that few other stimuli reach are preferred.
+        """
         stimulus = self._one_of(self._relevance)
         places = {
             place: share**0.5 * self.routes.best[place].chance
@@ -116,7 +123,9 @@ class SteeredAim(Aim):
         return Episode(SNAPSHOT, FOLLOWER, on=LEADER, do=self._relevant_actions())
 
     def _relevant_actions(self) -> tuple[str, ...]:
-        """Draws stimuli that change the state, and leave the recovery to what follows."""
+        """Draws a few actions relevant to the patch that change the state. Restarts and snapshots are left
+        for later.
+        """
         weights = {
             name: IRRELEVANT + relevance
             for name, relevance in self._relevance.items()
@@ -131,7 +140,10 @@ class SteeredAim(Aim):
         return self.random.choices(list(weights), list(weights.values()))[0]
 
     def _weigh_stimuli(self) -> dict[str, float]:
-        """The weights add up to 1, or are all 0 while nothing is known to lead to the patch."""
+        """Returns each stimulus's relevance to the patch.
+
+        The weights add up to 1, or are all 0 while no stimulus is known to reach the patched code.
+        """
         relevance = dict.fromkeys(self.routes.names, 0.0)
         for distance, places in self._near.items():
             for name, owned in self.routes.owned.items():

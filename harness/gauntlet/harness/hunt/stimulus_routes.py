@@ -1,8 +1,9 @@
-"""The stimuli that one run can use, and the sites that they lead to, by what the hunt's table knows.
+"""Estimates from a hunt's statistics which sites in etcd's code each of a run's stimuli reaches, and how
+surely.
 
 Rules:
-1. A site may have come during a stimulus by chance, as one of a timer does. So the first sighting counts only
-   as much as sightings of that site have repeated elsewhere.
+1. A site may have been reached during a stimulus by chance, as a timer's site is. So the first sighting
+   counts only as much as sightings of that site have repeated elsewhere.
 2. A single member is a leader. Until a stimulus has been seen at the leader of a cluster, it is expected to
    reach there what it reaches at a single member.
 3. Sites that only serve metrics are left out.
@@ -32,14 +33,20 @@ DEAR: Final = 3.0  # the price from which a stimulus is used less
 
 
 class Place(NamedTuple):
-    """A site at a role. Where there are no traps, a stimulus stands for the site."""
+    """A site in etcd's code, at a member with a given role. Without traps, `site` is the name of a
+    stimulus.
+    """
 
     role: str
     site: str
 
 
 class Route(NamedTuple):
-    """A way to reach a place. `at` gets the stimulus, and `on` reaches the site, so many times."""
+    """A way to reach a site in etcd's code, with its chance of success and its cost.
+
+    The member with the role `at` gets the stimulus, and the one with the role `on` reaches the site `visits`
+    times.
+    """
 
     stimulus: str
     at: str
@@ -69,13 +76,16 @@ class Routes:
         ]
         self.steps = episode_stimuli.steps(plan, target)
         self.faults = {kind.name(): set(as_meant(kind).causes or ()) for kind in kinds}
-        """With the effects that each can have."""
+        """The effects that each usable fault can have, by the fault's name."""
         self.roles = (LEADER, FOLLOWER)[: plan.nodes]
         self.known = {(name, at): self._knowledge(name, at) for name in self.names for at in self.roles}
         self.to: dict[Place, list[Route]] = self._find()
         self.best = {place: max(routes, key=lambda route: route.merit) for place, routes in self.to.items()}
         self.owned: dict[str, dict[Place, float]] = {name: defaultdict(float) for name in self.names}
-        """By stimulus, its share of each place. A place that every stimulus reaches says little of any."""
+        """For each stimulus, its share of each place in the code that it reaches.
+
+        The share is small for a place that every stimulus reaches.
+        """
         for place, routes in self.to.items():
             total = sum(route.chance for route in routes)
             for route in routes:
@@ -83,14 +93,14 @@ class Routes:
 
     @property
     def names(self) -> list[str]:
-        """All stimuli."""
+        """The names of all stimuli that the run can use: workload steps and faults."""
         return [*self.steps, *self.faults]
 
     def restarts(self, name: str) -> bool:
         return Effect.RESTART in self.faults.get(name, ())
 
     def only_hinders(self, name: str) -> bool:
-        """Says whether the stimulus is a fault under which members keep running."""
+        """Returns whether the stimulus is a fault under which members keep running."""
         return name in self.faults and not self.restarts(name)
 
     def price(self, name: str) -> float:
@@ -118,12 +128,15 @@ class Routes:
 
 
 def affordable(price: float) -> float:
-    """Returns the factor by which a stimulus with this price is used less."""
+    """Returns a weight factor of at most 1 that makes an expensive stimulus less likely to be chosen."""
     return min(1.0, DEAR / price)
 
 
 def _reserved_by_workloads(plan: Plan) -> set[str]:
-    """Returns what only the run's clients may change. A fault that changes it too would be refused."""
+    """Returns the parts of the cluster's state (members, users) that only the run's workloads may change.
+
+    A fault that changes them too would be refused.
+    """
     workloads = plan.client_workloads()
     return {MEMBERS for kind in workloads if kind.spares} | {USERS for kind in workloads if kind.makes_users}
 

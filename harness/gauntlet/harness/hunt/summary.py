@@ -1,4 +1,4 @@
-"""What many runs have shown, in the same words for a hunt, its page, `simulate` and a campaign."""
+"""Summarizes the results of many runs, in the same words for a hunt, its page, `simulate` and a campaign."""
 
 from __future__ import annotations
 
@@ -22,8 +22,10 @@ def verdict_clauses(findings: Findings) -> list[str]:
 
 
 def linearizability(findings: Findings) -> str:
-    """Returns a clause on the histories. It is empty if no run has results by property, as in a hunt that an
-    earlier release has saved."""
+    """Returns a clause for the verdict line that says how many of the histories are linearizable.
+
+    It is empty if no run has results by property, as in a hunt that an earlier release has saved.
+    """
     states = findings.properties.runs.get(Property.LINEARIZABILITY)
     if not states:
         return ""
@@ -64,14 +66,19 @@ def titled(reference: str) -> str:
 
 
 def known_bug_lines(findings: Iterable[Finding]) -> Iterator[str]:
-    """Yields one for each finding, the most frequent first. One without a bug is what the user accepts."""
+    """Yields one line for each known-bug finding, the most frequent first.
+
+    A finding that matches no listed bug of etcd is shown as accepted by the user.
+    """
     for finding in sorted(findings, key=lambda finding: -finding.times):
         kind = State.KNOWN_BUG if finding.bug else State.ACCEPTED
         yield f"{kind} in {counted(finding.times, 'run')}: {titled(finding.symptom.label)}"
 
 
 def property_lines(findings: Findings) -> Iterator[str]:
-    """Yields one for each state that a property has, and one for the guarantees that no run has judged."""
+    """Yields summary lines: the properties grouped by their state, and the guarantees that no run has
+    judged.
+    """
     yield from findings.properties.lines()
     if unjudged := findings.properties.unjudged():
         yield f"{counted(len(unjudged), 'guarantee')} that no run judged: {listed(unjudged)}"

@@ -1,8 +1,9 @@
-"""What a judged run shows, without what differs from run to run. Two runs with an equal symptom met one bug.
+"""Reduces a run's violations to symptoms, which omit the details that differ from run to run.
 
-A known bug is its name, whatever it did. A store that stays wrong is its harm, and what the member was doing
-when it crashed. Anything else is the check that found it, the promise that it breaks, its code (of a panic
-its text without numbers), and the kind of request that was answered wrongly.
+Two runs with an equal symptom hit the same bug. A known bug is identified by its name, whatever it did.
+Lasting damage to a store is identified by the kind of harm, and by what the member was doing when it crashed.
+Anything else is identified by the check that found it, the violated guarantee, its code (for a panic, its
+text without numbers), and the kind of request that got the wrong response.
 """
 
 from __future__ import annotations
@@ -42,10 +43,14 @@ _NUMBERS: Final = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Symptom:
-    """`check`: by its name; or KNOWN or GRAVE, with the bug's reference as label. `code` identifies it, and
-    `label` is for people. Hunts of earlier releases stored no code, so it follows from the label by default.
-    `call`: the kind of request, or the error that it should not have got; of DAMAGE, what the member was
-    doing at its last fault."""
+    """A kind of violation, without the details of one run, so that failures of different runs can be
+    compared.
+
+    `check` is the name of the check, or KNOWN or GRAVE with the bug's reference as `label`. `code` identifies
+    the violation, and `label` is for people. Hunts of earlier releases stored no code, so it follows from the
+    label by default. `call` is the kind of request, or the error that it should not have got; for DAMAGE, it
+    is what the member was doing at its last fault.
+    """
 
     check: str
     label: str = field(compare=False)
@@ -60,7 +65,7 @@ class Symptom:
 
     @classmethod
     def of(cls, check: str, about: Explanation) -> Symptom:
-        """Without the kind of request."""
+        """Returns the symptom of a violation that this check has reported, without the kind of request."""
         label, code = alike(about["label"]), about.get("code", "")
         if code in _OF_MEMBERS:
             label, code = _last_words(about) or label, label
@@ -72,7 +77,10 @@ class Symptom:
 
     @classmethod
     def of_damage(cls, diagnosis: Diagnosis, members: Members) -> Symptom | None:
-        """Returns None without a harm, and where the checks have a name for it already."""
+        """Returns the symptom for lasting damage to a member's store.
+
+        Returns None if the diagnosis found no damage, or if the comparison of hashes already reports it.
+        """
         fault = diagnosis.last_fault
         if diagnosis.harm is None:
             return None
@@ -83,13 +91,17 @@ class Symptom:
         return cls(DAMAGE, f"a member {diagnosis.harm}")
 
     def among(self, explanations: Mapping[str, Explanation]) -> Explanation:
-        """Its entry of FINDINGS, which another label may have made."""
+        """Returns this symptom's explanation from a run's saved FINDINGS, even if it is stored under another
+        label.
+        """
         bare = replace(self, call="")
         same = (about for about in explanations.values() if Symptom.of(about["check"], about) == bare)
         return explanations.get(self.bare) or next(same)
 
     def is_in(self, symptoms: Iterable[Symptom]) -> bool:
-        """Returns whether one of them is this one, whatever the kind of request: repetitions differ in it."""
+        """Returns whether `symptoms` includes this one, ignoring the kind of request, which varies between
+        runs.
+        """
         return replace(self, call="") in (replace(other, call="") for other in symptoms)
 
     @property
@@ -102,7 +114,9 @@ class Symptom:
 
     @property
     def proven(self) -> bool:
-        """Does one run suffice? A slow machine can keep a member from serving in time."""
+        """Whether a single run proves the symptom. A failure to recover in time may be due to a slow
+        machine.
+        """
         return self.code != Code.MEMBER_NOT_RECOVERED.id
 
     def __str__(self) -> str:
@@ -115,25 +129,27 @@ class Symptom:
 
     @property
     def bare(self) -> str:
-        """Without the kind of request."""
+        """The symptom as text, without the kind of request."""
         return str(replace(self, call=""))
 
     @property
     def slug(self) -> str:
-        """For the name of a folder."""
+        """The symptom as a folder name of at most 80 characters."""
         words = (self.label,) if self.names_a_bug else (self.check, self.promise, self.label, self.call)
         whole = re.sub(r"[^\w.]+", "-", " ".join(dict.fromkeys(filter(None, words)))).strip("-.").lower()
         return whole if len(whole) <= 80 else f"{whole[:71]}-{crc32(whole.encode()):08x}"
 
 
 def alike(text: str) -> str:
-    """Without numbers and ids."""
+    """Returns the text with every number and ID replaced by `N`, so that similar messages compare equal."""
     return _NUMBERS.sub("N", text)
 
 
 def _last_words(crash: Explanation) -> str:
-    """Returns what the member logged. A runtime error has the same words for many mistakes, so it also gets
-    its location."""
+    """Returns the message that a member logged when it crashed.
+
+    Go's runtime errors have the same text for many bugs, so their top stack frames are appended.
+    """
     record = next(iter(crash.get("records") or ()), {})
     message, frames = str(record.get("message", ""))[:_LONGEST_TEXT], record.get("frames")
     if frames and "runtime error: " in message:
@@ -153,7 +169,10 @@ _BY_CODE: Final = {code.id: code for code in Code}
 def symptoms(
     checks: Sequence[CheckResult], rpcs: Mapping[int, str], errors: Mapping[int, str] | None = None
 ) -> tuple[Symptom, ...]:
-    """Returns all that the checks show, each once. rpcs, errors: of the history's lines, by their ids."""
+    """Returns the distinct symptoms in the results of the checks.
+
+    `rpcs` and `errors` map the IDs of the history's lines to their RPC names and error messages.
+    """
     return tuple(findings_by_symptom(checks, rpcs, errors or {}))
 
 
@@ -169,10 +188,11 @@ def findings_by_symptom(
     diagnosis: Diagnosis | None = None,
     members: Members | None = None,
 ) -> dict[Symptom, Explanation]:
-    """Returns the first finding of each symptom: what stands in logs, then the rest as it happened.
+    """Returns the first violation of each symptom: those from the members' logs, then the rest in time order.
 
-    The diagnosis comes before all that it explains. Damage explains everything but what showed well before
-    the member's last fault, and what looks like a known bug after that fault is left out.
+    The diagnosed cause comes before everything that it explains. Lasting damage explains everything except
+    what showed well before the member's last fault, and what looks like a known bug after that fault is left
+    out.
     """
     timed = sorted(evidence(checks), key=lambda pair: pair[1].get("at_ns") or 0)
     found = [(_with_call(symptom, about, rpcs, errors), about) for symptom, about in timed]
@@ -189,7 +209,11 @@ def findings_by_symptom(
 def _with_call(
     symptom: Symptom, about: Explanation, rpcs: Mapping[int, str], errors: Mapping[int, str]
 ) -> Symptom:
-    """One cause gives many kinds of request the same error, so an error counts in place of the kind."""
+    """Returns the symptom with `call` set to the kind of request that violated the guarantee, or to its
+    error.
+
+    One cause gives many kinds of request the same error, so the error is preferred if there is one.
+    """
     if symptom.known:
         return symptom
     accused = next(reversed(about.get("operations") or ()), -1)  # it stands last
@@ -205,8 +229,11 @@ def _with_call(
 def _around_damage(
     found: Sequence[tuple[Symptom, Explanation]], damage: Symptom, diagnosis: Diagnosis, members: Members
 ) -> list[tuple[Symptom, Explanation]]:
-    """A finding has the time at which its revision was first seen. That is somewhat before the fault if the
-    member has rewritten the revision."""
+    """Returns the violations with the damage symptom inserted before those that it may have caused.
+
+    A violation has the time at which its revision was first seen. That is somewhat before the fault if the
+    member has rewritten the revision.
+    """
     last_ns = max((about.get("at_ns") or 0 for _, about in found), default=0)
     since_ns, _ = lead_up(diagnosis, members, last_ns)
     fault = diagnosis.last_fault
@@ -222,7 +249,10 @@ def _around_damage(
 
 
 def _is_seen_by_revisions(by_values: CheckResult, checks: Sequence[CheckResult]) -> bool:
-    """Returns whether the check by revisions has wrong data too, in the same way: counted or suppressed."""
+    """Returns whether the revision-based `etcd` check also reports the wrong data that `by_values` found.
+
+    Both must report it in the same way: as a violation, or as suppressed.
+    """
     for check in checks:
         if check.name == "etcd":
             counted = {property_of(check.name, code) for code in violations(check)}
@@ -233,9 +263,12 @@ def _is_seen_by_revisions(by_values: CheckResult, checks: Sequence[CheckResult])
 
 
 def evidence(checks: Sequence[CheckResult]) -> Iterator[tuple[Symptom, Explanation]]:
-    """Each finding of a run as a symptom, without its call; with the explanation and the name of its
-    `check`. Under the alarm CORRUPT no member serves, and that says why. A contradiction of values counts
-    only if the check by revisions has missed it."""
+    """Yields each violation and known bug of a run as a symptom without its `call`, with its explanation.
+
+    The explanation includes the name of its `check`. A member's failure to recover is left out under the
+    CORRUPT alarm, which explains it. A violation found by values counts only if the check by revisions has
+    missed it.
+    """
     checks = [
         check for check in checks if check.name != BY_VALUES or not _is_seen_by_revisions(check, checks)
     ]
