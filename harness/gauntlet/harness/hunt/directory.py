@@ -439,11 +439,11 @@ class HuntDirectory:
             for name, hit, total in self.coverage.by_package()
             if total
         ]
+        if not rows:
+            return ""
         packages = table(("Package", "Reached", "Statements", "Share"), rows, (1, 2, 3))
-        lines = f"<p>{'<br>'.join(map(text, patch))}</p>" * bool(patch)
-        return f"<details><summary>{self.coverage.summary()}</summary>{packages}</details>{lines}" * bool(
-            rows
-        )
+        lines = f"<p>{'<br>'.join(map(text, patch))}</p>" if patch else ""
+        return f"<details><summary>{self.coverage.summary()}</summary>{packages}</details>{lines}"
 
     def _linked(self, outcome: Outcome) -> str:
         name, directory = f"seed {outcome.plan.seed}", outcome.directory

@@ -201,7 +201,8 @@ def drawn(
     if spec.features.local_processes or spec.features.virtual_time:
         tls, verify = random.random() < 0.25, random.random() < 0.5
         chosen.setdefault("tls", tls and spec.features.takes_tls)
-        chosen["env"] = (*[VERIFY] * verify, *given.get("env", ()))  # the last one counts
+        drawn_env = [VERIFY] if verify else []
+        chosen["env"] = (*drawn_env, *given.get("env", ()))  # the last one counts
     if delays:
         chosen.setdefault("lock_delays", drawn_delays(seed))
     if spec.features.managed:  # else the bugs of compaction and defragmentation come first in every run

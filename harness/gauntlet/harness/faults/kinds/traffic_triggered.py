@@ -148,7 +148,8 @@ class DropResponse(Triggered):
 
         for name in self.copies:
             self.moments.gates[name].withholds = partial(applied, name)
-        if not await self.until(lambda: self._hit, PATIENCE * habits.wrote_within(PATIENCE)):
+        patience = PATIENCE if habits.wrote_within(PATIENCE) else 0.0
+        if not await self.until(lambda: self._hit, patience):
             raise Refused(f"{NEVER_AROSE}: no copy wrote")
 
 

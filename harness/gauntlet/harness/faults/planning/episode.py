@@ -124,7 +124,8 @@ def _parsed(name: str, value: str, default: object) -> object:
         return True
     if isinstance(default, int):
         if not value.isdecimal() or (name == "visit" and not 1 <= int(value) <= MOST_VISITS):
-            raise ValueError(f"{name} takes a number{f' from 1 to {MOST_VISITS}' * (name == 'visit')}")
+            limits = f" from 1 to {MOST_VISITS}" if name == "visit" else ""
+            raise ValueError(f"{name} takes a number{limits}")
         return int(value)
     if name in ("at", "on") and value not in ROLES:
         raise ValueError(unknown("member", value, ROLES))
