@@ -116,11 +116,11 @@ def _is_a_conflict(operation: Operation) -> bool:
 
 
 def _suppressed_by_revisions(run: Run) -> tuple[Suppressed, bool]:
-    """Returns the `etcd` check's suppressed findings of wrong data by cause, and whether it has unsuppressed
-    ones.
+    """Runs the `etcd` check and returns (its suppressed findings of wrong data, whether it has others).
 
-    A finding is suppressed if a known bug or `--known` explains it. The check runs again, because its result
-    keeps only a few findings.
+    A finding is suppressed if a known bug or `--known` explains it, and these are grouped by that cause. The
+    bool is true if a finding of wrong data is not suppressed. The check runs again because its result keeps
+    only a few findings.
     """
     if run.known is None:
         return {}, False

@@ -20,7 +20,7 @@ class MemberFacts:
     max_request_bytes: int | None = 1536 << 10
     quota_backend_bytes: int | None = DEFAULT_QUOTA
     election_timeout: int | None = 1000
-    """In milliseconds. The simulator may draw a shorter one."""
+    """The member's election timeout in milliseconds. The simulator may randomly choose a shorter one."""
     auto_compaction: bool | None = False
     corruption_checks: bool | None = False
     """Whether the member compares hashes with the others, and so may raise the alarm CORRUPT."""
@@ -28,12 +28,21 @@ class MemberFacts:
     gateway: bool | None = True
     """Whether the member serves the JSON gateway on the port of its gRPC clients."""
     assumed: tuple[str, ...] = ()
-    """The names of the fields above whose values are assumptions, because something may hide the setting."""
+    """The names of the member's settings whose values are assumed, because the real ones may be hidden.
+
+    Only the fields declared above this one can be named.
+    """
     token_seconds: int | None = None
-    """How long a token lives at least. Like `max_learners` it is never assumed, and so unknown by default."""
+    """The minimum lifetime of an auth token, in seconds.
+
+    Like `max_learners` it is never assumed, and so is unknown (None) by default.
+    """
     max_learners: int | None = None
     strict_reconfig_check: bool | None = None
-    """Whether it refuses changes of members that could cost the quorum. This is never assumed either."""
+    """Whether the member refuses membership changes that could cost the quorum.
+
+    This is never assumed, and so is unknown (None) by default.
+    """
 
 
 DEFAULTS: Final = MemberFacts()
@@ -50,28 +59,28 @@ class Facts:
 
     members: dict[str, MemberFacts] = field(default_factory=dict)
     hidden_by: str = ""
-    """What may hide settings, in words for people, such as "the script"."""
+    """A phrase for reports that names what may hide members' settings from Gauntlet, such as "the script"."""
     managed: bool = True
-    """Gauntlet started the members. Otherwise somebody else may administer them."""
+    """Whether Gauntlet started the members. If not, somebody else may administer them."""
     full_api: bool = True
     virtual_time: bool = False
     any_program: bool = False
-    """The store need not name a leader or report revisions as etcd does."""
+    """Whether the store may be any program, which need not name a leader or report revisions as etcd does."""
     behind_proxy: bool = False
     others_write: bool = False
-    """Keys outside the run's prefix may change without a request in the history."""
+    """Whether keys outside the run's prefix may change without a request in the history."""
     etcd_versions: tuple[str, ...] = ()
     """The versions of the members that were identified as etcd. Their known bugs apply."""
     unidentified_versions: tuple[str, ...] = ()
     """The versions reported by members that are neither identified as etcd nor Gauntlet's own node."""
     flags: tuple[str, ...] | None = None
-    """The value of `Run.flags`, for users' checks. No built-in rule reads it."""
+    """The members' command-line flags (`Run.flags`), kept for users' checks. No built-in rule reads them."""
     distinct_members: bool = False
-    """Each endpoint of an external cluster was found to be one member, and no two the same."""
+    """Whether each endpoint of an external cluster was found to lead to one member, each a different one."""
     latency_ms: dict[str, float] = field(default_factory=dict)
-    """By endpoint of an external cluster: how long a linearizable read took there before the load."""
+    """The latency of a linearizable read before the load began, in ms, by endpoint of an external cluster."""
     used_before: bool = False
-    """Tests may have changed the cluster before the history begins."""
+    """Whether tests may have changed the cluster before the history begins."""
 
     def is_unknown(self, setting: str) -> bool:
         """Returns whether the setting is unknown for at least one member."""

@@ -59,16 +59,21 @@ class Finding:
     part: str | None = None
     revision: int | None = None
     due: tuple[str, str] | None = None
-    """(what was expected, what was got)."""
+    """The texts (expected, actual) that a report shows for the violation, or None if there are none."""
     late_ns: int = 0
-    """For how long everybody could have known better. What is plainest to see is shown first of its label."""
+    """How long, in ns, the information behind the violation had been out of date, as in a stale read.
+
+    Among findings with the same label, the one with the greatest value is the clearest, and is shown first.
+    """
     brief: str = ""
-    """The contradiction in a short sentence, where its operations alone do not show it."""
+    """A one-sentence summary of the violation, for cases in which its operations alone do not show it."""
     code: str = ""
-    """Names the kind of violation, whatever the label says. By default the `id` of a label that is a
-    `Code`, and any other label itself."""
+    """The identifier of the kind of violation, which may differ from the human-readable `label`.
+
+    It defaults to `label.id` if the label is a `Code`, and otherwise to the label itself.
+    """
     evidence: object = field(default=None, repr=False, compare=False)
-    """What the rule saw, as a type of its own. It is not stored."""
+    """A rule-specific object with the details of the violation. It is not saved with the results."""
 
     def __post_init__(self) -> None:
         self.code = self.code or (self.label.id if isinstance(self.label, Code) else self.label)
@@ -121,7 +126,10 @@ class Finding:
 
 @dataclass(slots=True)
 class RecodedFinding(Finding):
-    """A finding about responses that earlier releases reported under another code. `--known` takes both."""
+    """A violation in responses that earlier releases reported under another code, `former_code`.
+
+    The option `--known` accepts either code.
+    """
 
     former_code: str = ""
 
@@ -139,7 +147,7 @@ class Tally:
 
     names: Sequence[str]
     known: Known | None = None
-    """Names the bug that a finding shows, where the cluster is known to have it."""
+    """A callback that returns the cluster's known bug that explains a finding, or None if none does."""
     checked: dict[str, int] = field(default_factory=dict)
     unproven: dict[str, str] = field(default_factory=dict)
     findings: list[Finding] = field(default_factory=list)
@@ -148,9 +156,9 @@ class Tally:
     labels: dict[str, int] = field(default_factory=dict)
     known_bugs: dict[str, list[Finding]] = field(default_factory=dict)
     refine: Callable[[Finding], None] | None = None
-    """As in `Run`."""
+    """A callback that gives a finding a more specific code, which names its circumstances (`Run.refine`)."""
     excused: dict[str, Counter[str]] = field(default_factory=dict)
-    """By guarantee and cause."""
+    """Counts of the observations that could not be judged, by guarantee and by reason, such as a fault."""
     _codes: Counter[str] = field(default_factory=Counter, init=False)
     """How many violations have each code, without those of known bugs."""
 

@@ -3,8 +3,8 @@
     plain(pb.PutRequest(key=b"a", lease=7))             {"key": "a", "lease": 7}
     filled(pb.PutRequest, {"key": "a", "lease": 7})     the message again
 
-A field that has its zero value is left out, as on the wire. Bytes are text where they are UTF-8, and otherwise
-``{"base64": text}``. An enum is its name, or a number that this version does not know.
+A field that has its zero value is left out, as on the wire. Bytes are text where they are UTF-8, and
+otherwise ``{"base64": text}``. An enum is its name, or a number that this version does not know.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _FORMS: dict[type[Message], Callable[[Message], dict[str, Any]]] = {}
 
 
 def plain(message: Message) -> dict[str, Any]:
-    """The message and all that is in it."""
+    """Converts a protobuf message, with all nested messages, to a JSON-ready dict of its set fields."""
     form = _FORMS.get(type(message))
     if form is None:
         form = _FORMS[type(message)] = _form(message)
@@ -31,7 +31,7 @@ def plain(message: Message) -> dict[str, Any]:
 
 
 def plain_bytes(value: bytes) -> str | dict[str, str]:
-    """Text where it is UTF-8, else marked base64."""
+    """Returns the bytes as text if they are valid UTF-8, and otherwise as ``{"base64": text}``."""
     try:
         return value.decode()
     except UnicodeDecodeError:
@@ -39,7 +39,10 @@ def plain_bytes(value: bytes) -> str | dict[str, str]:
 
 
 def filled(kind: type[M], value: Mapping[str, Any]) -> M:
-    """The inverse of `plain`. KeyError for a field that the message does not have."""
+    """Builds a protobuf message of type `kind` from the dict `value`. It is the inverse of `plain`.
+
+    Raises KeyError for a field that the message does not have.
+    """
     message = kind()
     _fill(message, value)
     return message
@@ -71,7 +74,7 @@ def _value(field: Any, held: Any) -> Any:
 
 
 def _form(message: Message) -> Callable[[Message], dict[str, Any]]:
-    """Made once per type: what to read of it, and how."""
+    """Returns a function that converts protobuf messages of this type to dicts. It is built once per type."""
     singles: list[tuple[str, Form | None]] = []
     messages: list[str] = []
     lists: list[tuple[str, Form | None]] = []
@@ -102,7 +105,9 @@ def _form(message: Message) -> Callable[[Message], dict[str, Any]]:
 
 
 def _single(field: Any) -> Form | None:
-    """How one value of the field is written; None: as it is."""
+    """Returns the function that converts one value of a protobuf field for JSON, or None if none is
+    needed.
+    """
     if field.message_type is not None:
         return plain
     if field.type == FieldDescriptor.TYPE_BYTES:

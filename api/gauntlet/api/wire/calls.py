@@ -227,7 +227,11 @@ class Call(Stream):
             self.connection.done(size)
 
     def fail(self, error: RpcError) -> None:
-        """Ends an unanswered call with an error that is not its handler's, and cancels the handler."""
+        """Ends the call with `error` and cancels its handler, unless the call is already answered.
+
+        This is for errors that do not come from the handler, such as a passed deadline or an oversized
+        message.
+        """
         if not self.answered:
             self.close(error)
             self._cancelled()

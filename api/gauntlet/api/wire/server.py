@@ -113,7 +113,7 @@ class Server:
 
         `ssl` must be given for the schemes with an s, and its ALPN is set here. `sock` is the listening
         socket of the URL where one was opened before (see listening.py); it then belongs to the server.
-        With `plain_too` a URL with TLS serves those who come without it as well.
+        With `plain_too` a TLS URL also accepts plain-text connections.
         Returns the URL with the port that was bound. Raises OSError, or ValueError for a URL that is none of
         these.
         """

@@ -149,8 +149,9 @@ class Rest(Protocol):
 
     @property
     def texts(self) -> dict[str, bytes]:
-        """A cache of the field's other encodings by name. Code that makes one stores it here for other
-        streams.
+        """A cache of the shared message field in other encodings, by a name such as "json".
+
+        The first stream that needs an encoding stores it here for the other streams.
         """
 
     def __len__(self) -> int: ...

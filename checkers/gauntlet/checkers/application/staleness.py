@@ -60,7 +60,10 @@ _WHY_LATE: Final = {
 
 
 class UnnamedClients:
-    """Marks a watch gap that is a violation only if the test's unnamed clients are all the same client."""
+    """The evidence type for changes that a watch of a test's unnamed clients skipped.
+
+    Those clients cannot be told apart, and the gap is a violation only if they are all the same client.
+    """
 
 
 class _Delay(NamedTuple):
@@ -368,8 +371,8 @@ class _View:
         return ""
 
     def _carried_on(self, old: Watch | None, new: Watch, key: bytes) -> bool:
-        """Returns whether the process kept running with the watch `new`, and did not stop before it could
-        list.
+        """Returns whether the process ran long enough after opening the watch `new` to have listed `key`
+        again.
         """
         if self._polls and self._end_ns < new.created_ns + LATE_NS:
             return False

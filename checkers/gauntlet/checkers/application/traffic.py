@@ -57,10 +57,10 @@ class Traffic:
 
     @cached_property
     def authors(self) -> dict[int, list[Operation]]:
-        """Maps each revision to the acknowledged write that made it, or else to all unanswered writes that
-        may have.
+        """Maps each revision to the writes that may have created it.
 
-        The list is empty where a lease may have ended, and for the writes of the Lock and Election services.
+        That is the acknowledged write with that revision, or else all matching writes of unknown outcome. The
+        list is empty where a lease may have ended, and for the writes of the Lock and Election services.
         """
         acknowledged = {}
         unanswered: dict[bytes, list[Operation]] = defaultdict(list)

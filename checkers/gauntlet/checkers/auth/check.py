@@ -94,8 +94,8 @@ class UnpermittedWatch(NamedTuple):
 
 
 class Unreplaced(NamedTuple):
-    """The history of a permission, under the assumption that no grant replaces an earlier one on its
-    range.
+    """Tracks when a user, role or permission would have existed if granting a permission never replaced an
+    earlier one on the same key range. It is part of the evidence `Listed`.
     """
 
     fact: Fact

@@ -134,9 +134,11 @@ def _check_dependencies(order: Sequence[Txn], graph: Graph, mask: int) -> None:
 
 
 def _nearest(graph: Graph, start: int, place: Mapping[int, int], known: dict[int, list[int]]) -> list[int]:
-    """Returns the earliest position in the order among the transactions that auxiliary node `start` leads to.
+    """Returns the earliest position in `place` of a transaction that the graph node `start` leads to.
 
-    The result is a list with that position, or empty if there is none. `known` caches results.
+    `start` is an auxiliary node of the dependency graph, not a transaction, and the path may pass through
+    other such nodes. The result is a list with that position, or empty if there is none. `known` caches
+    results.
     """
     ahead = [start]
     while ahead:

@@ -1,15 +1,17 @@
-"""How a history of format 3 stores long values.
+"""Replaces long values in a history of format 3 with their digests, and restores them when it is read.
 
-A `value` may be ``{"sha256": its first 32 digits, "bytes": length}``. One mention also has the content, as
-``"text"`` or ``"base85"``: the first, unless the history's first line has ``"digests": true``. Then only the
-values that Gauntlet's own workloads wrote have their content, because their checks parse it, and it may come
-after other mentions. Any other is read as a short stand-in, which keeps equality, but not order or size.
+A long `value` is written as ``{"sha256": the first 32 digits, "bytes": length}``. Its first occurrence also
+has the content, as ``"text"`` or ``"base85"``. If the history's first line has ``"digests": true``, only the
+values that Gauntlet's own workloads wrote have their content, because their checks parse it, and the content
+may come with a later occurrence. A value without content is read as a short stand-in, which preserves
+equality, but not order or size.
 
-A message of a snapshot has `blob_bytes` in place of a long `blob`. A short one, such as the digest at the
-end, has `sha256_before`: that of all blobs before it. The digest also has the `contents` of the file, unless
-that is too large to read (`backups`).
+A snapshot message has `blob_bytes` in place of a long `blob`. A message with a short blob, such as the final
+digest, has `sha256_before`: the hash of all blobs before it. The message with the digest also has a summary
+of the file, `contents`, unless the file is too large to read (`backups`).
 
-If the first line states format 3, any line may be packed like this. Otherwise those that state it are.
+If the first line states format 3, any line may be packed like this. Otherwise only the lines that state
+format 3 are packed.
 """
 
 from __future__ import annotations

@@ -174,8 +174,10 @@ class _Election:
                 fail(self.tally, "observe", Code.OBSERVATION_MISSED, text, before, operation)
 
     def _missed(self, before: Operation, after: Operation) -> str:
-        """Returns how many values of the leader shown in `before` an observer missed until `after`, as text
-        such as "2 values", or "" for none. The version of the leader's key counts its values.
+        """Returns how many proclaimed values an observer skipped between its messages `before` and `after`.
+
+        The result is text such as "2 values", or "" for none. Only the values of the leader in `before`
+        count; the version of its key says how many there were.
         """
         if not (isinstance(before.response, Seen) and isinstance(after.response, Seen)):
             return ""

@@ -31,7 +31,7 @@ RECONNECT: Final = SECOND  # after a fault, until its connections are new
 SETTLED: Final = 2 * SECOND  # the same after an undeclared one
 
 HOLDS: Final = frozenset({Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.LAG})
-"""The effects by which a member does its work late."""
+"""The fault effects that delay a member's work."""
 DEPOSES: Final = frozenset({Effect.RESTART, Effect.PAUSE, Effect.STALL, Effect.PARTITION, Effect.MEMBERSHIP})
 
 
@@ -44,20 +44,20 @@ class Settings:
     election_ms: int | None
     """The longest election timeout of a member; None if it is unknown."""
     request_bytes: int
-    """That every member accepts."""
+    """The largest request size, in bytes, that every member accepts."""
     quota_bytes: int
     compares_hashes: bool
-    """May members raise the alarm CORRUPT themselves?"""
+    """Whether any member may compare hashes with the others, and so raise the alarm CORRUPT itself."""
     certificates: bool
-    """May a client's certificate name a user?"""
+    """Whether any member may authenticate a user by the client's TLS certificate."""
     gateways: Collection[str]
     """The members that are known to have a JSON gateway."""
     token_ns: int
-    """For how long a token lives at least. A signed one has its end rounded down to a second."""
+    """The minimum lifetime of an auth token, in ns. A signed token's expiry is rounded down to a second."""
     learners: tuple[int, int]
-    """The least and the greatest number of them that a member can allow."""
+    """The lower and upper bound on the number of learners that the members' settings allow."""
     strict_reconfig_check: bool | None
-    """Whether any member has it; None if that is unknown for one."""
+    """Whether any member runs with `--strict-reconfig-check`, or None if that is unknown for some member."""
 
     @classmethod
     def of(cls, run: Run) -> Settings:
@@ -103,9 +103,12 @@ class Environment:
             Cause(Effect.STALL, member, start, end, end, "a stall", exact=False)
             for member, start, end in run.stalls
         ]
-        """Nobody caused these, so they excuse nothing. They can be the circumstances of a known bug."""
+        """The periods in which a member was unresponsive although no fault had stopped it.
+
+        They excuse no violation, but can be the circumstances of a known bug.
+        """
         self.own_faults = sum(CARRIED not in record for record in run.faults)
-        """The number of faults, without those of other epochs."""
+        """The number of the run's faults, not counting those carried over from other epochs of a long run."""
         self._knows_members = run.knows_members
         self._windows: dict[tuple[frozenset[Effect], str], Windows] = {}
         self._interruptions: dict[str, Windows] = {}

@@ -26,31 +26,31 @@ class Effect(StrEnum):
     """What a fault can do to the members or links that it hits."""
 
     RESTART = "restart"
-    """It is stopped, and starts again from its files."""
+    """The fault stops the member, which then starts again from its files."""
     PAUSE = "pause"
-    """Its process stands still, so it may be deposed without noticing."""
+    """The fault freezes the member's process, so a leader may be deposed without noticing."""
     STALL = "stall"
-    """Its Raft log or some of its threads wait, so it may be deposed and notice late."""
+    """The fault blocks the member's Raft log or some threads, so a leader may be deposed and notice late."""
     LAG = "lag"
-    """It applies entries or responds late, but takes part in Raft as usual."""
+    """The fault makes the member apply entries or respond late, while it takes part in Raft as usual."""
     PARTITION = "partition"
     """Messages between members, or between a member and its backend, are lost or late."""
     CLIENTS = "clients"
     """Messages between a member and its clients are lost or late."""
     CLOCK = "clock"
-    """Its clock jumps, or runs at the `rate` in the fault's parameters."""
+    """The fault makes the member's clock jump, or run at the `rate` in the fault's parameters."""
     DAMAGE = "damage"
-    """Its files change in a way that it may not notice."""
+    """The fault changes the member's files in a way that the member may not notice."""
     MEMBERSHIP = "membership"
     """Members are added or removed."""
     REQUESTS = "requests"
-    """Nothing but requests, which are in the history."""
+    """The fault only sends requests, which are recorded in the history."""
     UNDECLARED = "undeclared"
-    """Anything."""
+    """The fault's effects are not declared, so it may have done anything."""
     DISK_WAIT = "disk-wait"
-    """Beside `STALL`: what it waits for is its disk. Only known bugs ask for this."""
+    """The fault makes the member wait for its disk. This refines `STALL`, only to recognize known bugs."""
     OUTPUT_WAIT = "output-wait"
-    """Beside `STALL`: what it waits for is its log output. Only known bugs ask for this."""
+    """The fault blocks the member's log output. This refines `STALL`, only to recognize known bugs."""
 
 
 class Cause(NamedTuple):
@@ -68,11 +68,11 @@ class Cause(NamedTuple):
     fault: str
     peer: str = ANY
     rate: float = 1.0
-    """Of the member's clock."""
+    """The speed of the member's clock during the fault, where 1 is normal."""
     exact: bool = True
-    """False where the effect may have ended well before the fault."""
+    """Whether the effect lasted until the fault's `end`. If False, it may have ended well before."""
     deposes: bool = True
-    """Of an undeclared effect: may members have lost sight of each other?"""
+    """For a fault with undeclared effects, whether members may have lost contact, deposing the leader."""
 
     declared: bool = True
 

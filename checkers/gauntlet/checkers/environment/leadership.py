@@ -28,7 +28,7 @@ class Leadership:
     def __init__(self, run: Run) -> None:
         self._run = run
         self.observed = run.leader_changes is not None
-        """Was every change of the leader written down?"""
+        """Whether the run recorded every change of leader."""
         self._commits = sorted(
             (each for each in run.history if each.is_ok and _was_committed(each.call, each.response)),
             key=lambda each: each.call_time_ns,

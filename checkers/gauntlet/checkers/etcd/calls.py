@@ -320,7 +320,10 @@ REFUSALS: Final = frozenset(
         TTL_TOO_LARGE,
     }
 )
-"""The errors that the model explains. Any other definite error only says that nothing happened."""
+"""The errors that the model of etcd can predict from the request and the store's state.
+
+Any other definite error only says that the request had no effect.
+"""
 
 WITHOUT_EFFECT: Final = frozenset(
     Refused(f"etcdserver: {reason}")
@@ -330,8 +333,11 @@ WITHOUT_EFFECT: Final = frozenset(
         *("too many requests", "request is too large", "no leader"),
     )
 )
-"""Errors by which etcd turned a request away before it changed anything, whatever the store holds: they may
-come at any moment. Not among them: "mvcc: database space exceeded", which is also said after the write."""
+"""The errors with which etcd may reject a request at any moment, before it has changed anything.
+
+They do not depend on the store's contents. "mvcc: database space exceeded" is not among them, because etcd
+may also return it after the write.
+"""
 NO_SPACE_MESSAGE: Final = "etcdserver: mvcc: database space exceeded"
 
 

@@ -19,7 +19,7 @@ class _NoRequest(c.Txn):
 
 
 NO_REQUEST: Final = _NoRequest()
-"""An operation of a txn that names no request, as when a JSON gateway drops a misspelt name."""
+"""The placeholder for a txn operation without a request, as when a JSON gateway drops a misspelt field."""
 
 
 def within(key: bytes, start: bytes, end: bytes) -> bool:

@@ -1,29 +1,29 @@
-"""Finds the member whose store stays wrong, and the first sign of that.
+"""Finds the member whose store is permanently wrong, and the first sign of that damage.
 
 Such a member makes most later responses wrong, and the checks may take its version of the past for the true
-one, so their findings can accuse any member. Only responses that contradict each other directly count here:
+one, so their findings can blame any member. Only responses that contradict each other directly count here:
 
-- A *step back* is a linearizable response from a lower revision than one that had returned before it was
-  requested, or a write that gets that revision again. Either the later member has lost revisions, or the
-  earlier one has made too many.
-- Hashes of one revision, compacted at the same one, have to be equal.
+- A *step back* is a linearizable response with a lower revision than a response that had returned before its
+  call, or a write that gets that revision again. Either the member behind has lost revisions, or the member
+  ahead has created too many.
+- Hashes with the same revision and compact revision must be equal.
 
-The damaged member is, in this order:
+The first of these rules that applies names the damaged member:
 
-1. one that steps back behind itself across its restart;
-2. the one that a majority outvotes at the first comparison of hashes that fails;
-3. of the two in the first step back, the one ahead if it stays ahead of a third member too, if it alone had
-   shown wrong leases, rights or alarms before, or if it was restarted last, either just before or with a
-   repeated write; otherwise the one behind. A step back may be a stale read, so this needs a sign that it
-   lasts;
-4. the only member, if it applied a write twice.
+1. A member whose revision steps back across its own restart.
+2. The member that differs from the majority in the first comparison of hashes that fails.
+3. One of the two members in the first step back, given a sign that it is more than a stale read. The member
+   ahead is chosen if it also stays ahead of a third member, if it alone had shown wrong leases, permissions
+   or alarms before, or if it was restarted last, either just before or with a repeated write. Otherwise the
+   member behind is chosen.
+4. The cluster's only member, if it applied a write twice.
 
-Only a finding that names the repeated write shows that a member applies writes twice.
+A member counts as applying writes twice only if a finding names the repeated write.
 
-A third member that was away at the first step back may have got the damage in a snapshot. It is no witness
-against a member that no fault had touched. Nor does the hash of one that has installed a snapshot since then
-outweigh rule 3. And one that falls behind only after it has shown the same hash as the member ahead has
-damage of its own.
+A third member that was lagging at the first step back may have received the damage in a snapshot, so it is no
+evidence against a member that no fault had touched. The hash of a member that has since installed a snapshot
+does not outweigh rule 3. A member that falls behind only after it has shown the same hash as the member ahead
+has separate damage.
 """
 
 from __future__ import annotations
@@ -237,7 +237,9 @@ def _witnesses(run: Run, step: _StepBack, members: Iterable[str]) -> set[str]:
 
 
 def _restarted_at(run: Run, member: str, until_ns: int) -> int:
-    """Returns when the last fault began that restarted the member, or -1."""
+    """Returns the start time of the last fault up to `until_ns` that restarted the member, or -1 if none
+    did.
+    """
     starts = (fault["start_ns"] for fault in restarts_of(run.faults, member))
     return max((start for start in starts if start <= until_ns), default=-1)
 
@@ -310,8 +312,11 @@ def _higher(one: Operation, other: Operation) -> Operation:
 
 
 def _linearizable(run: Run) -> list[Operation]:
-    """Returns the reads and writes whose response has the revision of the whole cluster. Some stores put the
-    revision of the data there instead, if they read the past or refuse a txn."""
+    """Returns the successful linearizable reads and writes whose header has the cluster's current revision.
+
+    On stores that need not report revisions as etcd does, reads of past revisions and failed txns that wrote
+    nothing are left out: their header may have the revision of the data instead.
+    """
     return [
         operation
         for operation in run.history
@@ -430,7 +435,9 @@ def _comparisons(run: Run) -> Iterable[_Comparison]:
 
 
 def _first_agreements(run: Run, member: str, revision: int) -> dict[str, int]:
-    """Returns when each other member first had the same hash as this one, of that revision or a later one."""
+    """Maps each other member to the time when it first had the same hash as `member`, at `revision` or
+    later.
+    """
     times: dict[str, int] = {}
     for compared in _comparisons(run):
         if compared.revision >= revision:

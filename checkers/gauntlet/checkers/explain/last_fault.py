@@ -60,7 +60,7 @@ class LastFault:
     held_in: str = ""
     then_snapshot: bool = False
     struck_ns: int = 0
-    """When it began to act, which may be well after `start_ns`. Results of earlier releases lack it."""
+    """When the fault took effect, which may be well after `start_ns`. Results of earlier releases lack it."""
 
     @property
     def occasion(self) -> str:

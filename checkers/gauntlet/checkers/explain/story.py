@@ -141,8 +141,10 @@ def in_words(explanation: Explanation) -> list[str]:
 
 
 def _table(told: Sequence[Mapping[str, Any]], wrong: int | None = None, mark: str = "") -> Iterator[str]:
-    """Yields a line for each operation, with its ID, its time, its member or else its client, and its words.
-    The mark stands below the wrong one, and the faults of that time come last."""
+    """Yields a table row for each operation in `told`: its ID, time, member (or else client) and description.
+
+    `mark` is printed below the operation with the ID `wrong`. A last line lists the faults that were active.
+    """
     cells = [(f"#{row['id']}", _when(row), row.get("member") or f"client {row['client']}") for row in told]
     widths = [max(map(len, column)) for column in zip(*cells, strict=True)]
     for row, own in zip(told, cells, strict=True):

@@ -227,7 +227,11 @@ class Timeline:
         return any(grant.back >= after and grant.call <= before for grant in self.grants)
 
     def found_after(self, moment: int) -> bool:
-        """Returns whether a later request that went through the log found the lease, without a new grant."""
+        """Returns whether a put, txn or revocation called after `moment` shows that the lease still existed.
+
+        These requests go through the Raft log. A request does not count if the lease may have been granted
+        again in between.
+        """
         return any(
             seen.firm and seen.call > moment and not self.may_be_granted(moment, seen.back)
             for seen in (*self.lease.alive, *self.lease.revokes)

@@ -1,8 +1,8 @@
-"""Linearizability of the register workload, per key, twice: by value and revision, and by value alone.
+"""Checks each key of the register workload for linearizability twice: with and without its revisions.
 
 The two verdicts together tell what is wrong: when the values alone can be explained, the revisions are at
-fault. Both must be valid for the check to be; serializable reads are left out, since real time does not bind
-them.
+fault. The check is valid only if both are. Serializable reads are left out, since real time does not
+constrain them.
 """
 
 from __future__ import annotations
