@@ -36,7 +36,11 @@ _Parts = Mapping[Hashable, Sequence[Operation]]
 
 @dataclass(slots=True)
 class Part:
-    """The verdict on one partition. `order` explains all of it (valid) or its longest prefix (otherwise)."""
+    """The verdict on one partition of a history.
+
+    `order` is a linearization of the whole partition if it is valid, and otherwise of the longest prefix that
+    the search could linearize.
+    """
 
     key: Hashable
     verdict: Verdict
@@ -305,7 +309,9 @@ def _by_shortcut(checking: _Checking, operations: Sequence[Operation], budget: B
 
 
 def _shrink_and_explain(checking: _Checking, part: Part) -> None:
-    """Sets `shrunk` and `explanation` of an invalid part."""
+    """Shrinks a non-linearizable part to a small counterexample and explains it, storing the results in
+    `part.shrunk` and `part.explanation`.
+    """
     model, clock = checking.model, checking.clock
     seconds = SHRINK_SECONDS / EXPLAINED_PARTS if clock is not None else None
     with suppress(MemoryError):  # the verdict is certain without this

@@ -43,17 +43,19 @@ class Explanation:
 
     label: str
     text: str
-    """One or two sentences that name the operations."""
+    """One or two sentences that describe the violation and name the operations involved."""
     operations: list[Operation]
-    """The contradicting ones first called first; two or three in most cases."""
+    """The operations that contradict each other, sorted by call time. There are usually two or three."""
     expectations: list[Expectation] = field(default_factory=list)
     shrunk: list[Operation] = field(default_factory=list)
-    """A smaller history that still fails."""
+    """A reduced version of the history that is still not linearizable."""
     placed: int = 0
-    """How many operations of the part the longest prefix explains."""
+    """The number of operations in the longest prefix of the partition that the search could linearize."""
     part: Hashable = None
     confirmed: str = ""
-    """Who found again that the smaller history fails (`Shrunk.confirmed`); empty without one."""
+    """The method that confirmed that the shrunk history is not linearizable, such as "every order tried"
+    (`Shrunk.confirmed`). Empty if there is no shrunk history.
+    """
 
 
 def explain(

@@ -67,7 +67,9 @@ FAILURE = "failure"  # the tag that holds a `Failure`
 
 
 class Failure(NamedTuple):
-    """The call and the error of a failed operation that is checked as a read of what its error states."""
+    """The original call and error of a failed operation that was converted to a read, because its error (such
+    as "key not found") reveals the state.
+    """
 
     call: Any
     error: str
@@ -114,7 +116,9 @@ class History(Sequence[Operation]):
     __slots__ = ("_operations", "columns")
 
     columns: Any
-    """What the native kernel made of it (`porcupine.kernel`); None before that."""
+    """The cached copy of this history in the native kernel's format (`porcupine.kernel`), or None until it is
+    converted.
+    """
 
     def __init__(self, operations: Iterable[Operation]) -> None:
         ordered = sorted(operations, key=_CALLED)

@@ -29,7 +29,9 @@ class Intervals:
     required: list[bool]
     dropped: list[bool]
     contradiction: tuple[int, ...] = ()
-    """Operations that cannot all have happened, where the rules alone show it; the last called comes last."""
+    """The indices of operations that cannot all have happened, sorted by call time. Empty unless the rules
+    show such a contradiction without a search.
+    """
 
 
 def plain(operations: Sequence[Operation]) -> Intervals:

@@ -25,7 +25,9 @@ from porcupine.json_stream import JsonStream
 
 Record = Mapping[str, Any]
 Decode = Callable[[Record], tuple[Hashable, Hashable]]
-"""From a record to (call, response). Raises KeyError, TypeError or ValueError for one that makes no sense."""
+"""A function that converts a JSON record to (call, response). It raises KeyError, TypeError or ValueError for
+a malformed record.
+"""
 
 VERSION_FIELD = "format_version"
 HISTORY_FORMAT = 2  # the envelope is the same in formats 1 and 2

@@ -51,7 +51,7 @@ _ACCEPTED_EVERYWHERE, _NO_TOKEN_DECIDES = 2**32 - 1, 2**32 - 2
 _FIRST, _LAST = -(2**63), 2**63 - 1  # stand for minus and plus infinity among times
 
 Found = tuple[Hashable, list[Operation], SearchResult]
-"""A partition: its key, its operations, and what was found."""
+"""The outcome of searching one partition, as (its key, its operations, the search result)."""
 
 
 class KernelError(ValueError):

@@ -113,17 +113,23 @@ class Source:
 class Loaded:
     format: str
     name: str
-    """Of the model, after inference and aliases."""
+    """The name of the history's model, after inferring it and resolving aliases."""
     history: History
     model: Model[Any] | None = None
-    """None for what only Gauntlet's checks can judge: Elle's transactions, and queues with drains."""
+    """The model to check the history against. None for histories that only Gauntlet's checks can judge:
+    Elle's transactions, and queues with drains.
+    """
     assumptions: list[str] = field(default_factory=list)
-    """For people: what the verdict rests on besides the file and the options."""
+    """Notes for the user on what the verdict assumes beyond the file and the options."""
     options: Options = field(default_factory=Options)
     as_invoked: History | None = None
-    """The history before `failures.observe`, if that changed it."""
+    """The original history, before `failures.observe` turned failed operations into reads. None if that
+    changed nothing.
+    """
     valid_with: str = ""
-    """After a check that failed: an option with which it passes, such as ``--initial 0``."""
+    """A command-line option, such as ``--initial 0``, with which a history that failed the check would pass.
+    Empty if none is known.
+    """
 
     @property
     def missing_evidence(self) -> str:

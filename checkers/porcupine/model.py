@@ -98,10 +98,14 @@ class _Mark:
 
 
 NOTHING: Final = _Mark("NOTHING")
-"""Of `LastWriter.reads` and `writes`: the operation does not do that."""
+"""Returned by `LastWriter.reads` for an operation that reads no value, and by `LastWriter.writes` for one
+that writes none.
+"""
 
 ANYTHING: Final = _Mark("ANYTHING")
-"""Of `LastWriter.reads`: it depends on the state in a way that no single value names."""
+"""Returned by `LastWriter.reads` for an operation that depends on the state but does not require one
+particular value.
+"""
 
 
 class Model(Generic[S]):
@@ -109,7 +113,7 @@ class Model(Generic[S]):
 
     name: ClassVar[str] = ""
     about: ClassVar[str] = ""
-    """What the system does, in a sentence: for lists of models."""
+    """A one-sentence description of the modelled system, shown in lists of models."""
     uses_client: ClassVar[bool] = False
 
     def init(self) -> S:

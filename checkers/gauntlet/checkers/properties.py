@@ -1,4 +1,7 @@
-"""The properties of a store that a run gives a result for. Each code of a violation belongs to one."""
+"""Defines the properties of a store, such as durability, for which a run reports a result.
+
+Each violation code belongs to one property.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +26,11 @@ class Property(StrEnum):
 
 
 BY_VALUES: Final = "by-values"
-"""The check that decides linearizability by the values alone."""
+"""The name of the check that decides linearizability only from the values that clients wrote and read."""
 APPLICATION: Final = "application"
-"""The check of a user's application. Like a user's own check, it is a property of its own."""
+"""The name of the check of a user's application. Like a user's own check, it counts as a separate
+property.
+"""
 
 MEANINGS: Final[Mapping[str, str]] = {
     Property.LINEARIZABILITY: "the values that clients wrote and read fit one order, and that fits real time",
@@ -44,4 +49,4 @@ OTHER_NAMES: Final[Mapping[str, str]] = {
     **dict.fromkeys(("fields", "errors"), Property.EXACTNESS),
     "liveness": Property.AVAILABILITY,
 }
-"""What a user may type, with the property to suggest."""
+"""Maps words that a user may type in place of a property's name to the property that the error suggests."""

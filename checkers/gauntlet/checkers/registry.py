@@ -55,7 +55,10 @@ CHECKERS: dict[str, Checker] = {
     )
 }
 BESIDE: Final = ("cluster", "responses", "watch")
-"""These check every run, whatever its workload, and count where they found something to look at."""
+"""The names of the checks that are applied to every run, whatever its workload.
+
+Each counts towards the verdict only if it found something to check.
+"""
 
 
 class UnknownCheck(ValueError):

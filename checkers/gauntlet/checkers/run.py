@@ -102,9 +102,11 @@ class ScenarioClients(NamedTuple):
 
     own: Collection[Hashable]
     unnamed: str
-    """The name of the test's process. It may hold any number of client libraries."""
+    """The process name under which the test's own clients are recorded. They may use any number of client
+    libraries.
+    """
     has_a_restore: bool
-    """Whether the history is only what came before a restore, or after one."""
+    """Whether the history covers only the part of the scenario before or after a restore of the cluster."""
 
 
 @dataclass(slots=True)
@@ -125,66 +127,93 @@ class Run:
     faults: Sequence[Fields] = ()
     leader_changes: Sequence[int] | None = None
     rivals: Sequence[Fields] = ()
-    """Each time that several members said they lead: `at_ns`, and their `terms` by their names, first of
-    the one who has said so for longest."""
+    """One record for each time that several members claimed to be the leader at once.
+
+    `at_ns` is the time. `terms` maps the members' names to their terms, beginning with the member that has
+    claimed leadership for longest.
+    """
     election_ms: int | None = None
     """The longest election time-out that a member has, where that is known."""
     clock: Callable[[], float] | None = None
     seconds: float | None = 120.0
     memory: Callable[[], int] | None = None
     direct: bool = False
-    """Is the cluster ours? Otherwise others may change its members, users and alarms."""
+    """Whether Gauntlet manages the cluster. If not, others may change its members, users and alarms."""
     known: Callable[..., str | None] | None = None
-    """Names the bug that a finding shows, where the cluster is known to have it (`guarantees.Known`)."""
+    """A callback that returns the name of the cluster's known bug that explains a finding, or None if there
+    is none (`guarantees.Known`).
+    """
     notes: dict[str, Any] = field(default_factory=dict)
-    """For users' own checks."""
+    """Free-form data about the run, for checks that users write."""
     others_compact: bool = False
-    """May the store have been compacted without a request in the history?"""
+    """Whether the store may have been compacted without a request in the history."""
     own_prefix: bytes | None = None
-    """Where other clients write too: the keys that they leave alone. None: the history has every write."""
+    """The key prefix that only this run writes to, if unrecorded clients write to the store too. None if the
+    history has every write.
+    """
     within: Callable[[float, Callable[[], Any]], Any] | None = None
-    """Calls a function and gives its result, or None if it has to be stopped after about so many seconds."""
+    """A callback that runs a function with an approximate time limit in seconds. It returns the function's
+    result, or None if the function had to be stopped.
+    """
     failures: Sequence[Failure] = ()
     processes: Mapping[Hashable, Process] = field(default_factory=dict)
-    """By client, for those of an application."""
+    """Maps each client of the application under test to the process that the client belongs to."""
     undecoded: Sequence[Undecoded] = ()
-    """With any, no check of the history is decided."""
+    """Records of the application's traffic that could not be decoded. If there are any, the checks of the
+    history give an unknown verdict.
+    """
     omitted: Mapping[int, int] = field(default_factory=dict)
-    """By line ID: the bytes of its request's values of which only a digest was recorded."""
+    """Maps a request's ID in the history to the size in bytes of its values that were recorded only as a
+    digest.
+    """
     continued: bool = False
-    """Is it an epoch of a long run that inherits keys, leases and members from the one before?"""
+    """Whether this is an epoch (part) of a long run that inherits keys, leases and members from the previous
+    epoch.
+    """
     model: Model = field(default_factory=Model)
-    """What the store should return."""
+    """The model of etcd that specifies what the store should return."""
     flags: Sequence[str] | None = None
-    """Those of all members; None where they are configured elsewhere."""
+    """The command-line flags of all members, or None if the members are configured elsewhere."""
     load: Load | None = None
-    """Where the history has the calls of others as well."""
+    """Identifies the workload's clients, in a history that also has the calls of other clients."""
     locks: Sequence[tuple[str | bytes, str | bytes]] = ()
-    """An application's: the name of a lock or election, and the prefix that it guards."""
+    """The locks and elections of the application under test, each as (name, key prefix that it guards)."""
     isolation: str | None = None
     """The consistency model for the check `txn`."""
     locate: bool = False
-    """Search for an order also where a rule is broken, to show how far one gets."""
+    """Whether to search for a linearization even after a rule has shown a violation, so that the report can
+    show how far a valid order gets.
+    """
     refine: Callable[[Finding], None] | None = None
-    """Gives a finding the code that names its circumstances (`known_bugs`)."""
+    """A callback that gives a finding a more specific code if it shows the circumstances of a known bug
+    (`known_bugs`).
+    """
     leaders: Sequence[tuple[int, str]] = ()
-    """From when each member was seen to lead; an empty name while none was."""
+    """The observed leaders, each as (time from which it led, member name). The name is empty while no member
+    was seen to lead.
+    """
     begin_ns: int = 0
-    """Of an epoch: from when on its history has every line."""
+    """For an epoch (part) of a long run, the time from which its history is complete."""
     end_ns: int = UNLIMITED
-    """From when on the next epoch has every line. This one is cut off a little later."""
+    """For an epoch (part) of a long run, the time from which the next epoch's history is complete. This
+    epoch's history is cut off a little later.
+    """
     end_revision: int = UNLIMITED
-    """After which the next epoch has every revision."""
+    """For an epoch (part) of a long run, the revision after which the next epoch has every revision."""
     holders: Sequence[Fields] = ()
-    """Of an application's locks before this epoch, as the check `application` of the one before gave them."""
+    """The holders of the application's locks before this epoch (part) of a long run, as the `application`
+    check of the previous epoch reported them.
+    """
     traits: Collection[str] = ()
-    """In which the store may differ from etcd (`traits.apply_traits`)."""
+    """The names of the ways in which the store is allowed to differ from etcd (`traits.apply_traits`)."""
     recovered: Sequence[Fields] = ()
-    """What an application did after each phase of faults, as in members.json."""
+    """Records of how the application under test recovered after each phase of faults, as in members.json."""
     facts: Facts | None = field(default=None, kw_only=True)
     """What is known of the cluster and of each member's settings. A run that is made by hand has none."""
     stalls: Sequence[tuple[str, int, int]] = field(default=(), kw_only=True)
-    """Which member of Gauntlet's own cluster was silent from when to when, although no fault stopped it."""
+    """The periods in which a member of Gauntlet's own cluster was unresponsive although no fault stopped it,
+    each as (member name, start time, end time).
+    """
     snapshots: Callable[[str], Sequence[int] | None] = field(
         default=lambda _member: (), kw_only=True, repr=False, compare=False
     )
@@ -193,9 +222,9 @@ class Run:
     """True if every endpoint of an external cluster led to one member for the whole run, and no two
     endpoints led to the same member. It is false behind a load balancer."""
     scenario: ScenarioClients | None = field(default=None, kw_only=True)
-    """Which calls a test has made, if the run is a scenario."""
+    """Identifies the test's own clients if the run is a scenario (a scripted test), and is otherwise None."""
     derived: dict[object, Any] = field(default_factory=dict, init=False, repr=False, compare=False)
-    """The results of the functions with `once`."""
+    """The cache for the results of functions that are decorated with `once`."""
 
     def limit(self, flag: str, default: int) -> tuple[int, int]:
         """Returns the smallest and the largest value that any member may have for a numeric flag, or (0,

@@ -88,7 +88,7 @@ class CheckResult:
     details: dict[str, Any] = field(default_factory=dict)
     explanation: Explanation | None = None
     exercised: bool = True
-    """False: the run gave no occasion to break what this check knows, which is neither good nor bad."""
+    """Whether the run had anything for this check to judge. False is neither a pass nor a failure."""
 
     @property
     def findings(self) -> list[Explanation]:

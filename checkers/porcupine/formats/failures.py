@@ -44,7 +44,7 @@ CLAIMS: Final = {name: claim for claim, names in _NAMES.items() for name in name
 _NAME: Final = re.compile(r":?(?:[\w.-]+/)?([\w -]+)")
 
 Observation = tuple[Hashable, Hashable]
-"""The call and the response of an operation that changes nothing."""
+"""The (call, response) of a read that expresses what a failed operation's error reveals about the state."""
 
 
 def error_name(error: object) -> str:

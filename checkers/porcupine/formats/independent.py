@@ -29,7 +29,9 @@ class Exchange:
     invocation: Event
     completion: Event | None = None
     has_known_key: bool = True
-    """False for a read among operations with keys that names none itself, and was given an arbitrary one."""
+    """Whether the operation's key comes from the history. It is False for a read that names no key in a
+    history with keys; such a read is given an arbitrary key.
+    """
 
     @property
     def ok(self) -> bool:

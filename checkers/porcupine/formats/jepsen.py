@@ -39,9 +39,13 @@ _KINDS = frozenset(("invoke", *_OUTCOMES))
 _OK, _FAILED, _UNKNOWN = _OUTCOMES.values()  # a member costs more to look up through its class
 
 Call = Callable[[Event], Hashable]
-"""The call of an invocation. TypeError or ValueError for one that the model does not know."""
+"""A function that translates a Jepsen invocation into a model's call. It raises TypeError or ValueError for
+an operation that the model does not have.
+"""
 End = Callable[[Event, Any], tuple[Outcome, Hashable]]
-"""Outcome and response of a completion that is not ``:info``, given the call that it completes."""
+"""A function that translates a Jepsen completion other than ``:info`` into (outcome, response). Its second
+argument is the call that is completed.
+"""
 
 
 def exchanges_of(events: Iterable[Event]) -> list[Exchange]:
@@ -364,4 +368,4 @@ VOCABULARIES: Mapping[str, tuple[Call, End]] = {
     "fenced-mutex": (lock_call, _token_end),
     "bank": (_calls("a bank", ["transfer"], ["read"]), _bank_end),
 }
-"""By the model's name."""
+"""Maps each model's name to the functions that translate Jepsen's invocations and completions for it."""

@@ -35,7 +35,9 @@ _TOKEN: Final = re.compile(
 )
 
 Shape = tuple[Callable[[str], re.Match[str] | None], Callable[[tuple[Any, ...]], Any]]
-"""Matches a line; and picks the texts of process, type, f, value, key and error from the groups."""
+"""One layout of EDN event lines, as two functions. The first matches a line, and the second picks the texts
+of process, type, f, value, key and error from the match's groups.
+"""
 
 
 class Irregular(Exception):

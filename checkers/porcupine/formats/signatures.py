@@ -24,7 +24,7 @@ ARGUMENTS: Final = {
     **{name: {"acquire": 0, "release": 0} for name in ("mutex", "fenced-mutex")},
     "bank": {"transfer": 1, "read": 0},
 }
-"""By model and function: how many arguments a call has."""
+"""The number of arguments that each operation takes, by model name and then by operation name."""
 
 
 def _is_collection(value: object) -> bool:

@@ -96,7 +96,9 @@ class Counted(Model[Tally]):
 
 
 class InPlace(set[Hashable]):
-    """A set that `|` and `-` change in place: the state for replaying one order, which never backtracks."""
+    """A set whose `|` and `-` operators modify it in place. It is the model's state while one given order is
+    replayed, which needs no backtracking.
+    """
 
     __or__, __sub__ = set.__ior__, set.__isub__  # `Set.step` then changes it
     __hash__ = object.__hash__  # type: ignore[assignment]  # a page keeps states in a dict; set has none

@@ -1,4 +1,4 @@
-"""The lock check."""
+"""The entry point of the `lock` check, which checks the guarantees of etcd's locks."""
 
 from __future__ import annotations
 

@@ -130,8 +130,10 @@ def _by_numbers(code: Code, evidence: WrongRange) -> Difference:
 
 
 def wrong_pairs(evidence: WrongRange) -> list[Difference]:
-    """Returns what is wrong with the pairs of a range. `differences` leaves that out where `count` or `more`
-    is wrong."""
+    """Returns the differences between the expected and the recorded key-value pairs of a range response.
+
+    `differences` omits these if the response's `count` or `more` is wrong.
+    """
     call, found, got = evidence[:3]
     if got.kvs is None or call.count_only:
         return []

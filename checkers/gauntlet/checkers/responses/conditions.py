@@ -41,7 +41,9 @@ LONGEST_NAME: Final = 32768  # bytes: a user or role is a key of the database
 _OF_REVISIONS: Final = (c.COMPACTED, c.FUTURE_REVISION)
 
 Wrong = Iterator[tuple[Code, Operation, str]]
-"""With what the response has that it should not."""
+"""The violations that a rule yields, each as (code, operation, text that says what is wrong in the
+response).
+"""
 
 
 class Conditions:

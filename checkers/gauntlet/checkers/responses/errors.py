@@ -36,7 +36,11 @@ from gauntlet.checkers.service.stats import VACANT_ELECTION
 from gauntlet.checkers.timeline.members import NOT_A_LEARNER
 
 Cause = tuple[str, Callable[[Conditions, Failure], bool], str]
-"""A pattern for the RPCs that have the error; whether its cause may have held; the words for when not."""
+"""The rule for when one error message is legitimate.
+
+It consists of a pattern for the RPCs that can return the error, a function that returns whether the error's
+cause may have held, and the text to report if it cannot have.
+"""
 
 _PUTS: Final = "KV/(Put|Txn)"
 _PAST: Final = "KV/(Range|Txn|Compact)|Maintenance/HashKV"
@@ -129,12 +133,15 @@ CAUSES: Final[Mapping[str, Cause]] = {
         *("cluster has a downgrade job in progress", "no inflight downgrade job"),
     ),
 }
-"""By the error's text, without the names of packages before it."""
+"""Maps each of etcd's error messages, without its package prefixes, to the rule for when it is legitimate."""
 
 OF_CHANGES_OF_MEMBERS: Final[Mapping[str, Cause]] = _by_members(
     members.UNHEALTHY, "", "the change needed no more voters than had been connected to it for 5 s"
 )
-"""For any other request, these texts only say that a member is unavailable."""
+"""The rules for error messages that need a specific cause only in response to a membership change.
+
+For any other request, these messages only mean that a member is unavailable.
+"""
 
 _WAITS: Final = "Lock/Lock|Election/Campaign"
 OF_RECIPES: Final[Mapping[str, Cause]] = {
@@ -165,8 +172,11 @@ OF_RECIPES: Final[Mapping[str, Cause]] = {
     **_only("Election/(Campaign|Proclaim)", "election: not leader"),
     **_only("Election/Leader", VACANT_ELECTION),
 }
-"""What the lock and election services say themselves, or pass on from their own requests (etcd's package
-`concurrency`). These take the place of the same texts in `CAUSES`."""
+"""Maps the error messages of the lock and election services to the rules for when they are legitimate.
+
+The services produce these errors themselves, or pass them on from their own requests (etcd's package
+`concurrency`). The entries take precedence over those for the same messages in `CAUSES`.
+"""
 
 _TOO_LARGE: Final = re.compile(  # in gRPC's words
     r"((grpc: |SERVER: |CLIENT: )?(received|trying to send|sent) message (after decompression )?)?"

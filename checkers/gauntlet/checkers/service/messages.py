@@ -36,7 +36,9 @@ _OF_A_CONNECTION: Final = (
 _AS_THEY_SAY: Final = frozenset(
     {"UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "RESOURCE_EXHAUSTED", "ABORTED", "UNIMPLEMENTED"}
 )
-"""Statuses that gRPC defines as transient or as a lack, whatever a store's words for them."""
+"""The gRPC status codes that mean a transient failure or a missing feature or resource, whatever message a
+store sends with them.
+"""
 _WITHOUT_STATUS: Final = re.compile(f"{_OF_A_MEMBER}|{_OF_A_CONNECTION}|{_LACKED}", re.DOTALL)
 _BY_CODE: Final[Mapping[str, re.Pattern[str]]] = {
     **dict.fromkeys(("UNKNOWN", WATCH_REFUSED, WATCH_CANCELLED), _WITHOUT_STATUS),

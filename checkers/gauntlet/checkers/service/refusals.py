@@ -25,7 +25,7 @@ ANSWERS: Final = frozenset(
         *("FAILED_PRECONDITION", "OUT_OF_RANGE", "UNAUTHENTICATED"),
     }
 )
-"""Errors by which a member that serves says no."""
+"""The gRPC status codes with which a working member rejects a request."""
 PATIENCE: Final = 5_000_000_000  # ns in which a client can log in again, and a member can catch up
 TIMES: Final = 10  # calls: fewer may be chance
 

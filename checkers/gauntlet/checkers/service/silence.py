@@ -56,7 +56,9 @@ class Promptness:
                 ticks[each.tags.get("member")].add(each.call_time_ns // TICK)
         self._ticks = {}
         self.held: dict[object, Windows] = defaultdict(Windows)
-        """By member: when a fault may have held up single connections of its clients."""
+        """Maps each member to the time windows in which a fault may have delayed individual client
+        connections.
+        """
         for member, its in ticks.items():
             # TCP backs off for as long again as its packets were lost.
             causes = environment(run).of({Effect.CLIENTS}, str(member or ANY))

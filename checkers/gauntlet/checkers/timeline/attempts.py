@@ -14,7 +14,9 @@ from gauntlet.checkers.timeline.presence import NEVER, Truth, Window, moment
 from porcupine.history import Operation
 
 Refusals = Iterable[tuple[str, Truth]]
-"""The errors that etcd tests for, in its order, each with whether its cause held."""
+"""The errors that a call can get, in the order in which etcd tests for them, each paired with whether its
+cause held.
+"""
 
 
 class Attempt(NamedTuple):

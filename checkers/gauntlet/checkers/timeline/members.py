@@ -89,7 +89,9 @@ class Members:
         for number, entries in self._entries.items():
             seen += ((_returned(listing), number) for listing, _ in entries)
         self.first_seen = {number: at for at, number in sorted(seen, reverse=True)}
-        """By ID: when a header or a list first had it."""
+        """Maps each member ID to the time at which it first appeared in a response header or a member
+        list.
+        """
         self.lost_additions = [
             (moment(call), request) for call, request in self.requests[ADD] if call.is_unknown
         ]
@@ -101,7 +103,7 @@ class Members:
         self._shown = [listing for listing in self.listings if listing.is_linearizable and run.direct]
         self.by_id = {number: self._member(number) for number in (*self.first_seen, *self._added)}
         self.unnamed = self._member(-1)
-        """Stands for any member that no response names."""
+        """A placeholder `Member` that represents any member whose ID appears in no response."""
         self._others: dict[int, Member] = {}
 
     def __getitem__(self, number: int) -> Member:

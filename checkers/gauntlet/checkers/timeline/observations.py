@@ -10,7 +10,7 @@ from gauntlet.checkers.etcd.requests import inside, spans
 from porcupine.history import Operation
 
 UNTOLD: Final = (None, None, None, None, None)
-"""The fields of a pair of which only the key is known."""
+"""The values for all fields of a `KV` after its key, for a key-value pair of which only the key is known."""
 
 
 class Observation(NamedTuple):

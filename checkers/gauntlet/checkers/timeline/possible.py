@@ -23,7 +23,9 @@ MOST: Final = 300  # pairs that a key may be, until it may be anything
 
 State = c.KV | None  # None: absent
 Done = tuple[int, Operation | Sequence[Change]]
-"""A revision, and the answered write that took it or what watchers were told of it."""
+"""A known write: its revision, and either the acknowledged operation that created the revision or the changes
+that watchers received for it.
+"""
 
 
 @dataclass(eq=False, slots=True)

@@ -25,7 +25,7 @@ from porcupine.history import Operation
 NEVER: Final = 1 << 62
 NOBODY: Final = -NEVER
 UNKNOWN: Final = object()
-"""A value that stands for any, such as the one from before the history began."""
+"""A placeholder that matches any value, used for example for the state before the history began."""
 
 
 class Moment(NamedTuple):
@@ -104,7 +104,7 @@ class Truth(Enum):
 
 
 Setting = tuple[Moment, Hashable]
-"""A value, and when it was set or shown."""
+"""A value of a piece of replicated state, as (interval in which it was set or observed, value)."""
 
 
 class _Horizon(NamedTuple):

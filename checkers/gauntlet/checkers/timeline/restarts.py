@@ -31,7 +31,9 @@ class Restarts:
         self._of_any = Windows(Span(cause.start, cause.served, str(cause)) for cause in unnamed)
         written = {each.id for each in run.history if each.is_ok and c.effective(c.answer_of(each))}
         self.writes: dict[int, list[Header]] = defaultdict(list)
-        """By member: the writes that it acknowledged, in that order."""
+        """Maps each member ID to the response headers of the writes that it acknowledged, in order of
+        arrival.
+        """
         for each in sorted(run.headers, key=lambda each: each.back):
             if each.id in written and each.member_id:
                 self.writes[each.member_id].append(each)

@@ -12,7 +12,7 @@ from gauntlet.checkers.etcd import calls as c
 from porcupine.history import Operation
 
 Seen = tuple[int, int, Operation | str]
-"""(ns, revision, by what): at that time somebody had been shown this revision."""
+"""A client's observation of a revision, as (time in ns, revision, operation or watcher that observed it)."""
 
 
 class Shown:

@@ -66,7 +66,7 @@ def title(name: str) -> str:
 
 STRICT_SERIALIZABLE = "strict-serializable"
 SERIALIZABLE = ("serializable", "strong-session-serializable", STRICT_SERIALIZABLE)
-"""The models that promise an order of whole transactions."""
+"""The consistency models that guarantee a serial order of whole transactions."""
 
 # model -> (the weaker models it implies, the anomalies it is the weakest to forbid)
 _MODELS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {

@@ -13,12 +13,12 @@ _NEAR: Final = _GAP >> 20
 
 class Label(Protocol):
     holds: bool
-    """Once it is false, the edges with this label are gone."""
+    """Whether the edges with this label are still in the graph. Setting it to False removes them."""
 
 
 L = TypeVar("L", bound=Label)
 Path = list[tuple[int, L]]
-"""Each node, with the label of the edge that leaves it."""
+"""A path through the graph, as a list of (node, label of the edge that leaves the node)."""
 
 
 class Precedence(Generic[L]):

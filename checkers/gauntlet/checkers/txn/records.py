@@ -39,7 +39,10 @@ READ, APPEND, WRITE = "r", "append", "w"
 _FUNCTIONS = frozenset((READ, APPEND, WRITE))
 
 Micro = tuple[str, Key, Any]
-"""(function, key, value). The value of a read: a tuple for lists, a value for registers, None for nothing."""
+"""One read, write or append within a transaction, as (function, key, value).
+
+A read's value is a tuple for a list, a single value for a register, or None if it saw nothing.
+"""
 
 
 class Unsuitable(ValueError):

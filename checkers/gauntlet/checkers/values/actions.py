@@ -31,9 +31,10 @@ Value = bytes | Special
 
 
 class Condition(NamedTuple):
-    """States that the relation between a key's value and the operand is `expected` to hold, or not to.
+    """A comparison of a key's value with `operand`, which must have the result `expected`.
 
-    The relation is one of etcd's. As there, "!=", "<" and ">" never hold for a key that is absent.
+    `relation` is one of etcd's comparison operators. As in etcd, "!=", "<" and ">" never hold for a key that
+    is absent.
     """
 
     key: bytes
@@ -59,7 +60,7 @@ class Condition(NamedTuple):
 
 
 Clause = tuple[Condition, ...]
-"""At least one of these conditions is met."""
+"""A disjunction of conditions on keys' values: at least one of them must hold."""
 
 
 def condition_of(key: bytes, observed: Value) -> Condition:
@@ -134,7 +135,9 @@ class Action:
 
 
 class Part(NamedTuple):
-    """Actions that are searched together, and the keys that they touch."""
+    """A part of a history that is searched for a linearization by itself: its actions and the keys that they
+    touch.
+    """
 
     keys: Sequence[bytes]
     actions: Sequence[Action]

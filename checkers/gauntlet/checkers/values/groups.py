@@ -74,7 +74,9 @@ def stretches_of_key(key: bytes, actions: Sequence[Action], first: Value) -> Ite
 
 
 def _is_constant(stretch: _Stretch, first: Value) -> bool:
-    """Returns whether the key may keep one value for the whole stretch, which satisfies every action."""
+    """Returns whether this piece of a key's history has no writes or comparisons, and one unchanged value
+    explains all of its reads.
+    """
     key = stretch.key
     if any(key in action.writes or action.clauses for action in stretch.actions):
         return False

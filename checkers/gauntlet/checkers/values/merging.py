@@ -1,4 +1,4 @@
-"""Finds an order for a part with many keys without searching all of them at once.
+"""Finds a linearization for a part of a history with many keys, without searching all keys at once.
 
 Concurrent writes of n keys have 2^n interleavings, and few of them matter. So each key gets an order of its
 own, and those are merged. Where they conflict, only the keys in the conflict are searched together, and the
@@ -23,7 +23,9 @@ MOST_ROUNDS: Final = 8
 
 Keys = tuple[bytes, ...]
 Predecessors = Mapping[Action, Sequence[tuple[Action, bytes]]]
-"""For each action, those that come before it in the order of some key, with that key."""
+"""Maps each action to the actions that precede it in the linearization of some key, each paired with that
+key.
+"""
 
 
 def judge_linked(part: Part, searcher: Searcher) -> tuple[Verdict, Part]:

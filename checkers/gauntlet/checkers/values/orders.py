@@ -118,8 +118,9 @@ class _SeveralKeys(Model[tuple[Value, ...]]):
 
 
 class _Replay(Model[tuple[()]]):
-    """A store that changes in place, so that a step does not cost as much as all keys. It serves only to
-    verify one order."""
+    """A model of a store that is used only to verify one given order. It changes its values in place, so that
+    a step does not have to copy all keys.
+    """
 
     def __init__(self, first: Value) -> None:
         self._values: dict[bytes, Value] = defaultdict(lambda: first)
@@ -142,7 +143,7 @@ def _group_step(action: Action) -> _GroupStep:
 
 
 class Searcher:
-    """Searches parts of one history, whose keys all begin with the value `first`.
+    """Searches for linearizations of parts of one history, in which every key has the initial value `first`.
 
     Each part has a budget in proportion to its actions. Parts that need more share the `reserve`.
     """

@@ -80,14 +80,14 @@ class Searched:
     operations: int
     """How many operations of the history were judged."""
     reads: int
-    """How many of those returned something that was judged."""
+    """The number of judged operations that returned something that the search checked."""
     keys: int
     left_out: Mapping[str, int]
-    """How many of the other operations there are, by the reason."""
+    """The number of operations that were not judged, by the reason for leaving them out."""
     contradictions: Sequence[Contradiction]
-    """A few that are explained, the clearest first."""
+    """A few of the linearizability violations found, with their explanations, the clearest first."""
     failed_keys: frozenset[bytes]
-    """Every key of a part that has no order."""
+    """All keys of those parts of the history that are not linearizable."""
     undecided: str
     """Why the search gave up on some part, or "". Contradictions in other parts still count."""
 

@@ -49,7 +49,9 @@ def shrink(part: Part, searcher: Searcher) -> Core:
     actions = on(keys)
 
     def trusting(observers: Sequence[Action]) -> list[Action]:
-        """Returns the writing actions other than `observers`. The acknowledged ones lose their conditions."""
+        """Returns the actions that write, other than `observers`. Acknowledged ones are stripped of their
+        reads and comparisons, so that only their writes count.
+        """
         trusted = set(observers)
         return [
             action if action.returned is None else replace(action, reads={}, clauses=())

@@ -24,7 +24,9 @@ from porcupine import Operation
 MOST_WAYS: Final = 32  # through an indeterminate transaction; with more, its writes are optional one by one
 
 Way = tuple[tuple[c.Txn, bool] | c.Put | c.Delete, ...]
-"""The writes of one way through a request, and for each transaction on it whether its comparisons held."""
+"""One path through a request's branches: its puts and deletes, and each transaction on the path paired with
+whether its comparisons held.
+"""
 
 
 class ImpossibleResponse(Exception):

@@ -32,7 +32,7 @@ LABELS: Final = (
     *(STALE, MISSING, FAILED_WRITE, UNWRITTEN, FUTURE, WRONG_KEY, OWN_WRITE, WRONG_BRANCH),
     *(LOST_UPDATE, NOT_ATOMIC, NO_ORDER),
 )
-"""The clearest come first."""
+"""The labels for kinds of linearizability violations, ordered from the clearest to the least clear."""
 KEYS_SHOWN: Final = 3
 _RETURNED: Final = attrgetter("returned")
 

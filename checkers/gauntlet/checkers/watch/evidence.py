@@ -10,7 +10,9 @@ from gauntlet.checkers.etcd.watches import Delivery, Event, Watcher
 from gauntlet.checkers.watch.event_log import Compaction
 
 BeganBy = Callable[[int, int], bool | None]
-"""Had the write of this revision begun by this time, in ns? None if the history does not tell."""
+"""A callback that takes a revision and a time in ns, and returns whether the write that created the revision
+had begun by then, or None if the history does not show that.
+"""
 
 
 @dataclass(frozen=True, eq=False)
@@ -28,7 +30,9 @@ class Context:
 
 
 class Overtaken(NamedTuple):
-    """A progress notification came before an event that it covers."""
+    """Evidence that a watcher received a progress notification before an event that the notification
+    covers.
+    """
 
     watcher: Watcher
     progress: Delivery
