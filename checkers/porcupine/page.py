@@ -96,8 +96,9 @@ def _steps(order: Sequence[Operation], model: Model[Any]) -> Iterator[tuple[Oper
 
 
 class _Drawing:
-    """The HTML timeline of one partition's operations. Positions are in characters from the left, and
-    rows.
+    """The HTML timeline of one partition's operations.
+
+    Horizontal positions are in characters from the left, and vertical positions in rows.
     """
 
     def __init__(

@@ -26,7 +26,7 @@ from porcupine.model import ANYTHING, NOTHING, LastWriter, Model
 
 @dataclass(slots=True)
 class Group:
-    """Interchangeable operations, earliest call first."""
+    """A group of interchangeable indeterminate operations (equal call and response), earliest call first."""
 
     kind: int
     members: list[int]  # positions in Pool.operations

@@ -31,22 +31,29 @@ class Reductions:
     """
 
     no_effect: bool = True
-    """An enabled operation that never changes any state is placed at once, without a branch."""
+    """Whether a read-only operation that may come next is placed at once, without branching the search."""
     interchangeable: bool = True
-    """Of operations with equal call and response only the one whose interval ends first is tried."""
+    """Whether, among operations with equal call and response, only the one that ends first is tried."""
     pool: bool = True
-    """Unknown operations are counted per group, tried last, and only where they make a difference."""
+    """Whether indeterminate operations are counted in groups, and tried last and only where they matter."""
     tighten: bool = True
-    """Intervals are narrowed first (`porcupine.tighten`)."""
+    """Whether the operations' time intervals are narrowed before the search (`porcupine.tighten`)."""
     tokens: bool = True
-    """What no read can tell apart, or some read rules out, is not tried (`porcupine.tokens`)."""
+    """Whether the search skips orders that no read can tell apart, or that a read rules out.
+
+    The rules are in `porcupine.tokens`.
+    """
     cut_after: int | None = 1 << 16
-    """With more configurations than this, those before a moment with nothing pending are finished and
-    forgotten; None: never."""
+    """How many visited configurations the search remembers before it frees memory; None for no limit.
+
+    Beyond that, it finishes and forgets those before the next moment at which no operation is pending.
+    """
 
     window: int = 32
-    """Before an unknown operation is used, other ways are tried that begin so many required operations before
-    the furthest frontier; at least 1."""
+    """How far the search backtracks for alternatives before it applies an indeterminate operation.
+
+    It is counted in required operations before the furthest point reached, and is at least 1.
+    """
 
     @property
     def as_recorded(self) -> bool:
@@ -59,7 +66,7 @@ class Reductions:
 ALL = Reductions()
 
 Entry = tuple[int, int, int, bool]
-"""Of a layer: the operation's number, its bit, its kind, and whether it never changes any state."""
+"""An operation that the search may place next: (its number, its bit, its kind, whether it is read-only)."""
 
 _BY_CALL = attrgetter("call_time_ns")
 _BY_RETURN = attrgetter("return_time_ns")

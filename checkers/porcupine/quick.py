@@ -32,12 +32,22 @@ _OK, _UNKNOWN = Outcome.OK, Outcome.UNKNOWN
 _FEW_KINDS = (Register, CasRegister)  # their tests repeat a few values, so equal operations share their steps
 
 Order = tuple[int, "Order"] | None
-"""What was placed last, and what before it. Numbers of required operations, -1-j for pool.operations[j]."""
+"""The operations linearized so far, as a linked list: (the last one, the order before it), or None.
+
+A required operation appears as its number, and the indeterminate `pool.operations[j]` as -1 - j.
+"""
 Branch = tuple[float, int, int]
-"""(the greatest is tried last, operation or pool group, following state); they are taken from the end."""
+"""A step that the search can try: (rank, operation or group of indeterminate operations, next state).
+
+The lowest rank is tried first. Branches are popped from the end of their list.
+"""
 Frame = tuple[int, int, int, Order, int, list[int], float, list[Branch], bool]
-"""(first not yet met, placed, used, order, state, the operations that may come next, when the first of them
-returned, branches not tried, whether unknown operations are still to be added to those)."""
+"""An entry of the search's backtracking stack.
+
+Its fields are: the first operation not yet examined, the mask of placed operations, the mask of indeterminate
+operations used, the order so far, the state, the operations that may come next, their earliest return time,
+the untried branches, and whether branches for indeterminate operations are still to be added.
+"""
 
 
 def quick(

@@ -70,7 +70,10 @@ STAY = 1 << 62  # the number of a branch that places nothing
 
 
 Order = tuple[int, "Order"] | None
-"""What was placed last, and what before it. Numbers of required operations, -1-j for pool.operations[j]."""
+"""The operations linearized so far, as a linked list: (the last one, the order before it), or None.
+
+A required operation appears as its number, and the indeterminate `pool.operations[j]` as -1 - j.
+"""
 
 
 @dataclass(slots=True)

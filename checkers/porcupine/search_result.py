@@ -43,9 +43,9 @@ class Stats:
     width: int = 0
     operations: int = 0
     peak_bytes: int = 0
-    """An estimate of what the search held at once, without the history itself."""
+    """An estimate of the search's peak memory use in bytes, not counting the history itself."""
     kernel: str = "python"
-    """Who searched: "python", or "native" with its version."""
+    """The implementation that ran the search: "python", or "native" with its version."""
 
     def add(self, other: Stats) -> None:
         if not self.operations:
@@ -80,8 +80,8 @@ class SearchResult:
     stats: Stats
     dead_ends: list[DeadEnd] = field(default_factory=list)
     frontier: Operation | None = None
-    """The operation that could not be placed before it returned."""
+    """The operation at which the search got stuck: it could not be linearized before its return."""
     reason: str = ""
     contradiction: tuple[Operation, ...] = ()
     crowded: tuple[Operation, ...] = ()
-    """Of a search that gave up: the operations that were concurrent where most configurations lay."""
+    """If the search gave up, the concurrent operations at the point with the most configurations."""

@@ -46,9 +46,12 @@ class Shrunk:
     found: SearchResult
     checks: int
     recorded: dict[int, Operation]
-    """By the id() of a weaker operation: the one that it stands for."""
+    """Maps the id() of each operation that shrinking weakened to the recorded operation that it replaces."""
     confirmed: str = ""
-    """Who found again that it fails: ``every order tried``, ``search without reductions`` or ``search``."""
+    """The method that confirmed that the shrunk history fails.
+
+    It is ``every order tried``, ``search without reductions`` or ``search``.
+    """
 
 
 class Shrinker:
@@ -100,10 +103,9 @@ class Shrinker:
         return Shrunk(operations, kept, again, self.checks, self.recorded, confirmed)
 
     def _agree_as_recorded(self, operations: Sequence[Operation]) -> bool:
-        """Returns whether shrinking altered responses of operations that are linearizable as they were
-        recorded.
+        """Returns whether `operations` have altered responses, and are linearizable with the recorded ones.
 
-        Altered responses may fail where the recorded ones do not.
+        Shrinking alters responses, and the altered ones may fail where the recorded ones do not.
         """
         recorded = [self.recorded.get(id(each), each) for each in operations]
         anew = any(

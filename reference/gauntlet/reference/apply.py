@@ -107,8 +107,11 @@ class StateMachine:
         self.auth = AuthStore(nothing, SimpleTokens() if tokens is None else tokens)
         self.permissions = Permissions(self.auth, self.lessor)
         self.replay_until = 0, 0
-        """The index and term at which this member's log ended at its start. Entries up to there are read
-        again: tokens that they made have ended. A later leader may replace some; those are new."""
+        """The (index, term) of the log's last entry when this member started.
+
+        Entries up to there are replayed, and do not create their auth tokens again. An entry with which a
+        later leader replaces one of them counts as new.
+        """
         self._quota = quota_bytes
         self._compaction_batch = compaction_batch
         self._persist_checkpoints = persist_checkpoints
@@ -155,8 +158,10 @@ class StateMachine:
         self.auth.recover(backend)
         self.applied_index, self.applied_term = backend.position()
         self.downgraded_at = self.applied_index if self.cluster.downgrade.enabled else 0
-        """The log has to begin behind this entry before an older release can start on it: that ends when it
-        replays a cluster version newer than its own."""
+        """The log index that a snapshot must cover before an older etcd can start on this member's data.
+
+        In a downgrade, the older release exits if it replays a cluster version newer than its own.
+        """
         self.conf_state = self._stored_conf_state()
         self.watches.open(store)
 

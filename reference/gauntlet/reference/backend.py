@@ -43,7 +43,7 @@ Pair = tuple[bytes, bytes]
 
 
 Changes = dict[str, dict[bytes, bytes | None]]
-"""What the keys of each bucket have become; None for those that are gone."""
+"""A batch of writes: the new values by bucket name and key, with None for a deleted key."""
 
 
 class Sizes(NamedTuple):
@@ -60,7 +60,7 @@ class Backend(Protocol):
     """
 
     changed: int
-    """How many writes there were since changes were last taken."""
+    """The number of writes since the last call of `take_changes`."""
 
     def take_changes(self) -> Changes:
         """Returns the writes and deletes since the previous call, by bucket and key."""

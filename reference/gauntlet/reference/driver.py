@@ -59,7 +59,9 @@ class Driver:
         """
         self.ended = False
         self.broken = False
-        """Whether a defect ended it: half of a change may have happened, and the state must not be kept."""
+        """Whether an exception stopped the member. Its state may then be half changed, and must not be
+        saved.
+        """
         self._disk = disk
         self._timers = timers
         self._compaction_pause = compaction_pause

@@ -125,7 +125,10 @@ class Failpoints:
     names: list[str] = field(default_factory=list)
     armed: dict[str, Armed] = field(default_factory=dict)
     lock: threading.Lock = field(default_factory=threading.Lock)
-    """Held while a request is answered, too: who arms a panic is told so before it happens."""
+    """The lock that is held while a failpoint fires, and while an HTTP request is answered.
+
+    So a client that arms a panic gets its response before the process crashes.
+    """
 
     def arm(self, wanted: Mapping[str, str]) -> None:
         """Arms each named failpoint with its gofail terms. Raises ValueError, and arms none, if any is

@@ -30,7 +30,7 @@ class Leadership:
         self.elected_at = now
         self.changes = 0
         self.on_loss: dict[Callable[[], None], None] = {}
-        """Called, once and in this order, when there has been no leader for too long."""
+        """The callbacks that are called, once and in order, when there has been no leader for too long."""
         self._leaderless_since: float | None = now
         self._transfers: list[tuple[int, float, Done]] = []
 

@@ -75,11 +75,14 @@ class Lease:
     remaining_ttl: int = 0
     expiry: float = FOREVER
     keys: dict[bytes, None] = field(default_factory=dict)
-    """In the order in which they were attached."""
+    """The keys attached to the lease, in the order in which they were attached."""
     attached: int = 0
-    """How many keys ever were."""
+    """The number of keys ever attached to the lease, including those detached since."""
     judged: dict[tuple[str, bool], Judged] = field(default_factory=dict)
-    """What is known of who may use the keys; apply_auth.py keeps it."""
+    """Cached permission checks on the lease's keys, by (user name, whether for writing).
+
+    apply_auth.py maintains the cache.
+    """
 
     @property
     def renewed_ttl(self) -> int:

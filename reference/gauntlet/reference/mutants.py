@@ -134,7 +134,7 @@ def lost_apply() -> Patches:
 
 @mutant
 def reused_revisions() -> Patches:
-    """A member that restarts counts on from five revisions below where it had been."""
+    """A member that restarts sets its revision back by five, and so uses those revisions again."""
     start = Member.start
 
     async def start_behind(self: Member) -> None:

@@ -154,9 +154,9 @@ class Node:
         self.next_id = next_id
         self.wake = wake
         self.observe: Observe | None = None
-        """Told of every request that was applied: name, request, what came of it, and the seconds it took."""
+        """A callback for each applied request, which gets its name, body, result and duration in seconds."""
         self.observe_pause: Callable[[float], None] | None = None
-        """Told how long (seconds) each batch of a compaction held everything up."""
+        """A callback that gets the seconds for which each batch of a compaction blocked the member."""
         self.on_primary: Callable[[], None] = lambda: None
         """Called when this member, as the leader, has applied the first entry of its term."""
         self.late_heartbeats = 0
@@ -166,30 +166,39 @@ class Node:
         self.learner = machine.cluster.is_learner(config.member_id)
         self.lease_expirer = LeaseExpirer(machine, raft.raft, partial(self.propose, as_leader=True), wake)
         self.unsaved: HardState | None = None
-        """How far the log is committed, where the disk hasn't heard of it. That alone is not worth a write:
-        it goes with the next one, as in etcd, and the driver saves it when the member stops."""
+        """The hard state whose newer commit index is not on disk yet, or None.
+
+        A commit index alone is not worth a write: it goes with the next one, as in etcd, and the driver saves
+        it when the member stops.
+        """
         self._storage = storage
         self._clock = clock
         self.proposals = Proposals(raft, config.request_timeout)
         self.reads = ReadIndexes(raft.read_index, next_id, config.request_timeout)
         self._changes = Reconfiguration(config.member_id, raft, machine, network)
         self._applied_waiters: SortedDict = SortedDict()
-        """Who waits for which index, by (index, number): clients can make any number of them."""
+        """The callbacks that wait for a log index to be applied, sorted by (index, serial number).
+
+        Clients can create any number of them.
+        """
         self._waiter_numbers = count()
         self._compacting: list[tuple[CompactionJob, Callable[[], None]]] = []
         self._ready: Ready | None = None
         self._committed: list[Entry] = []
-        """What raft has handed out and does not know to be applied; it hands out no more before."""
+        """The committed entries from raft that are not yet reported to it as applied.
+
+        Raft delivers no further entries until they are.
+        """
         self._unapplied = iter(self._committed)
         self._long: Steps[None] | None = None
-        """The entry that is applied in steps."""
+        """The generator that is applying a large entry in steps, or None if no such entry is in progress."""
         self._paused_at = 0.0  # behind its last step
         self._ready_at = 0.0
         self._last_tick = clock()
         self._in_doubt_until = -inf
         self._log_cut_at = self._saved_index = storage.first_index() - 1
         self.durable_snapshot = self._saved_index
-        """The index behind which a restart reads the log."""
+        """The index of the newest snapshot on disk. A restart reads only the log entries after it."""
         self._uncut_bytes = 0  # added to the log in memory since it was cut for its size
         self.log_growth = 0
         """Bytes that the log in memory has gained since the start; negative if it has lost more."""

@@ -51,7 +51,7 @@ class DatabaseCopy(Protocol):
     """A point-in-time copy of the database file, which can be read while writes to the database continue."""
 
     size: int
-    """Bytes of all pieces together."""
+    """The total size of the copy, in bytes."""
 
     def read(self, then: Callable[[bytes | OSError], None], /) -> None:
         """Calls `then` with the next piece of the file, empty bytes at its end, or an OSError.

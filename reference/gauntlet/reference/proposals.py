@@ -62,11 +62,14 @@ class Proposals:
 
     def __init__(self, raft: RawNode, timeout: float) -> None:
         self.failed = 0
-        """Proposals that timed out, since the start."""
+        """The number of proposals that have timed out since the member started."""
         self._raft = raft
         self._timeout = timeout
         self.unanswered: dict[bytes | int, Proposal] = {}
-        """In the order in which they came. Who applies an entry takes its proposal out, and answers it."""
+        """The pending proposals in order of arrival, by entry data or by configuration change id.
+
+        The code that applies an entry removes its proposal from here, and responds to it.
+        """
         self._queue: list[bytes] = []
         self._as_leader: list[bytes] = []
         self._changes: list[ConfChange] = []

@@ -14,7 +14,10 @@ import re
 FORMAT = 2
 NEWEST_STORAGE = (3, 7)
 HEAD_BYTES = 64
-"""Enough to hold the mark, also behind the protobuf header of a `.snap` file."""
+"""How many leading bytes of a file are searched for the format marker `gauntlet-store-N`.
+
+This is enough even where the marker follows the protobuf header of a `.snap` file.
+"""
 
 
 class NewerFormatError(Exception):

@@ -423,9 +423,9 @@ class Replay:
     last_index: int = 0
     matched: bool = False
     previous_term: int = 0
-    """Of the entry at `index`, as far as the log has it."""
+    """The term of the log entry at the starting snapshot's `index`, or 0 if no such entry was read."""
     marks: dict[int, int] = field(default_factory=dict)
-    """The terms of later snapshots, by their indexes."""
+    """The term of each snapshot record after the starting snapshot, by the snapshot's index."""
 
     @property
     def valid(self) -> bool:

@@ -46,7 +46,9 @@ class CompactionJob:
         self._had_keys = self._leaves_keys = False
 
     def step(self, limit: int = 1000) -> bool:
-        """Handles at most `limit` changes; returns whether this job is done."""
+        """Advances the oldest unfinished compaction by at most `limit` changes; returns whether this job is
+        done.
+        """
         if not self.done:
             first = self.store.compactions[0]
             first._advance(limit)

@@ -166,7 +166,7 @@ class Txn:
 
 
 Operation = Put | Delete | Txn | pb.RangeRequest | None
-"""None: one that asks for nothing."""
+"""One decoded operation of a txn's branch. None stands for an operation with no request set."""
 
 
 def decode(message: pb.TxnRequest) -> Txn:

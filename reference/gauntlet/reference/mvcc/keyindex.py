@@ -42,7 +42,7 @@ VERSION: Final = 2
 PAIR: Final = 3
 
 History = Sequence[Entry]
-"""Oldest first, and never empty."""
+"""The changes of one key, oldest first. It is never empty."""
 _SHORT = 16  # entries of a history that is copied for each new one
 _FEW = 64  # keys that are faster to visit than to count from the logs
 _TABLES = 251  # a prime, since a dictionary goes by the low bits of the same hash
@@ -224,7 +224,10 @@ class KeyIndex:
         return end
 
     def trim_logs(self, bound: bytes) -> None:
-        """Drops the records of key creations and deletions that only counts before `bound` would need."""
+        """Drops the records of key creations and deletions before the revision key `bound`.
+
+        They are needed only to count keys at earlier revisions.
+        """
         self._creations.trim(bound)
         self._deletions.trim(bound)
 

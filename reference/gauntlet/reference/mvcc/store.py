@@ -32,7 +32,7 @@ from gauntlet.reference.mvcc.keyindex import CREATED, PAIR, VERSION, Entry, KeyI
 from gauntlet.reference.steps import Steps
 
 Change = tuple[bytes, int, bytes, bytes]
-"""A put or a delete: the key, its lease from now on, and what is stored, by its revision key."""
+"""One put or delete: (the key, its new lease id or 0, the revision key, the serialized pair stored there)."""
 
 _READ_AT_ONCE = 1000
 
@@ -95,15 +95,22 @@ class Store:
         self.hashes = HashCache()
         self.compactions: deque[CompactionJob] = deque()
         self.held: WeakSet[Past] = WeakSet()
-        """What is being read. Who has read it, or given up, just lets go of it."""
+        """The frozen views that reads still use, whose data a compaction must not free.
+
+        The set is weak, so a reader that finishes or gives up only has to drop its reference.
+        """
         self.current_revision = 1
         self.ahead = 0
-        """The revision that an open transaction writes: the index has some of it. 0 if there is none."""
+        """The revision of the open transaction's writes, which are already in the index; 0 if there are
+        none.
+        """
         finished = self._read_revision(FINISHED)
         scheduled = self._read_revision(SCHEDULED)
         self.compact_revision = -1 if finished is None else finished
         self.leases_at_start: dict[bytes, int] = {}
-        """The lease of every key that has one, as of now; nobody keeps it up to date."""
+        """The lease id of each key that had a lease when the store was loaded. It is not updated
+        afterwards.
+        """
         self.index = KeyIndex(self._stored_changes())
         self.index.trim_logs(revision.bound_after(self.compact_revision))
         self.current_revision = max(self.current_revision, self.compact_revision, scheduled or 0)

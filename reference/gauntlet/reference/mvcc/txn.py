@@ -35,9 +35,15 @@ from gauntlet.reference.steps import Steps
 
 View = WriteTxn | Past
 Late = Callable[[], Steps["int | list[Late]"]]
-"""Reads something into an answer; gives its size in bytes, or the reads that it consists of."""
+"""A deferred read that fills in part of a txn's response.
+
+It returns the number of bytes read, or the further deferred reads that it consists of.
+"""
 Fields = list["bytes | tuple[bytes, Fields]"]
-"""Of a response: encoded ones, and the responses of operations that may still grow, each with its tag."""
+"""The fields of a response under construction.
+
+Each is either encoded bytes, or the (tag, fields) of an operation's response that may still grow.
+"""
 
 # An answer that tells nothing twice is no larger than the store; this is for what is told of each pair.
 _SPARE = 64 << 20

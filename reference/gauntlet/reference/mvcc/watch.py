@@ -178,7 +178,10 @@ class WatchHub:
         self._notified = store.current_revision
         self._catching_up: Steps[None] | None = None
         self._made: tuple[object, _Made] | None = None
-        """What watchers last caught up with, and from where. Thousands may need the same."""
+        """A cache of the events last built for watchers that catch up, with the position they were read from.
+
+        Thousands of watchers may need the same events.
+        """
 
     def __len__(self) -> int:
         return len(self._synced.watchers) + self.slow

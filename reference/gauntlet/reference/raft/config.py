@@ -13,7 +13,7 @@ from .types import LOCAL_APPEND_THREAD, LOCAL_APPLY_THREAD, NONE
 
 @dataclass
 class Config:
-    """Times are in ticks, sizes in bytes.
+    """The options of one raft member. Times are in ticks, sizes in bytes.
 
     `random(n)` returns an integer in [0, n), evenly spread; it staggers elections and must differ between
     members. An election starts after election_tick to 2 * election_tick - 1 ticks without a leader.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 class RaftError(Exception):
-    """Base of all errors of this package. Without an argument it carries the text of its class."""
+    """The base class of the raft package's errors. The default message is the class attribute `text`."""
 
     text = "raft error"
 

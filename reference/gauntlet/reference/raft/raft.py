@@ -78,7 +78,7 @@ from .types import (
 )
 
 CAMPAIGN_TRANSFER = b"CampaignTransfer"
-"""The context of a vote request that the leader asked for."""
+"""The `context` that marks a vote request as part of a leadership transfer, which the leader asked for."""
 
 _FROM_LEADER = frozenset({MessageType.APP, MessageType.HEARTBEAT, MessageType.SNAP})
 # These wait until all that was handed out for writing before is on disk.
@@ -156,7 +156,7 @@ class Raft:
     )
 
     leading: LeaderState
-    """Exists only while role is LEADER."""
+    """The leader-only state, such as the followers' progress. It exists only while the role is LEADER."""
 
     def __init__(self, options: Config) -> None:
         options.validate()

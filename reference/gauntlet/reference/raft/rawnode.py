@@ -204,7 +204,10 @@ class RawNode:
         raft.step(message)
 
     def read_index(self, context: bytes) -> None:
-        """Ask for a ReadState with this context. It may never come: repeat after a while."""
+        """Starts a ReadIndex request, which a later Ready answers with a ReadState that has this `context`.
+
+        The answer may never come, so repeat the request after a while.
+        """
         self.raft.step(Message(MessageType.READ_INDEX, entries=[Entry(data=context)]))
 
     def transfer_leader(self, member: int) -> None:

@@ -46,7 +46,7 @@ _CHANGES = {
 
 
 class TracedNode(RawNode):
-    """A RawNode that hands every event to `record`, as an object for JSON."""
+    """A RawNode that passes each raft trace event to the callback `record`, as a JSON-serializable object."""
 
     __slots__ = ("_event",)
 

@@ -29,9 +29,10 @@ class Access:
         origins: Iterable[str],
         refuses_names: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`refuses_names` returns whether client certificates and authentication are both on.
+        """Wraps `handler` with the checks of the allowed `hosts` and CORS `origins`.
 
-        If so, gateway requests whose certificate has a common name are refused.
+        `refuses_names` returns whether client certificates and authentication are both on. If so, gateway
+        requests whose certificate has a common name are refused.
         """
         self._handler = handler
         self._hosts = frozenset(hosts)
@@ -112,7 +113,7 @@ class _WithHeaders:
 
 
 def hostname(host: str) -> str:
-    """`host:port` without the port; IPv6 literals without their brackets."""
+    """Returns the host name in `host:port`. An IPv6 literal is returned without its brackets."""
     if host.startswith("["):
         return host[1:].partition("]")[0]
     return host.rpartition(":")[0] if host.count(":") == 1 else host

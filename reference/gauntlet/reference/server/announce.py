@@ -27,7 +27,7 @@ DEPRECATED = {
     "v2-deprecation": "--v2-deprecation is deprecated and scheduled for removal in v3.8. "
     "The default value is enforced, ignoring user input.",
 }
-"""Flags that still work, by name, and etcd's words about them."""
+"""etcd's warning for each deprecated flag that still works, by the flag's name."""
 
 
 def prepare(given: Mapping[str, str], arguments: Sequence[str]) -> tuple[Config, Logger]:

@@ -185,7 +185,7 @@ def _described_members(config: Config) -> list[Member]:
 
 
 def _first_members(config: Config, comparison: UrlComparison) -> list[Member]:
-    """The members of a new cluster; UsageError where the flags contradict each other."""
+    """Returns a new cluster's initial members. Raises UsageError if the flags contradict each other."""
     members = _described_members(config)
     own = next(member for member in members if member.name == config.name)
     difference = comparison.difference(config.advertise_peer_urls, own.peer_urls)

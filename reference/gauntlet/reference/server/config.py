@@ -83,7 +83,7 @@ class Config:
     discovery: settings.Discovery | None
     v2: settings.V2Settings
     features: dict[str, tuple[str, bool]]
-    """Stage and state of the feature gates, by name."""
+    """The (release stage, whether enabled) of each feature gate, by name."""
 
     def enabled(self, feature: str) -> bool:
         return self.features[feature][1]

@@ -61,7 +61,7 @@ class CorruptDataError(DataDirError):
 
 
 def wal_directory(data_dir: PurePath | str, wal_dir: PurePath | str | None) -> PurePath:
-    """Where the log is: --wal-dir, or its place below --data-dir."""
+    """Returns the WAL's directory: --wal-dir if given, else `member/wal` below --data-dir."""
     return PurePath(wal_dir) if wal_dir else PurePath(data_dir, "member", "wal")
 
 
@@ -494,7 +494,10 @@ class FileDisk:
     # ---- letting go
 
     def release(self, index: int) -> None:
-        """Deletes the oldest files beyond the limits, as far as a restart at `index` does not need them."""
+        """Deletes the oldest WAL segments and snapshot files beyond `max_wals` and `max_snapshots`.
+
+        It keeps the segments that a restart from the log index `index` needs.
+        """
         with self._fatal("delete old files"):
             position = wal.first_needed(self._segments, index)
             if position is not None:

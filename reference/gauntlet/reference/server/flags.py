@@ -17,7 +17,7 @@ from gauntlet.api.go_text import parse_bool, parse_duration
 
 
 class UsageError(Exception):
-    """A command line or environment that cannot be understood; one line, for stderr."""
+    """Raised for an invalid command line or environment. The message is one line, for stderr."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,7 +36,7 @@ class Flag:
 
 
 class Items(str):
-    """Comma-separated text whose `items` may contain commas."""
+    """A list joined by commas into a string, which keeps the original `items`, as they may contain commas."""
 
     items: tuple[str, ...]
 
@@ -47,7 +47,7 @@ class Items(str):
 
 
 CLIENT_NAMES: Final = Flag("client-cert-allowed-cn", "string", "", "Security", "", "")
-"""A setting that only the configuration file has."""
+"""The setting for the common names allowed in client certificates. Only the configuration file has it."""
 
 V2_GROUP: Final = "The v2 API of etcd 3.4"
 
@@ -392,7 +392,7 @@ IGNORED: Final = frozenset(
         "test.outputdir",
     ]
 )
-"""Flags of the past that etcd still takes, and does nothing about."""
+"""The names of obsolete flags that etcd still accepts and ignores."""
 
 
 def parse_int(text: str) -> int:

@@ -27,9 +27,12 @@ class Clock:
     """A member's monotonic and wall clocks: plain functions, since each request calls them several times."""
 
     monotonic: Callable[[], float]
-    """Seconds since some moment; the time of the event loop."""
+    """Returns the seconds since an arbitrary moment. This is the event loop's time."""
     wall: Callable[[], float]
-    """Seconds since 1970. It may jump, and nothing but what people and certificates read depends on it."""
+    """Returns the seconds since 1970.
+
+    It may jump, so only times shown to people or used for certificates depend on it.
+    """
 
 
 class Files(Protocol):
@@ -138,10 +141,13 @@ class Host:
     clock: Clock
     files: Files
     random: Random
-    """For everything that is drawn. Tokens of clients are among it, so a real one must not be guessed."""
+    """The member's source of all randomness.
+
+    Clients' auth tokens are drawn from it, so on a real host it must be unpredictable.
+    """
     make_worker: MakeWorker
     open_socket: OpenSocket
     lookup: Callable[[str], str]
-    """The address of a host name. OSError where nobody knows it."""
+    """Resolves a host name to its address. Raises OSError for an unknown name."""
     describe_process: Callable[[CollectorRegistry], None]
-    """Adds to /metrics what the process takes: memory, time, open files."""
+    """Adds the process's resource usage (memory, time, open files) to the registry of /metrics."""

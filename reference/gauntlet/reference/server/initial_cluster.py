@@ -29,7 +29,7 @@ def parse_initial_cluster(text: str) -> dict[str, list[str]]:
 
 
 def first_members(urls_by_name: dict[str, list[str]], token: str) -> list[Member]:
-    """The members of a new cluster, by id. ClusterConfigError when two have the same id."""
+    """Returns a new cluster's members, sorted by id. Raises ClusterConfigError if two have the same id."""
     members: dict[int, Member] = {}
     for name, urls in urls_by_name.items():
         number = member_id(urls, token)

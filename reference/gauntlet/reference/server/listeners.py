@@ -13,7 +13,10 @@ from gauntlet.reference.server.config import Config
 from gauntlet.reference.server.host import OpenSocket
 
 RESERVED_FILES = 150
-"""Open files that clients cannot use up: the log, snapshots and the peers need some (etcd keeps as many)."""
+"""The number of file descriptors that client connections may not use up, the same as in etcd.
+
+They are reserved for the log, snapshots and peers.
+"""
 
 
 def secure_twin(url: str) -> str:

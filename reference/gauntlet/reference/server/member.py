@@ -48,7 +48,9 @@ from gauntlet.reference.server.upkeep import Upkeep, answer_of
 from gauntlet.reference.server.versions import VersionMonitor
 
 APPLIED_AT_ONCE = 256 * 1024
-"""Bytes of committed entries that are applied before anybody else is heard: some 20 ms of work."""
+"""The most bytes of committed entries that are applied before other events are handled: about 20 ms of
+work.
+"""
 
 DEFECT = "the member failed"  # begins the reason for an end that is its own fault
 

@@ -51,9 +51,9 @@ from gauntlet.reference.formats.bolt.pages import (
 from gauntlet.reference.formats.bolt.reader import Level, Read, Reader, Tree
 
 Changes = Mapping[bytes, bytes | None]
-"""What keys of a bucket become; None deletes one."""
+"""The writes to one bucket: each key's new value, or None to delete the key."""
 Node = tuple[bytes, int]
-"""The first key of a page, and its number."""
+"""A reference to a B+tree page: (its first key, its page number)."""
 T = TypeVar("T")
 
 _FEW_PAIRS, _FEW_CHILDREN = 32, 8  # that a page may have left before it is packed together with the next

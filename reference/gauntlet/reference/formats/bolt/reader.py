@@ -32,7 +32,9 @@ from gauntlet.reference.formats.bolt.pages import (
 )
 
 Read = Callable[[int, int], bytes]
-"""The bytes from an offset on, so many; fewer at the end of the file."""
+"""A function that reads a file: given (offset, length), it returns those bytes, or fewer at the file's
+end.
+"""
 
 
 @dataclass(slots=True)
@@ -113,7 +115,7 @@ class Reader:
         self.used[:2] = b"\1\1"
         self.wide: dict[int, int] = {}
         self.freelist: tuple[int, int] | None = None
-        """The page of the list of free pages, and how many it takes."""
+        """The (first page, page count) of the file's freelist, or None if it has no valid one."""
         self._read = read
         self._size = meta.page_bytes
         self.root = self._tree("", meta.root)

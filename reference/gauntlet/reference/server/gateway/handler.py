@@ -39,7 +39,7 @@ from google.protobuf.message import Message
 
 JSON = "application/json"
 CALL_HEADERS = (("Grpc-Metadata-Content-Type", "application/grpc"),)
-"""What the gateway shows of the response headers of the call behind it."""
+"""The response headers of the underlying gRPC call, as the gateway adds them to its HTTP response."""
 STREAM_HEADERS = (*CALL_HEADERS, ("Content-Type", JSON))
 # JSON is longer than the message in it: base64 by a third, and fields by their names.
 BODY_FACTOR = 2

@@ -43,7 +43,10 @@ class MemberCollector:
         quota: int,
         features: Mapping[str, tuple[str, bool]],
     ) -> None:
-        """`features` maps the name of each feature gate to its stage and whether it is enabled."""
+        """Creates a collector that reads the metrics from `node`, `tally`, `calls` and `peers`.
+
+        `features` maps the name of each feature gate to its stage and whether it is enabled.
+        """
         self._node = node
         self._tally = tally
         self._calls = calls
