@@ -11,7 +11,7 @@ class MachineClock:
     """The monotonic and wall clocks of one simulated machine, in seconds, as a process on it reads them."""
 
     def __init__(self, world: World, rate: float = 1.0) -> None:
-        """`rate` is how many seconds this clock advances per second of simulated time."""
+        """Creates clocks that advance `rate` seconds per second of simulated time."""
         self._world = world
         self._since = world.now  # from this moment on the clock has run at its present rate
         self._shown = 0.0  # what it showed then

@@ -17,7 +17,10 @@ _TAIL_LOSS_PROBE: Final = SECOND // 5
 _BACKOFF: Final = [min(SECOND // 5 << doubled, 120 * SECOND) for doubled in range(16)]
 
 RETRANSMISSIONS: Final = tuple(accumulate([_TAIL_LOSS_PROBE, *_BACKOFF]))
-"""In ns after the first try. The last is the time-out (`tcp_retries2`)."""
+"""The times at which TCP retransmits unacknowledged data, in ns after it was first sent.
+
+The last entry is when the connection times out (`tcp_retries2`).
+"""
 
 
 @dataclass(slots=True)

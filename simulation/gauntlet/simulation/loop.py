@@ -46,7 +46,7 @@ _OF_A_PROCESS = (Exception, Killed, asyncio.CancelledError)
 
 
 class Handle:
-    """What `call_soon` and `call_at` return: asyncio's handle, without what only a real loop needs."""
+    """A cancellable callback that `call_soon` or `call_at` has scheduled: a minimal `asyncio.Handle`."""
 
     __slots__ = ("_when", "arguments", "callback", "context")
 

@@ -62,7 +62,7 @@ class Conditions:
 
 
 LOOPBACK = Conditions(latency=(50_000, 250_000))
-"""Fast, and without losses. Packets arrive at any moment."""
+"""Network conditions with low latency and no loss, in which arrival times are not rounded to a grid."""
 
 
 class ListeningSocket:

@@ -18,7 +18,10 @@ HEADER_INLINE = (
     pb.LeaseTimeToLiveResponse,
     pb.LeaseLeasesResponse,
 )
-"""Their structs embed the header: its fields come first in JSON, and it is all that protobuf output has."""
+"""The response types whose struct in etcd's Go client embeds the response header.
+
+Their JSON output begins with the header's fields, and their protobuf output has only the header.
+"""
 
 
 def as_json(result: Any, in_hex: bool) -> Any:

@@ -18,7 +18,7 @@ from gauntlet.api.go_text import parse_bool, parse_duration, quoted
 from gauntlet.ctl.failure import Failure
 
 Action = Callable[[Any], Awaitable[None]]
-"""Is given an Invocation, or in the v2 mode a Session."""
+"""The function that runs a command. Its argument is an Invocation, or a Session in the v2 mode."""
 
 
 class UsageError(Failure):

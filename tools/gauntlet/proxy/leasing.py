@@ -55,7 +55,7 @@ _OPERATIONS = {"PutRequest": "put", "DeleteRangeRequest": "delete_range", "TxnRe
 _ANSWERED_FIELDS = {"key", "limit", "sort_order", "sort_target", "keys_only", "count_only"}
 
 Span = tuple[bytes, bytes]
-"""Claims from the first up to, but not including, the second."""
+"""A range of ownership keys (claims), as its inclusive start and exclusive end."""
 
 
 @dataclass(slots=True)

@@ -66,7 +66,7 @@ RPCS: Final = {
     "Election/Observe": 0.1,
     "Election/Resign": 0.1,
 }
-"""How often each is asked, beside the others."""
+"""The RPCs that the `api` workload calls, each with its relative frequency."""
 
 REFUSALS: Final = frozenset(
     {
@@ -74,16 +74,19 @@ REFUSALS: Final = frozenset(
         *(Code.FAILED_PRECONDITION, Code.OUT_OF_RANGE, Code.UNIMPLEMENTED),
     }
 )
-"""By which a member that serves says no."""
+"""The gRPC status codes with which a working member rejects a request."""
 
 HURRIED: Final = (0.00005, 0.0002, 0.001, 0.005)
-"""Deadlines in seconds: about as long as the steps of a call take."""
+"""Very short call timeouts, in seconds, each about as long as some stage of handling a call takes."""
 
 AREAS: Final = ("KV/Compact", "Lease/", "Auth/", "Cluster/", "Maintenance/", "Lock/", "Election/")
-"""Each comes often in some runs, and very often in a few; keys are always written and read."""
+"""Prefixes of groups of RPCs. Each group is called often in some runs, and very often in a few.
+
+Reads and writes of keys are not listed, because every run makes them.
+"""
 
 ADMINISTRATION: Final = ("Auth/", "Cluster/", "Maintenance/")
-"""Who gets no answer to these asks again."""
+"""The prefixes of the administrative RPCs, which the workload retries after a timeout."""
 
 
 class Api(Workload):

@@ -32,7 +32,9 @@ SIGNED_TOKENS: Final = f"--auth-token=jwt,sign-method=HS256,priv-key={_LINUX_KEY
 
 
 def signed_tokens_flag() -> str:
-    """Returns SIGNED_TOKENS with a key file that this machine has."""
+    """Returns the --auth-token flag that selects JWTs, with a signing key file that exists on this
+    machine.
+    """
     if sys.platform == "linux" and _LINUX_KEY.exists():
         return SIGNED_TOKENS
     return SIGNED_TOKENS.replace(str(_LINUX_KEY), str(_PACKAGED_KEY))

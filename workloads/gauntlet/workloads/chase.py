@@ -61,26 +61,34 @@ class Probing:
     """
 
     calls_a_second: float = CALLS_A_SECOND
-    """Their rate together, outside sharp phases."""
+    """The combined call rate of all probes, except during sharp phases (when the workloads pause)."""
     charge: Callable[[], Awaitable[None]] = _at_once
-    """Is awaited once for each call, where their calls count towards the rate of the run."""
+    """A callback that is awaited once for each probe call, to count it towards the run's rate limit.
+
+    The default returns at once, for runs in which these calls do not count.
+    """
     only_puts_and_reads: bool = False
-    """Is set where a user's check sees their calls, and may expect no others."""
+    """Whether the probes send only puts and reads, because a user's own check may expect no other calls."""
     uses_leases: bool = False
     administers: bool = False
-    """Whether they compact and change permissions in sharp phases."""
+    """Whether the probes also compact and change permissions during sharp phases (when workloads pause)."""
     sharp: asyncio.Event = field(default_factory=asyncio.Event)
-    """Is set during a sharp phase."""
+    """An event that is set during a sharp phase, in which the workloads pause and the probes go faster."""
     slow_member: str = ""
-    """The one that the latest sharp phase has slowed."""
+    """The name of the member that was slowed down in the latest sharp phase (a burst of probing)."""
     is_changing_permissions: bool = False
-    """One chase at a time does so, because etcd refuses a request that overlaps any such change."""
+    """Whether a probe is in the middle of a test that changes permissions.
+
+    Only one such test runs at a time, because etcd refuses a request that overlaps any such change.
+    """
     plain_writes: list[str] = field(default_factory=list)
-    """The RPCs by which plain probes may write. They use the first, and remove one that is unimplemented."""
+    """The write RPCs that `PlainChaser` probes may use. They use the first, and drop it if unimplemented."""
 
 
 class Chaser(Workload):
-    """A probe: what one member has acknowledged or shown is asked of all others at once."""
+    """A probe for stale responses: it makes a change at one member, and at once tests for it at all
+    others.
+    """
 
     mixes = False  # it is there already, once for each member
 
@@ -380,13 +388,15 @@ class Chaser(Workload):
     async def _administer(self, call: str, request: Any) -> None:
         """Calls `Auth/<call>` at this probe's member.
 
-        UserAdd gets a login's timeout, as its password takes as long.
+        UserAdd gets the timeout of a login, because hashing its password takes as long.
         """
         timeout = LOGIN_SECONDS if call == "UserAdd" else None
         await self._at(self._home, lambda etcd: etcd.call(f"Auth/{call}", request, timeout=timeout))
 
     async def _as_user(self, name: str, key: bytes) -> list[Question]:
-        """Logs the user in at the other members, and returns requests of that user which need the key."""
+        """Logs in as `name` at the other members, and returns that user's requests that need access to
+        `key`.
+        """
         others = self._other_than(self._home)
         for member in others:
             if member not in self._users:

@@ -571,7 +571,7 @@ OLD_TOKEN: Final = frozenset(
     f"etcdserver: {why}"
     for why in ("invalid auth token", "revision of auth store is old", "user name is empty")
 )
-"""What a member says of a token that it does not take any more, or of none."""
+"""etcd's error messages for an auth token that is invalid, outdated or missing."""
 AGAIN: Final = 0.05  # seconds until a broken watch is taken up again
 AGAIN_DENIED: Final = 2.0  # the same at the most, for one that the member cancels again and again
 

@@ -63,7 +63,10 @@ class PlainChaser(Chaser):
         return True
 
     async def _update(self, key: str) -> bool:
-        """Writes as the API server of Kubernetes does, and returns whether the comparison held."""
+        """Writes `key` in a txn that compares its mod revision, as Kubernetes' API server does.
+
+        Returns whether the comparison held.
+        """
         unchanged, write = compare(key, "mod", "=", self._revisions[key]), put(key, self.fresh())
         response = await self._at(self._home, lambda etcd: etcd.txn([unchanged], [write], [get(key)]))
         found = (kv.mod_revision for part in response.responses for kv in part.response_range.kvs)

@@ -29,7 +29,7 @@ DEEPEST: Final = 3  # txns within txns, that have something to do
 MOST_OPERATIONS: Final = 128  # of a txn, unless members are told otherwise
 ENCODABLE: Final = 50  # txns within txns: protobuf's libraries take 100 levels of messages
 NOWHERE: Final = tuple(f"127.0.0.{number}:0" for number in range(1, 9))
-"""Addresses for peer URLs where no port can be reserved: nothing can listen on port 0."""
+"""Unreachable addresses for peer URLs, used if the run cannot reserve ports. Nothing can listen on port 0."""
 
 
 @dataclass(slots=True)
@@ -448,7 +448,9 @@ _TOPICS: Final = {
     "learner": "learner",
     "member": "member",
 }
-"""Kinds whose values one call has from another."""
+"""The kinds of request field whose value a later call can reuse, each with the name under which it is
+kept.
+"""
 
 
 @cache
@@ -485,7 +487,10 @@ MOSTLY: Final = {
     "RangeRequest.range_end": 0.7,
     "MemberAddRequest.isLearner": 1.0,  # a voter that nobody starts takes a small cluster its quorum
 }
-"""Fields without which a request is refused at once, or says little."""
+"""The request fields that are always or usually set, each with its probability.
+
+Without them, a request is refused at once or tests little.
+"""
 
 NARROWING: Final = frozenset(
     {
@@ -493,12 +498,15 @@ NARROWING: Final = frozenset(
         *("count_only", "ignore_value", "ignore_lease"),
     }
 )
-"""Fields that leave little of an answer or of a request; several together leave nothing."""
+"""The request fields that are rarely set, because each filters out much of a response or a request.
+
+Several of them together leave nothing.
+"""
 
 NAMED: Final = frozenset(
     {"Compare.target", "Compare.result", "RangeRequest.sort_order", "RangeRequest.sort_target"}
 )
-"""Enums that get only values with a name: what etcd answers to another one is written nowhere."""
+"""The enum fields that get only declared values, because etcd's response to any other is undocumented."""
 
 SELDOM: Final = frozenset({"request_txn", "request_delete_range", "progress_request", "cancel_request"})
-"""What most runs draw less often than the others of its oneof."""
+"""The protobuf fields that most runs choose less often than the other alternatives of their oneof."""

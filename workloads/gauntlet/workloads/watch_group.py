@@ -23,9 +23,12 @@ class WatchGroup:
     def __init__(self, stream: Stream, timeout: float) -> None:
         self.stream = stream
         self.revisions: dict[int, int] = {}
-        """By the ID of each active watcher: the last revision that it has received in full."""
+        """The last revision that each active watcher has received in full, by watch ID."""
         self.reading = asyncio.Event()
-        """Clear it to leave responses unread. That is only for clients from `Place.probe`."""
+        """An event that is set while the stream is being read. Clear it to leave responses unread.
+
+        Do that only with clients from `Place.probe`, which may be slow on purpose.
+        """
         self.reading.set()
         self._timeout = timeout
         self._unanswered = 0

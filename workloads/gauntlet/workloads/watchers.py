@@ -99,9 +99,9 @@ class Watchers(Stress):
 
     @step(5)
     async def start_far_behind(self) -> None:
-        """Adds one revision to a backlog that all clients write.
+        """Adds one revision to a long backlog of writes to one key, which all clients build together.
 
-        The client that completes it watches from its start.
+        The client that makes the last write then watches the key from the backlog's first revision.
         """
         key, revisions = f"{self.prefix}/backlog", self.place.shared.setdefault("backlog", [])
         if len(revisions) >= self.scaled(BACKLOG):

@@ -146,7 +146,7 @@ class Place:
     connect_lanes: Callable[[str, int], Sequence[Client]] | None = None
     pace: Callable[[], Awaitable[None]] | None = None
     traits: Sequence[str] = ()
-    """Those of the store's profile."""
+    """The ways in which the store under test may differ from etcd, as its profile (--profile) declares."""
 
     @property
     def confined(self) -> bool:
@@ -186,7 +186,7 @@ class Swarm:
         self._shares: dict[str, float] = {}
         self._begun: float | None = None
         self.round = 0
-        """Counts periods of `ROUND` seconds. In each, `Workload.often` has other shares."""
+        """The number of `ROUND`-second periods so far. Each has new probabilities for `Workload.often`."""
 
     def advance(self, now: float) -> None:
         self._begun = now if self._begun is None else self._begun
@@ -207,33 +207,46 @@ class Workload:
     checks: ClassVar[tuple[str, ...]] = ("etcd",)
     """The names of the checks that judge a run. The first must find something to judge."""
     needs: ClassVar[tuple[str, ...]] = ()
-    """The RPCs, such as `KV/Put`, that must each succeed in its steps or `beside` methods for a run to be
-    valid. An operation inside a transaction counts, and a watch once it has an event. With none, any call
-    will do. A built-in workload's are not inherited."""
+    """The RPCs, such as `KV/Put`, that must each succeed at least once for a run to be valid.
+
+    Calls count if the workload's steps or `beside` methods make them. An operation inside a transaction
+    counts, and so does a watch once it has an event. If the tuple is empty, any call will do. A user's
+    subclass does not inherit this from a built-in workload.
+    """
     mixes: ClassVar[bool] = True
-    """Can it run beside others on one store? Not when it touches keys that are not its own, or all users."""
+    """Whether the workload can run beside other workloads on one store.
+
+    It cannot if it touches keys that are not its own, or affects all users.
+    """
     stress: ClassVar[bool] = False
-    """Is it too heavy or disruptive for `mixed`, and for the workloads that simulated seeds draw?"""
+    """Whether the workload is too heavy or disruptive for `mixed`, or to be drawn for a simulated run."""
 
     epoch_seconds: ClassVar[float] = 60.0
-    """A long run is checked in parts of this length. Memory grows with what one part records."""
+    """The length of the parts (epochs) in which a long run is checked. Longer ones need more memory."""
     by_epochs: ClassVar[bool] = False
-    """Can it start again in each epoch, below another `prefix`? Else a long run is played as a whole, as far
-    as memory allows. An `epoch_seconds` of its own says so too."""
+    """Whether the workload can start afresh, under a new key `prefix`, in each part (epoch) of a long run.
+
+    If not, a long run is not split, as far as memory allows. Changing `epoch_seconds` also implies True.
+    """
 
     spares: ClassVar[int] = 0
-    """Members to stand by: so many, or enough for a cluster of five. None where it is somebody else's."""
+    """The number of standby servers that the workload needs in order to add members.
+
+    Unless it is 0, a run provides at least enough for a cluster of five. An external cluster has none.
+    """
 
     makes_users: ClassVar[bool] = False
     needs_auth = False
-    """Is the cluster to have authentication on? Then every client begins as root."""
+    """Whether the workload needs authentication to be enabled. If so, every client begins as root."""
 
     def __init__(self, etcd: Client, settings: Settings, place: Place) -> None:
         self.etcd = etcd
         """This client's connection to its member. Every call is recorded."""
         self.settings = settings
         self.place = place
-        """Gives further connections (`connect`) and a dictionary for all clients (`shared`)."""
+        """This client's environment, with more connections (`connect`) and a dict for all clients
+        (`shared`).
+        """
         self.prefix = f"{settings.prefix}/{self.name()}"
         """The workload's keys begin with this and a slash."""
         self.keys = _keys(self.prefix, settings.keys)

@@ -56,7 +56,10 @@ def with_srv(given: Mapping[str, str], resolver: dns.resolver.Resolver | None = 
 def _members(
     resolver: dns.resolver.Resolver, scheme: str, service: str, domain: str, name: str, advertised: list[str]
 ) -> list[str]:
-    """`name=url` for each record of a service; UsageError when none can be used."""
+    """Returns a `name=url` entry of --initial-cluster for each usable SRV record of `service`.
+
+    Raises UsageError if no record is usable.
+    """
     own: dict[tuple[str, int], str] = {}
     for url in advertised:
         parts = urlsplit(url.strip())

@@ -93,9 +93,9 @@ class FileContext(ssl.SSLContext):
 
     sslobject_class = _Checked
     on_rejected: Callable[[str], None] | None = None
-    """Hears why a handshake failed."""
+    """A callback that receives the reason when a TLS handshake fails."""
     accepts: Callable[[str], bool] | None = None
-    """Whether a certificate file that has changed may be taken over."""
+    """A callback that gets the path of a changed certificate file, and returns whether to load it."""
     _pair: tuple[str, str] = ("", "")
     _stamp: tuple[int, ...] = ()
     _crl_file = ""
@@ -337,7 +337,7 @@ class Names(NamedTuple):
     addresses: Callable[[str], list[str]]
 
     def belong(self, hosts: Sequence[str], address: str) -> bool:
-        """Whether one of the hosts, as a certificate names them, has this address."""
+        """Returns whether DNS maps the IP `address` to one of a certificate's `hosts`, or the reverse."""
         endings = [host[1:] for host in hosts if host.startswith("*.")]
         plain = [host for host in hosts if not host.startswith("*.")]
         for name in self.of_address(address):
@@ -364,7 +364,10 @@ def addresses_of(name: str) -> list[str]:
 
 
 def with_own_certificate(files: TlsFiles, directory: Path, urls: Sequence[str], years: int) -> TlsFiles:
-    """`files` with a certificate from `directory`, made there first if there is none."""
+    """Returns a copy of `files` that uses the self-signed certificate and key in `directory`.
+
+    If they are missing, they are first created for the hosts in `urls`.
+    """
     cert, key = directory / "cert.pem", directory / "key.pem"
     if not (cert.exists() and key.exists()):
         for made in reversed((directory, *directory.parents)):

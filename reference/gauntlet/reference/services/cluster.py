@@ -29,7 +29,7 @@ from gauntlet.reference.services.guard import AUTHORIZATION, TOKEN, Guard
 
 HEALTHY_SECONDS = 5.0
 READY_SHARE = 0.9
-"""Of the leader's log: what a learner must have before it is promoted."""
+"""The fraction of the leader's log that a learner must have before it can be promoted."""
 # etcd counts failed promotions under its internal words, and some of those differ from what clients see.
 _INTERNAL_WORDS = {
     errors.MEMBER_NOT_FOUND: "membership: ID not found",

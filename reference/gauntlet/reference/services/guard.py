@@ -39,7 +39,7 @@ _BEARER = "Bearer "
 Known = Callable[[AuthInfo | None], None]
 Refuse = Callable[[RpcError], None]
 Check = Callable[[AuthInfo | None], object]
-"""Raises the error that refuses the caller."""
+"""A permission check, which gets the caller's identity and raises an error to deny the call."""
 
 
 class Guard:

@@ -34,7 +34,9 @@ from gauntlet.reference.v2.watch import Watches
 from gauntlet.reference.v2.writer import Writer
 
 Page = Callable[[Exchange, str], Awaitable[None]]
-"""Is given the group that its route has matched."""
+"""The handler of a v2 route. It gets the request, and the part of the path that the route's regex
+captured.
+"""
 MAX_JSON_BYTES = 64 << 10
 _RETRY_SECONDS = 1.0
 

@@ -25,7 +25,7 @@ from gauntlet.reference.v2.writer import Writer
 
 Record = dict[str, Any]
 Outcome = tuple[Record | None, int]
-"""The body of an answer and its status."""
+"""The JSON body (or None) and the HTTP status of the response to a change of v2's auth."""
 _KINDS = ("read", "write")
 _EVERYTHING = {"kv": {"read": ["/*"], "write": ["/*"]}}
 

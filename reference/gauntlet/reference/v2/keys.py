@@ -37,7 +37,7 @@ class Keys:
     ) -> None:
         self.reads = 0
         self.failures: Counter[str] = Counter()
-        """Of the requests to this member, by action."""
+        """The number of /v2/keys requests that failed at this member, by action (such as "get")."""
         self._node = node
         self._writer = writer
         self._watches = watches

@@ -69,7 +69,10 @@ class Draft:
         self._past = Past(store)
         self.changes: dict[bytes, bytes | None] = {}
         self.cleared = b""
-        """A prefix that is deleted whole. It is the last change: reads do not heed it."""
+        """A key prefix under which the draft deletes everything, or empty for none.
+
+        This must be the draft's last change, because reads of the draft ignore it.
+        """
 
     def stored(self, key: bytes) -> mvccpb.KeyValue:
         """Returns the stored pair of `key`, ignoring the draft's changes, or an empty pair if the key is

@@ -36,7 +36,7 @@ from gauntlet.reference.steps import Steps
 from gauntlet.reference.v2.layout import INDEX, WAITING, Draft
 
 BATCH = 32
-"""Requests in one txn, at most."""
+"""The maximum number of v2 write requests that are committed in one txn."""
 _ENVELOPE_BYTES = 512  # of an entry, beside its changes
 _MAX_TICKETS = 16
 _TICKET_BYTES = len(WAITING) + 16

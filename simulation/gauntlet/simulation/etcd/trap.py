@@ -13,7 +13,7 @@ from gauntlet.simulation.etcd.sockets import Send
 
 class EtcdTrap(Trap):
     def __init__(self, log: Callable[[str], object] = lambda _line: None) -> None:
-        """`log` writes to the member's log."""
+        """Creates a trap (a breakpoint in etcd) that is not armed yet. `log` writes to the member's log."""
         super().__init__()
         self._log = log
         self.handlers: dict[bytes, Callable[[int, int, bytes], object]] = {

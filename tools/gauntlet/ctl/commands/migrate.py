@@ -25,12 +25,17 @@ from gauntlet.ctl.invocation import Invocation
 from gauntlet.ctl.root import ROOT
 
 V2_PREFIX = b"/_etcd/v2/"
-"""Where the node keeps v2's data. Below `keys/` each value is a node as JSON."""
+"""The v3 key prefix under which Gauntlet's node stores v2 data. Below `keys/`, values are v2 nodes as
+JSON.
+"""
 _PAGE_KEYS, _TXN_KEYS, _TXN_BYTES = 500, 64, 512 << 10
 _LEAST_TTL = 10  # seconds
 
 Node = dict[str, Any]
-"""`key`, `value` unless it is a directory, the indexes, and with a TTL `expires` in ns since 1970."""
+"""A v2 key or directory, as a dict.
+
+It has `key`, `value` unless it is a directory, its indexes and, with a TTL, `expires` in ns since 1970.
+"""
 
 
 class Pair(NamedTuple):

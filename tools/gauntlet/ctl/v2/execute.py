@@ -12,7 +12,7 @@ from gauntlet.ctl.v2.root import BAD_ARGUMENTS, FORMATS, ROOT
 from gauntlet.ctl.v2.session import NO_V2, Session, error
 
 VERSION = "3.4.23"
-"""Of the etcdctl that this mode follows."""
+"""The version of etcdctl that the v2 mode emulates."""
 _HELP = Command("Show the help of a command.", (), ROOT, "help [COMMAND]")
 
 

@@ -26,7 +26,7 @@ from gauntlet.ctl.v2.root import BAD_ARGUMENTS, BAD_CONNECTION, DEFAULT_ENDPOINT
 
 NO_V2 = "client: response is invalid json. The endpoint is probably not valid etcd cluster endpoint"
 Body = str | dict[str, Any] | None
-"""A form, or what is sent as JSON."""
+"""The body of a v2 HTTP request: a URL-encoded form, a dict to send as JSON, or None."""
 
 
 def error(text: str, code: int = SERVER_ERROR) -> Failure:

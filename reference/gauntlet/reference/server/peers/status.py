@@ -37,12 +37,15 @@ class PeerStatus:
     disconnects: int = 0
     round_trips: Histogram = field(default_factory=lambda: Histogram(powers(0.0001, 2, 16)))
     snapshots: SnapshotTally = field(default_factory=SnapshotTally)
-    """Those sent to it."""
+    """The counters of the snapshots sent to this peer."""
     streams: set[str] = field(default_factory=set)
     """Streams that are up: `message in`, `msgapp out` and so on."""
     awaited: dict[Callable[[], None], None] = field(default_factory=dict)
-    """Each ends a request that has been sent whole. A machine that lost its power never answers it, and
-    nobody would notice: the links that carry something do."""
+    """Callbacks that each abort a fully sent snapshot request that still waits for its response.
+
+    They are called when another connection to the peer fails. A peer that lost power never responds, and only
+    connections that carry traffic detect that.
+    """
 
     def activate(self) -> None:
         self.last_seen = self.clock()

@@ -213,8 +213,10 @@ class PeerTransport:
                 log.debug("%d messages for %s, which is no peer", len(batch), format_id(member_id))
 
     def send_snapshot(self, message: Message, database: DatabaseCopy) -> None:
-        """POST a MsgSnap with the database behind it, no faster than the peer takes it; `report_snapshot`
-        tells how it ended."""
+        """Sends a MsgSnap followed by the database in a POST request, no faster than the peer reads it.
+
+        The outcome is passed to `report_snapshot`.
+        """
         peer = self._peers.get(message.to)
         if peer is None:
             database.release()
