@@ -11,10 +11,10 @@ from gauntlet.checkers.etcd.watches import Delivery
 from gauntlet.checkers.service.silence import Promptness, lost_responses, stalled_watches
 from gauntlet.harness.conformance.sequences.search import Search
 from gauntlet.harness.conformance.sequences.steps import Begin, End, Entry, Script, SwitchAuth
-from gauntlet.harness.engine.clients.direct_connections import _Witness
 from gauntlet.harness.engine.steps.final_checks import FinalChecks
 from gauntlet.harness.faults.kinds.leaderless import LOOK_SECONDS
 from gauntlet.harness.known_bugs.symptoms import ABANDONED, NEXT_CANDIDATE, NEXT_WAITER, OBSERVED
+from gauntlet.harness.targets.user_connection import UserConnection
 from gauntlet.harness.testing import Plan, Settings, run_once
 from gauntlet.reference.lease_expirer import LeaseExpirer
 from gauntlet.reference.services.kv import KvService
@@ -246,14 +246,14 @@ def test_streams_are_judged_right_after_authentication_was_turned_on(monkeypatch
 def test_a_fault_for_one_guarantee_took_no_effect_unless_that_was_judged(run, monkeypatch, obstacle):
     monkeypatch.setattr("gauntlet.reference.services.base._WithLeader._leader_lost", nothing)
     if obstacle == "a refused status":
-        call = _Witness.call
+        call = UserConnection.call
 
         async def refuse(witness, rpc, request, seconds):
             if rpc == "Maintenance/Status" and seconds < LOOK_SECONDS:
                 raise errors.PERMISSION_DENIED.fresh()
             return await call(witness, rpc, request, seconds)
 
-        monkeypatch.setattr(_Witness, "call", refuse)
+        monkeypatch.setattr(UserConnection, "call", refuse)
         said = "a request for the status failed: etcdserver: permission denied"
     else:
         monkeypatch.setattr("gauntlet.harness.analysis.liveness._check_leaderless", nothing)

@@ -14,7 +14,6 @@ import pytest
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.analysis.examine_verdict import examine_alone, verdict_of
-from gauntlet.harness.engine.clients.direct_connections import _Witness
 from gauntlet.harness.engine.progress import Observer
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.records.examination import (
@@ -35,6 +34,7 @@ from gauntlet.harness.targets.external.examination.member_status import Lookout
 from gauntlet.harness.targets.external.examination.voters import missing_voters
 from gauntlet.harness.targets.external.session import Session
 from gauntlet.harness.targets.provision import attach
+from gauntlet.harness.targets.user_connection import UserConnection
 from gauntlet.harness.transport import channel, http
 
 BY_POD, SERVICE, READY_PODS, NO_METRICS, FORWARD = WAYS = (
@@ -421,7 +421,7 @@ def test_a_departed_endpoint_is_examined_if_a_voter_serves_there_at_the_end(
 def test_an_absence_ends_when_the_member_is_back_although_old_connections_stay_silent(
     pods_of, tmp_path, monkeypatch
 ):
-    status, silent = _Witness.status, set()
+    status, silent = UserConnection.status, set()
 
     async def status_unless_silent(witness, *, timeout):
         if witness.client.member in silent:
@@ -437,6 +437,6 @@ def test_an_absence_ends_when_the_member_is_back_although_old_connections_stay_s
         await asyncio.sleep(10)
         silent.clear()
 
-    monkeypatch.setattr(_Witness, "status", status_unless_silent)
+    monkeypatch.setattr(UserConnection, "status", status_unless_silent)
     result = run_beside(pods_of, tmp_path, 3, BY_POD, lose_a_machine)
     assert 4 <= result.record.went_through.longest_absence_seconds[VICTIM] <= 7

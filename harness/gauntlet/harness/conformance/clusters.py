@@ -27,7 +27,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from gauntlet.api.errors import AUTH_NOT_ENABLED, LEASE_NOT_FOUND, RpcError
+from gauntlet.api.errors import LEASE_NOT_FOUND, RpcError
 from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.claim import Claim, claim_cluster
@@ -48,9 +48,9 @@ from gauntlet.harness.targets.external.is_etcd import identified_versions
 from gauntlet.harness.targets.instrumented_etcd.coverage import SAVED_SECONDS, Coverage, collect
 from gauntlet.harness.targets.needs import Needs as ClusterNeeds
 from gauntlet.harness.targets.provision import lacks, provide
+from gauntlet.harness.targets.user_connection import UnrecordedUser, UserConnection
 from gauntlet.harness.tools.machine_load import require_posix
 from gauntlet.harness.transport import http as http1
-from gauntlet.workloads.client import OLD_TOKEN
 from gauntlet.workloads.logins import LOGIN_SECONDS
 
 NEWEST = Version(99)  # of a target that tells no version: it is held to every promise
@@ -101,6 +101,7 @@ class Arena:
         self.whole = True  # of all of etcd's API
         self._token: str | None = None
         self._next_login = 0.0
+        self._user: UnrecordedUser | None = None
         self._pages: bool | None = None
         self._https: Obstacles | None = None
         self._clusters: dict[Needs, Target] = {}
@@ -162,24 +163,20 @@ class Arena:
         now = asyncio.get_running_loop().time
         if not target.user:
             return
+        if self._user is None:
+            client = target.connect(next(iter(target.direct_endpoints.values())), LOGIN_SECONDS)
+            self._user = UnrecordedUser(client, target.user)
+        user = self._user
+        if now() >= self._next_login:
+            user.forget_token()
+            self._next_login = now() + _TOKEN_SECONDS
         try:
-            async with target.connect(next(iter(target.direct_endpoints.values())), LOGIN_SECONDS) as client:
-                if now() < self._next_login and await self._token_counts(client):
-                    return
-                self._token = (await client.authenticate(target.user, "")).token
+            await UserConnection(user.connection, user).refresh_token(
+                probe_key(self._terms.prefix), attempts=2
+            )
         except RpcError as error:
-            if error != AUTH_NOT_ENABLED:
-                raise TargetError(f"cannot log in as {target.user}: {error.message}") from error
-        self._next_login = now() + _TOKEN_SECONDS
-
-    async def _token_counts(self, client: EtcdClient) -> bool:
-        client.token = self._token
-        try:
-            await client.get(probe_key(self._terms.prefix), serializable=True)
-        except RpcError as error:
-            client.token = None
-            return error.message not in OLD_TOKEN
-        return True
+            raise TargetError(f"cannot log in as {target.user}: {error.message}") from error
+        self._token = user.connection.token
 
     async def _claim_once(self, target: Target) -> Claim | None:
         if self._claimed is None:
@@ -283,6 +280,9 @@ class Arena:
             if claim is not None and claim.trouble:
                 raise TargetError(claim.trouble)
         finally:
+            user, self._user = self._user, None
+            if user is not None:
+                await user.aclose()
             for needs in list(self._clusters):
                 await self.discard(needs)
 

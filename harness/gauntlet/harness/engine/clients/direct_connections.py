@@ -6,11 +6,9 @@ import asyncio
 import contextlib
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from gauntlet.api.errors import RpcError
-from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.confinement.guard import Guard
 from gauntlet.harness.confinement.guarded_channel import guarded
@@ -21,8 +19,8 @@ from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.faults.observers.members import Witness
 from gauntlet.harness.settings.external_limits import probe_key
 from gauntlet.harness.targets.capabilities import PROCESS
-from gauntlet.workloads.client import ALL, PATHS, Client
-from google.protobuf.message import Message
+from gauntlet.harness.targets.user_connection import UserConnection
+from gauntlet.workloads.client import ALL, Client
 
 WATCH_SECONDS: Final = 3.0  # until a member lets the store be read, so that it can be watched
 
@@ -60,7 +58,7 @@ class Connections:
         return {name: self._clients.of(self.open(endpoint), name) for name, endpoint in endpoints.items()}
 
     def witnesses(self) -> Mapping[str, Witness]:
-        return {name: _Witness(self.direct[name], self.watchers[name]) for name in self.direct}
+        return {name: self._as_user(name) for name in self.direct}
 
     async def follow_members(self) -> None:
         """Adds connections and watches for members that have joined the cluster, and drops those of removed
@@ -79,21 +77,16 @@ class Connections:
         await asyncio.gather(*map(self._log_in_at, self.watchers))
 
     async def _log_in_at(self, member: str) -> None:
-        """Makes sure that the connection to `member` has a valid token, and logs in again if not.
+        if self.watchers[member].user:
+            with contextlib.suppress(RpcError):
+                await self._as_user(member).refresh_token(probe_key(self._plan.prefix), READ_ATTEMPTS)
 
-        A member that has restarted knows no earlier token. A read shows that at less cost than a login.
+    def _as_user(self, member: str) -> UserConnection:
+        """Returns the permanent connection to `member`, with its watching client to log in for it.
+
+        A watch outlives its token, so that client would not notice by itself when the token is lost.
         """
-        client = self.watchers[member]
-        for _ in range(READ_ATTEMPTS if client.user else 0):
-            try:
-                await client.keep_logged_in()
-            except RpcError:
-                return
-            try:
-                await self.direct[member].get(probe_key(self._plan.prefix), serializable=True)
-                return
-            except RpcError as error:
-                client.refused(error.message)
+        return UserConnection(self.direct[member], self.watchers[member])
 
     def _keep(self, member: str) -> None:
         """Opens the permanent connection to `member`, and creates the client that watches the store through
@@ -117,31 +110,3 @@ def _scope_of(run: PreparedRun) -> tuple[bytes, bytes]:
     if (target.can(PROCESS) or all_over) and target.whole:
         return b"\0", ALL
     return f"{plan.prefix}/".encode(), f"{plan.prefix}0".encode()
-
-
-@dataclass(frozen=True, slots=True)
-class _Witness:
-    """Makes unrecorded calls to a member with the token of its watching client, and logs in again if needed.
-
-    A watch outlives its token, so that client would not notice by itself when the token is lost.
-    """
-
-    connection: EtcdClient
-    client: Client
-
-    async def status(self, *, timeout: float | None = None) -> Any:
-        return await self.call("Maintenance/Status", pb.StatusRequest(), timeout)
-
-    async def call(self, rpc: str, request: Message, seconds: float | None) -> Any:
-        token = self.connection.token
-        try:
-            return await self.connection.call(PATHS[rpc], request, timeout=seconds)
-        except RpcError as error:
-            if token == self.connection.token:  # else another call has already dealt with it
-                self.client.refused(error.message)
-                if not self.client.needs_token:
-                    raise
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(seconds):  # the other members are asked meanwhile
-                await self.client.keep_logged_in()
-        return await self.connection.call(PATHS[rpc], request, timeout=seconds)

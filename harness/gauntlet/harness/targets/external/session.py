@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Final
 
-from gauntlet.api.errors import PERMISSION_DENIED, REQUEST_TOO_MANY_REQUESTS, Code, RpcError
+from gauntlet.api.errors import REQUEST_TOO_MANY_REQUESTS, Code, RpcError
 from gauntlet.harness.targets.base import Target
-from gauntlet.workloads.client import OLD_TOKEN, PATHS
-from gauntlet.workloads.logins import LOGIN_SECONDS, NO_TOKEN, Login, Token
+from gauntlet.harness.targets.user_connection import UnrecordedUser, UserConnection
+from gauntlet.workloads.client import PATHS
 from google.protobuf.message import Message
 
 if TYPE_CHECKING:
@@ -28,16 +28,15 @@ class Session:
 
     def __init__(self, target: Target) -> None:
         self.clients = [target.connect(each, CALL_SECONDS) for each in target.direct_endpoints.values()]
-        self._target, self._user = target, target.user
+        self._target = target
         self._current = 0
-        self._logins = {client: Login() for client in self.clients}
-        self._tokens = dict.fromkeys(self.clients, NO_TOKEN)
+        self._users = {client: UnrecordedUser(client, target.user) for client in self.clients}
 
     def connect_again(self, client: EtcdClient) -> EtcdClient:
         """Returns a further connection to that client's endpoint, with its token, for `call_at`."""
         another = self._target.connect(client.endpoint, CALL_SECONDS)
         another.token = client.token
-        self._logins[another], self._tokens[another] = Login(), NO_TOKEN
+        self._users[another] = UnrecordedUser(another, self._target.user)
         return another
 
     async def call(self, rpc: str, request: Message) -> Any:
@@ -69,23 +68,8 @@ class Session:
             async with asyncio.timeout(seconds):
                 return await client.call(PATHS[rpc], request)
 
-        token = self._tokens[client]
-        try:
-            return await call()
-        except RpcError as error:
-            lacks_token = error.message in OLD_TOKEN or (error == PERMISSION_DENIED and token is NO_TOKEN)
-            if not (self._user and lacks_token):
-                raise
-
-        async def authenticate() -> Token:
-            client.token, self._tokens[client] = None, NO_TOKEN
-            return Token((await client.authenticate(self._user, "", timeout=LOGIN_SECONDS)).token)
-
-        self._logins[client].forget(token)
-        self._tokens[client] = await self._logins[client].token(authenticate)
-        return await call()
+        return await UserConnection(client, self._users[client]).with_login(call)
 
     async def aclose(self) -> None:
-        for client, login in self._logins.items():
-            await login.close()
-            await client.close()
+        for user in self._users.values():
+            await user.aclose()
