@@ -210,9 +210,7 @@ def test_a_fault_is_refused_exactly_if_only_a_missing_member_costs_the_quorum(si
             return Roll(members, ids, set(), {ids[name] for name in ids.keys() - down}, set())
 
         monkeypatch.setattr(quorum_guard, "call_roll", call_roll)
-        fault = Pause(
-            "f1", {}, FaultContext(Mock(_gauntlet_election_timeout=None, _gauntlet_departed=frozenset()))
-        )
+        fault = Pause("f1", {}, FaultContext(Mock()))
         try:
             await quorum_guard.protect_quorum(fault, list(taken), trust_unseen=False)
         except Refused:
@@ -243,7 +241,7 @@ def test_a_voter_without_an_endpoint_never_counts_as_up(size, listed, metric, by
     monkeypatch.setattr(quorum_guard, "listed_members", AsyncMock(return_value=voters))
     monkeypatch.setattr(quorum_guard, "examination_of", lambda _target: Examination())
     monkeypatch.setattr(member_status, "get_page", AsyncMock(return_value=Mock(body=page)))
-    target = Mock(members=seen, _gauntlet_election_timeout=None, _gauntlet_departed=frozenset())
+    target = Mock(members=seen)
     fault = Pause("f1", {}, RunContext(target, observer=observer, await_quorum=None))
     protecting = quorum_guard.protect_quorum(fault, ["m1"], trust_unseen=by_command)
 

@@ -34,6 +34,7 @@ from gauntlet.harness.targets.external.examination.member_status import Lookout
 from gauntlet.harness.targets.external.examination.voters import missing_voters
 from gauntlet.harness.targets.external.session import Session
 from gauntlet.harness.targets.provision import attach
+from gauntlet.harness.targets.state import state_of
 from gauntlet.harness.targets.user_connection import UserConnection
 from gauntlet.harness.transport import channel, http
 
@@ -410,7 +411,7 @@ def test_a_departed_endpoint_is_examined_if_a_voter_serves_there_at_the_end(
     """The follower of departures looks only now and then, and may miss the last change."""
 
     async def depart(target, _observer, _load):
-        target._gauntlet_departed = frozenset([VICTIM])
+        state_of(target).departed = frozenset([VICTIM])
 
     monkeypatch.setattr("gauntlet.harness.engine.steps.connect.follow_departures", depart)
     result = run_beside(pods_of, tmp_path, 3, BY_POD, Pods.stay if returns else Pods.remove_a_member)

@@ -4,6 +4,7 @@ import pytest
 from gauntlet.harness.plan import Plan
 from gauntlet.harness.targets.deadlines import deadlines_of
 from gauntlet.harness.targets.provision import provide
+from gauntlet.harness.targets.state import state_of
 
 
 @pytest.mark.parametrize(
@@ -21,5 +22,5 @@ from gauntlet.harness.targets.provision import provide
 )
 def test_deadlines(options, election_timeout, start_seconds, expected):
     target = provide(Plan("simulated", **options))
-    target._gauntlet_election_timeout, target._gauntlet_start_seconds = election_timeout, start_seconds
+    state_of(target).election_timeout, state_of(target).start_seconds = election_timeout, start_seconds
     assert deadlines_of(target) == expected

@@ -14,6 +14,7 @@ from gauntlet.harness.targets.external.endpoints import describe_members
 from gauntlet.harness.targets.external.examination.survey import IS_A_LEARNER, NO_SPACE_REMEDY, surveyed
 from gauntlet.harness.targets.external.examination.voters import missing_voters
 from gauntlet.harness.targets.external.is_etcd import identified_versions
+from gauntlet.harness.targets.state import state_of
 from porcupine.search import Verdict
 
 
@@ -32,7 +33,7 @@ async def examine_alone(target: Target) -> tuple[Examination, list[str]]:
     are empty unless the store is identified as etcd.
     """
     async with surveyed(target) as survey:
-        found = target._gauntlet_examination = survey.found
+        found = state_of(target).examination = survey.found
         if survey.has_wrong_password:
             raise TargetError("the members refuse the login: check ETCDCTL_USER and its password")
         if not found.is_split:

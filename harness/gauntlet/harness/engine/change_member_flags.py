@@ -10,6 +10,7 @@ from gauntlet.harness.engine.live_run import LiveRun
 from gauntlet.harness.engine.recording.cluster_facts import facts_of_member, save_facts
 from gauntlet.harness.targets.base import Member, Target
 from gauntlet.harness.targets.member_parts import ConfigurableProcess
+from gauntlet.harness.targets.state import state_of
 
 
 def takes_other_flags(target: Target, member: Member) -> bool:
@@ -37,9 +38,8 @@ def note_change(live: LiveRun, member: Member) -> None:
     add_later_settings(live.facts, member.name, settings)
     if member.name in target.members:
         target.versions[member.name] = member.version
-    if settings.election_timeout and target._gauntlet_election_timeout:
-        target._gauntlet_election_timeout = max(
-            target._gauntlet_election_timeout, settings.election_timeout / 1000
-        )
+    state = state_of(target)
+    if settings.election_timeout and state.election_timeout:
+        state.election_timeout = max(state.election_timeout, settings.election_timeout / 1000)
     versions = tuple(sorted({*live.facts.etcd_versions, *target.etcd_versions}))
     save_facts(live.journal.epochs.root, replace(live.facts, etcd_versions=versions), target)

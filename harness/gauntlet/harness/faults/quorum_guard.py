@@ -21,6 +21,7 @@ from gauntlet.harness.faults.observers.members import view_of
 from gauntlet.harness.records.examination import UNSEEN_VOTERS, ListedMember
 from gauntlet.harness.targets.base import examination_of
 from gauntlet.harness.targets.external.examination.member_status import listed_members, unconnected
+from gauntlet.harness.targets.state import state_of
 
 PATIENCE_SECONDS: Final = 4.0  # for an election, or for a member that is just coming back
 ALLOW: Final = "--allow-quorum-loss (in pytest: --gauntlet-allow-quorum-loss)"
@@ -65,10 +66,10 @@ async def protect_quorum(fault: Fault, taken: Sequence[str], trust_unseen: bool)
     entry in `FaultContext.holding` when it heals.
     """
     context, now = fault.context, asyncio.get_running_loop().time
-    if gone := fault.target._gauntlet_departed.intersection(taken):
+    if gone := state_of(fault.target).departed.intersection(taken):
         raise Refused(f"{', '.join(sorted(gone))} is no member any more")
     context.holding[fault.id] = list(taken)
-    deadline = now() + max(PATIENCE_SECONDS, 2 * (fault.target._gauntlet_election_timeout or 0.0))
+    deadline = now() + max(PATIENCE_SECONDS, 2 * (state_of(fault.target).election_timeout or 0.0))
     while True:
         roll = await call_roll(context)
         held = {name for members in context.holding.values() for name in members}

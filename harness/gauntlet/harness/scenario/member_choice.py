@@ -15,6 +15,7 @@ from gauntlet.harness.records.examination import STATUS_DENIED
 from gauntlet.harness.targets.base import SHELL, Target, examination_of
 from gauntlet.harness.targets.current_members import member_or_spare
 from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.targets.state import state_of
 
 PATIENT_SECONDS: Final = 10.0
 # Seconds for a leader to confirm a read. One that is cut off uses them up, so a wait begins with few.
@@ -96,7 +97,7 @@ class MemberChoice:
         is_named = any(member in fault.members or not fault.members for fault in faults)
         return (
             is_named
-            or member in self._target._gauntlet_departed
+            or member in state_of(self._target).departed
             or not member_or_spare(self._target, member).running
         )
 

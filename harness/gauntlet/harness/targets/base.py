@@ -53,6 +53,7 @@ from gauntlet.harness.targets.member_parts import (
     declared_parts,
 )
 from gauntlet.harness.targets.member_parts import DiskCounts as DiskCounts
+from gauntlet.harness.targets.state import state_of
 from gauntlet.harness.text.member_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.transport.tls import Tls
@@ -133,12 +134,6 @@ class Target(ABC):
     """Which of the options `flags`, `env` and `tls` a user's target supports. Others are reported as
     unused.
     """
-    _gauntlet_ports: PortPool | None = None  # of `free_address`
-    _gauntlet_examination: Examination | None = None  # the latest, of an external cluster
-    _gauntlet_examination_is_used = False  # by a run
-    _gauntlet_departed: frozenset[str] = frozenset()  # endpoints whose members their owner has removed
-    _gauntlet_election_timeout: float | None = None  # in seconds, if a run has learned it
-    _gauntlet_start_seconds: float | None = None  # until its members first served
 
     def __init__(self, name: str, options: TargetOptions) -> None:
         self.name = name  # as on the command line
@@ -227,9 +222,10 @@ class Target(ABC):
 
     def free_address(self) -> str:
         """Reserves a `127.0.0.1:PORT` on which a member of a user's target can listen until `stop`."""
-        if self._gauntlet_ports is None:
-            self._gauntlet_ports = PortPool()
-        return f"127.0.0.1:{self._gauntlet_ports.take()}"
+        state = state_of(self)
+        if state.ports is None:
+            state.ports = PortPool()
+        return f"127.0.0.1:{state.ports.take()}"
 
     def reserved_addresses(self, count: int) -> Sequence[str]:
         """Returns `count` unused `HOST:PORT` addresses, to which members' connections will fail.
@@ -407,8 +403,8 @@ class Target(ABC):
                 lift.cancel()
         if lift:
             self.delay_locks(True)
-        if self._gauntlet_start_seconds is None:
-            self._gauntlet_start_seconds = loop.time() - began
+        if state_of(self).start_seconds is None:
+            state_of(self).start_seconds = loop.time() - began
         if isinstance(self._links, Links):
             note_serving(self._links)
 
@@ -472,7 +468,7 @@ def examination_of(target: Target) -> Examination:
     """Returns the latest examination of an external cluster, and an empty one for any other target."""
     from gauntlet.harness.records.examination import Examination  # loads msgspec
 
-    return target._gauntlet_examination or Examination()
+    return state_of(target).examination or Examination()
 
 
 async def wait_for_members(target: Target, names: Sequence[str], timeout: float) -> None:

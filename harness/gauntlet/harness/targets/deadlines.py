@@ -9,6 +9,7 @@ from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.settings.validators import for_member
 from gauntlet.harness.targets.base import Target
+from gauntlet.harness.targets.state import state_of
 
 START_SECONDS: Final = 60.0
 RECOVERY_SECONDS = 30.0
@@ -51,9 +52,9 @@ def start_deadline(options: Options) -> float:
 
 def deadlines_of(target: Target) -> Deadlines:
     """Returns the timeouts for waiting on this cluster, from its size, election timeout and startup time."""
-    timeout = target._gauntlet_election_timeout or ASSUMED_ELECTION_TIMEOUT
+    timeout = state_of(target).election_timeout or ASSUMED_ELECTION_TIMEOUT
     least = target.options.serve_timeout
-    restart = max(least, 2 * (target._gauntlet_start_seconds or 0.0))
+    restart = max(least, 2 * (state_of(target).start_seconds or 0.0))
     recovery = max(RECOVERY_SECONDS, FOR_EACH_MEMBER * target.options.nodes)
     if target.spec.features.controls_goroutines:
         recovery += KEEP_ALIVE_SECONDS

@@ -18,6 +18,7 @@ from gauntlet.harness.targets.errors import TargetError, TargetSpecError
 from gauntlet.harness.targets.foreign_member import offers_all
 from gauntlet.harness.targets.member import Member, find_part
 from gauntlet.harness.targets.member_parts import Clock, Disk, Process, declared_parts
+from gauntlet.harness.targets.state import state_of
 from gauntlet.harness.tools.tasks import shielded
 
 # For each part, the method of Member by which a subclass shows that it does that part's work itself.
@@ -68,7 +69,7 @@ async def _stop(target: Target, stop: Callable[[], Coroutine[Any, Any, None]]) -
         try:
             await shielded(stop())
         finally:
-            ports, target._gauntlet_ports = target._gauntlet_ports, None
+            ports, state_of(target).ports = state_of(target).ports, None
             if ports is not None:
                 ports.close()
 

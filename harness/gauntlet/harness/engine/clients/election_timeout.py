@@ -12,6 +12,7 @@ from gauntlet.harness.client import EtcdClient
 from gauntlet.harness.engine.planning.prepare import PreparedRun
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.deadlines import ASSUMED_ELECTION_TIMEOUT
+from gauntlet.harness.targets.state import state_of
 from gauntlet.workloads.client import Avoided
 from gauntlet.workloads.registry import checks
 
@@ -35,7 +36,7 @@ def add_to_facts(facts: Facts, target: Target) -> bool:
 
     The checks may rely on the timeout only if every voter was asked, and if every election will be seen.
     """
-    found, seconds = examination_of(target), target._gauntlet_election_timeout
+    found, seconds = examination_of(target), state_of(target).election_timeout
     sees_all = found.has_an_endpoint_for_each_voter and not found.hides_status
     if not (seconds and sees_all and _is_external_etcd(facts)):
         return False

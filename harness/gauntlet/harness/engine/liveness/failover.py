@@ -42,6 +42,7 @@ from gauntlet.harness.targets.external.examination.member_status import listed_m
 from gauntlet.harness.targets.external.is_etcd import is_another_store
 from gauntlet.harness.targets.foreign_member import not_offered
 from gauntlet.harness.targets.health import NOT_PERMITTED
+from gauntlet.harness.targets.state import state_of
 from gauntlet.harness.tools.tasks import ended
 from gauntlet.workloads.client import OLD_TOKEN, Avoided
 
@@ -87,7 +88,7 @@ class FailoverWatch:
             return
         since = self._clock.seconds()
         if not holds_the_fault:  # no election is over sooner, so a brief block gets no request
-            await asyncio.sleep(min(self._target._gauntlet_election_timeout or 1.0, 2.0))
+            await asyncio.sleep(min(state_of(self._target).election_timeout or 1.0, 2.0))
         is_undisturbed = True
         while True:
             quorum = survivors(self._target, active)
@@ -296,6 +297,6 @@ class FailoverWatch:
             return "they were still electing or catching up"
         if not control.covers_the_disk:
             return "their network or their disks may be the reason"
-        if self._target._gauntlet_election_timeout is None:
+        if state_of(self._target).election_timeout is None:
             return "their election timeout is unknown"
         return ""

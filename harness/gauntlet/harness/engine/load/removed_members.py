@@ -16,6 +16,7 @@ from gauntlet.harness.engine.load.workloads import Load
 from gauntlet.harness.faults.observers.members import MemberObserver, MemberView
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.external.examination.member_status import ASK_SECONDS
+from gauntlet.harness.targets.state import state_of
 from gauntlet.harness.tools.tasks import shielded
 
 _PAUSE: Final = 0.5
@@ -34,14 +35,14 @@ async def follow_departures(target: Target, observer: MemberObserver, load: Load
                 request = pb.RangeRequest(key=view.key, serializable=True)
                 ids[name] = (await view.calls[name]("KV/Range", request, ASK_SECONDS)).header.member_id
         departed = frozenset(name for name in ids if ids[name] not in voters)
-        if departed != target._gauntlet_departed and len(departed) < len(target.members):
-            target._gauntlet_departed = departed
+        if departed != state_of(target).departed and len(departed) < len(target.members):
+            state_of(target).departed = departed
             await shielded(load.follow_members())
 
 
 async def _voters(view: MemberView) -> set[int]:
     """Returns the voters' IDs, as listed by the first member that has a quorum. Empty if none has."""
-    for name in sorted(view.calls, key=lambda name: name in view.target._gauntlet_departed):
+    for name in sorted(view.calls, key=lambda name: name in state_of(view.target).departed):
         with suppress(RpcError):
             listed = await view.calls[name](
                 "Cluster/MemberList", pb.MemberListRequest(linearizable=True), ASK_SECONDS

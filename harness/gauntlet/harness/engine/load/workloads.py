@@ -24,6 +24,7 @@ from gauntlet.harness.faults.fault import MEMBERS, USERS
 from gauntlet.harness.records.schema import Clients
 from gauntlet.harness.targets import PROCESS
 from gauntlet.harness.targets.external.is_etcd import is_another_store
+from gauntlet.harness.targets.state import state_of
 from gauntlet.harness.tools.tasks import ended, raise_errors
 from gauntlet.workloads.chase import PROBING, Chaser, Probing
 from gauntlet.workloads.client import Client
@@ -137,7 +138,7 @@ class Load:
     async def follow_members(self) -> None:
         """Moves the clients of members that have left the cluster to the others."""
         target = self._run.target
-        self._members[:] = (name for name in target.members if name not in target._gauntlet_departed)
+        self._members[:] = (name for name in target.members if name not in state_of(target).departed)
         await self._clients.move({*self._own, *self.probes}, self._members)
 
     def rest(self, resting: bool, but_beside: bool = False) -> None:

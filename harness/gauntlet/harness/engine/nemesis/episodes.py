@@ -37,6 +37,7 @@ from gauntlet.harness.faults.planning.episode import FAIL, FOLLOWER, LEADER, OTH
 from gauntlet.harness.faults.planning.plan import PlannedFault
 from gauntlet.harness.records.schema import Played
 from gauntlet.harness.targets.deadlines import deadlines_of
+from gauntlet.harness.targets.state import state_of
 from gauntlet.harness.tools.tasks import ended, raise_errors, wait_until
 from gauntlet.workloads.maintenance import Maintenance
 from gauntlet.workloads.workload import has_begun, steps_of, take_step
@@ -65,7 +66,7 @@ class Episodes(Nemesis):
         self.ends_briefly = Random(f"{self._plan.seed}:brief end").random() < BRIEF_ENDS
         self._faults = episode_stimuli.faults(self._plan)
         self._election = 0.5 if self._plan.spec.features.virtual_time else 1.0  # seconds
-        if (timeout := live.run.target._gauntlet_election_timeout or 0.0) > 1.0:
+        if (timeout := state_of(live.run.target).election_timeout or 0.0) > 1.0:
             self._election = timeout
         self._ids = (f"f{number}" for number in itertools.count(1))
         self._tasks: list[asyncio.Task[Any]] = []

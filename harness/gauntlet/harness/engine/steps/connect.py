@@ -52,6 +52,7 @@ from gauntlet.harness.targets.errors import TargetError
 from gauntlet.harness.targets.external.examination.wait_until_usable import examine_again
 from gauntlet.harness.targets.links import peer_links_of
 from gauntlet.harness.targets.member import avoid_bugs
+from gauntlet.harness.targets.state import state_of
 from gauntlet.harness.text.redaction import redact_json
 from gauntlet.harness.tools.tasks import ended
 from msgspec.structs import replace
@@ -99,7 +100,7 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
     await stop.unless(connections.log_in())
     await stop.unless(connections.store.start(WATCH_SECONDS))
 
-    target._gauntlet_election_timeout = await stop.unless(election_timeout(run, facts, connections.direct))
+    state_of(target).election_timeout = await stop.unless(election_timeout(run, facts, connections.direct))
     if add_to_facts(facts, target):
         save_facts(journal.epochs.root, facts, target)
     members = MemberObserver(target, connections.witnesses(), run.prefix, clock, journal.leaders)

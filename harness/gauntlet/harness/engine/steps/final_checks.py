@@ -28,6 +28,7 @@ from gauntlet.harness.targets.errors import NotServing, TargetError
 from gauntlet.harness.targets.external.examination.hashes import HASH_SECONDS, compare_hashes
 from gauntlet.harness.targets.external.examination.survey import Survey, surveyed
 from gauntlet.harness.targets.external.examination.voters import missing_voters
+from gauntlet.harness.targets.state import state_of
 from gauntlet.workloads.client import ALL
 
 SECOND_CHANCE: Final = 5.0  # seconds for the members to serve, where the nemesis has waited in vain
@@ -79,9 +80,9 @@ class FinalChecks:
         self._members.recovery_seconds = round(self._live.clock.seconds() - began, 3)
         await self._live.until_recovery.aclose()
         if rejoined:
-            self._target._gauntlet_departed -= rejoined
+            state_of(self._target).departed -= rejoined
         self._load.end_ns = self._live.recorder.present()
-        if departed := self._target._gauntlet_departed.intersection(self._target.members):
+        if departed := state_of(self._target).departed.intersection(self._target.members):
             for name in departed:
                 del self._target.members[name]
             await self._live.follow_members()
@@ -91,7 +92,7 @@ class FinalChecks:
 
         Returns the departed endpoints at which a voter serves again.
         """
-        before, departed = self._members.examination, self._target._gauntlet_departed
+        before, departed = self._members.examination, state_of(self._target).departed
         if before is None or not before.voters or (before.has_an_endpoint_for_each_voter and not departed):
             return set()
         await self._connections.log_in()

@@ -19,6 +19,7 @@ from gauntlet.harness.faults.declaration import Assumption, declares
 from gauntlet.harness.faults.fault import note_failure, noting_failure, observer_of
 from gauntlet.harness.faults.kinds.network import Isolate
 from gauntlet.harness.targets.deadlines import ASSUMED_ELECTION_TIMEOUT
+from gauntlet.harness.targets.state import state_of
 
 if TYPE_CHECKING:
     from gauntlet.harness.client import Stream
@@ -74,7 +75,7 @@ class Leaderless(Isolate):
 
     async def __measure(self, streams: Sequence[Stream[Any, Any]], call: Call) -> None:
         now = asyncio.get_running_loop().time
-        allowed = ELECTION_TIMEOUTS * (self.target._gauntlet_election_timeout or ASSUMED_ELECTION_TIMEOUT)
+        allowed = ELECTION_TIMEOUTS * (state_of(self.target).election_timeout or ASSUMED_ELECTION_TIMEOUT)
         deadline, without = now() + _PATIENCE * max(allowed, ELECTION_TIMEOUTS), 0.0
         for stream in streams:
             while (error := await _end_of(stream)) is None:

@@ -41,6 +41,7 @@ from gauntlet.harness.targets.external.examination.member_status import (
     is_silence,
 )
 from gauntlet.harness.targets.foreign_member import not_offered
+from gauntlet.harness.targets.state import state_of
 from gauntlet.workloads.workload import together
 
 Record = dict[str, Any]
@@ -186,7 +187,7 @@ class OutsideFaults:
             if name in self._broken_streams:
                 self._note_broken_stream(name, self._broken_streams.pop(name))
             is_deposed = name == self._leader and self._led_in < self._term and name not in self._absences
-            if name in self._target._gauntlet_departed:
+            if name in state_of(self._target).departed:
                 self._absence_of(name).was_removed = True
             elif is_silence(outcome):
                 self._absence_of(name).silences += 1

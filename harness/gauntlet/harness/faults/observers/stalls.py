@@ -15,6 +15,7 @@ from gauntlet.api.messages import etcdserverpb as pb
 from gauntlet.harness.faults.recording_protocols import Clock, Writer
 from gauntlet.harness.targets.base import Target
 from gauntlet.harness.targets.external.examination.member_status import is_disconnection, is_silence
+from gauntlet.harness.targets.state import state_of
 
 LEAST_SECONDS: Final = 1.0  # of a stall, unless the election timeout is shorter
 
@@ -24,7 +25,7 @@ class Stalls:
 
     def __init__(self, target: Target, clock: Clock, writer: Writer) -> None:
         self._target, self._clock, self._writer = target, clock, writer
-        self._least_ns = 1e9 * min(LEAST_SECONDS, target._gauntlet_election_timeout or LEAST_SECONDS)
+        self._least_ns = 1e9 * min(LEAST_SECONDS, state_of(target).election_timeout or LEAST_SECONDS)
         self._responded: dict[str, tuple[int, int | None]] = {}  # when it last did, and its process then
         self._silent: set[str] = set()
 

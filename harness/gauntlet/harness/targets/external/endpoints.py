@@ -31,6 +31,7 @@ from gauntlet.harness.targets.base import (
 from gauntlet.harness.targets.foreign_member import ApiOnlyMember, offers_all
 from gauntlet.harness.targets.links import CLIENT, links_through
 from gauntlet.harness.targets.network.packet_loss import missing_for_packet_loss
+from gauntlet.harness.targets.state import state_of
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.tasks import shielded
 from gauntlet.harness.toxiproxy.launch import OURS, ToxiproxyServer, start_toxiproxy
@@ -145,7 +146,7 @@ class EndpointsTarget(Target):
 
         self.attach()
         self.options.directory.mkdir(parents=True, exist_ok=True)
-        self._gauntlet_examination = await examine_until_serving(self)
+        state_of(self).examination = await examine_until_serving(self)
         if CLIENT in self.options.unlinked:
             for member in self._remote.values():
                 member.endpoint = member.direct
@@ -156,7 +157,7 @@ class EndpointsTarget(Target):
 
     async def _serves(self, member: Member, through_link: bool) -> bool:
         """Returns whether the member serves. One that the cluster's owner has removed counts as serving."""
-        return member.name in self._gauntlet_departed or await super()._serves(member, through_link)
+        return member.name in state_of(self).departed or await super()._serves(member, through_link)
 
     async def _interpose(self) -> None:
         """Starts Toxiproxy, by default the embedded one, and puts a proxy in front of each endpoint.

@@ -37,6 +37,7 @@ from gauntlet.harness.targets.health import Health
 from gauntlet.harness.targets.instrumented_etcd.build import Binary
 from gauntlet.harness.targets.local.programs import installed_instead, program
 from gauntlet.harness.targets.member import note_health
+from gauntlet.harness.targets.state import state_of
 from gauntlet.harness.text.member_log import crash_excerpt
 from gauntlet.harness.tools.ports import PortPool
 from gauntlet.harness.tools.spawn import Child, spawn, tail
@@ -161,7 +162,7 @@ class ProxiedTarget(Target):
         await self._started.enter_async_context(self._behind)
         if self._behind.dial is GatewayChannel and not self.passes_http:
             raise TargetError(f"{self.name}: the members serve no gRPC; try proxy:gateway:")
-        self.whole, self._gauntlet_examination = self._behind.whole, self._behind._gauntlet_examination
+        self.whole, state_of(self).examination = self._behind.whole, state_of(self._behind).examination
         self.members, self.versions = self._behind.members, self._behind.versions  # `start` may replace them
         self._links = self._behind.links if self.can(NETWORK) else None
         ports = self._started.enter_context(closing(PortPool(_HOST)))

@@ -9,6 +9,7 @@ from gauntlet.harness.records.examination import Examination, Severity, in_a_lin
 from gauntlet.harness.targets.base import NotServing, Target, TargetError
 from gauntlet.harness.targets.external.examination import table
 from gauntlet.harness.targets.external.examination.survey import surveyed
+from gauntlet.harness.targets.state import state_of
 from gauntlet.harness.tools.undo_commands import needing_repair
 
 QUIET_SECONDS: Final = 2.0  # of waiting, before the user is told why
@@ -55,10 +56,11 @@ async def examine_again(target: Target) -> Examination:
 
     The first run reuses the examination from the target's start, and each later run gets a fresh one.
     """
-    if target._gauntlet_examination is None or target._gauntlet_examination_is_used:
-        target._gauntlet_examination = await examine_until_serving(target)
-    target._gauntlet_examination_is_used = True
-    return target._gauntlet_examination
+    state = state_of(target)
+    if state.examination is None or state.examination_is_used:
+        state.examination = await examine_until_serving(target)
+    state.examination_is_used = True
+    return state.examination
 
 
 async def _causes(target: Target, found: Examination) -> str:
