@@ -25,6 +25,7 @@ from gauntlet.harness.records.examination import Examination, ListedMember
 from gauntlet.harness.records.schema import FaultRecord, Members
 from gauntlet.harness.targets import TargetError
 from gauntlet.harness.targets.external.examination import member_status
+from gauntlet.harness.targets.metrics import Metrics
 from gauntlet.workloads.suites import test_suites
 
 THREE, FIVE = (f"endpoints:{','.join(f'127.0.0.1:{port}' for port in range(1, size + 1))}" for size in (3, 5))
@@ -240,7 +241,7 @@ def test_a_voter_without_an_endpoint_never_counts_as_up(size, listed, metric, by
     monkeypatch.setattr(quorum_guard, "PATIENCE_SECONDS", 0)
     monkeypatch.setattr(quorum_guard, "listed_members", AsyncMock(return_value=voters))
     monkeypatch.setattr(quorum_guard, "examination_of", lambda _target: Examination())
-    monkeypatch.setattr(member_status, "get_page", AsyncMock(return_value=Mock(body=page)))
+    monkeypatch.setattr(member_status, "metrics_if_any", AsyncMock(return_value=Metrics(page.decode())))
     target = Mock(members=seen)
     fault = Pause("f1", {}, RunContext(target, observer=observer, await_quorum=None))
     protecting = quorum_guard.protect_quorum(fault, ["m1"], trust_unseen=by_command)

@@ -204,5 +204,5 @@ def test_containers_are_counted_by_their_metrics(monkeypatch):
         members["m1"].sent, members["m2"].sent = 130, 0  # m2 has restarted
         assert await sent(links) == {("m2", "m1"): 30}
 
-    monkeypatch.setattr(Metrics, "of", metrics_of)
+    monkeypatch.setattr("gauntlet.harness.targets.local.container_links.read_metrics", metrics_of)
     asyncio.run(main())

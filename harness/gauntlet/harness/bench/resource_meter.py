@@ -21,12 +21,12 @@ from typing import Final, Self
 
 import psutil
 from gauntlet.harness.targets import Member
-from gauntlet.harness.targets.member import get_page
+from gauntlet.harness.targets.member import metrics_if_any
+from gauntlet.harness.targets.metrics import Metrics
 from gauntlet.harness.tools.process_info import process_state, process_tree
 
-_FAMILY: Final = re.compile(rb"^(\w+)(?:\{[^}]*\})? (\S+)$", re.MULTILINE)
-_LOG_SYNCS: Final = b"etcd_disk_wal_fsync_duration_seconds_count"
-_COMMITS: Final = b"etcd_disk_backend_commit_duration_seconds_count"  # each syncs twice
+_LOG_SYNCS: Final = "etcd_disk_wal_fsync_duration_seconds_count"
+_COMMITS: Final = "etcd_disk_backend_commit_duration_seconds_count"  # each syncs twice
 _METRICS_SECONDS: Final = 10.0
 _QUIET_SECONDS: Final = 0.12  # more than the time between two commits of etcd
 _QUIET_SHARE: Final = 0.1  # of a core, for each member
@@ -67,11 +67,11 @@ async def cost(members: Iterable[Member], *, before: bool) -> Cost:
     if before:
         for pid in pids:
             forget_peak(pid)
-        pages = await asyncio.gather(*map(_metrics, there))
+        pages = await asyncio.gather(*(metrics_if_any(member, _METRICS_SECONDS) for member in there))
         processes = [process_cost(pid) for pid in pids]
     else:
         processes = [process_cost(pid) for pid in pids]
-        pages = await asyncio.gather(*map(_metrics, there))
+        pages = await asyncio.gather(*(metrics_if_any(member, _METRICS_SECONDS) for member in there))
     return Cost.sum(_one(process, page) for process, page in zip(processes, pages, strict=True))
 
 
@@ -98,12 +98,13 @@ async def settle(members: Iterable[Member]) -> tuple[float, bool]:
     return latest - first, False
 
 
-def _one(process: Cost | None, page: dict[bytes, float]) -> Cost:
-    syncs = int(page[_LOG_SYNCS] + 2 * page.get(_COMMITS, 0.0)) if _LOG_SYNCS in page else None
+def _one(process: Cost | None, metrics: Metrics) -> Cost:
+    log_syncs = metrics.total(_LOG_SYNCS)
+    syncs = None if log_syncs is None else int(log_syncs + 2 * (metrics.total(_COMMITS) or 0.0))
     if process is not None:
         return Cost(process.cpu, process.memory, process.written, syncs)
-    memory = page.get(b"process_resident_memory_bytes")
-    return Cost(page.get(b"process_cpu_seconds_total"), None if memory is None else int(memory), None, syncs)
+    cpu, memory = metrics.total("process_cpu_seconds_total"), metrics.total("process_resident_memory_bytes")
+    return Cost(cpu, None if memory is None else int(memory), None, syncs)
 
 
 def forget_peak(pid: int | None) -> None:
@@ -146,18 +147,6 @@ def _single_cost(process: psutil.Process) -> Cost:
     memory = int(peak[1]) * 1024 if peak else process.memory_info().rss
     written = process.io_counters().write_bytes if hasattr(process, "io_counters") else None
     return Cost(cpu + times.children_user + times.children_system, memory, written, None)
-
-
-async def _metrics(member: Member) -> dict[bytes, float]:
-    """Returns the member's /metrics by name, summed over all labels, or nothing if the request fails."""
-    try:
-        answer = await get_page(member, "/metrics", _METRICS_SECONDS)
-    except OSError:
-        return {}
-    found: dict[bytes, float] = {}
-    for name, value in _FAMILY.findall(answer.body):
-        found[name] = found.get(name, 0.0) + float(value)
-    return found
 
 
 def fdatasync_ms(directory: Path) -> float:

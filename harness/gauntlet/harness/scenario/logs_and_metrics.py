@@ -8,7 +8,7 @@ from typing import Final
 from gauntlet.api.errors import Code, RpcError
 from gauntlet.harness.errors import ScenarioError
 from gauntlet.harness.targets.base import Member, Target
-from gauntlet.harness.targets.metrics import Metrics
+from gauntlet.harness.targets.member import read_metrics
 
 _ALL_LINES: Final = 10**9
 
@@ -25,7 +25,7 @@ def log_of(target: Target, member: Member) -> str | None:
 
 async def metric_of(member: Member, name: str, labels: Mapping[str, object]) -> float | None:
     try:
-        metrics = await Metrics.of(member)
+        metrics = await read_metrics(member)
     except OSError as error:
         raise RpcError(
             Code.UNAVAILABLE, f"{member.name} did not send its metrics: {str(error) or 'timed out'}", True

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from email.utils import mktime_tz, parsedate_tz
 from functools import partial
+from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
@@ -35,6 +35,7 @@ from gauntlet.harness.targets.member_parts import (
     UpgradableProcess,
     VolatileDisk,
 )
+from gauntlet.harness.targets.metrics import Metrics
 from gauntlet.harness.tools.spawn import tail
 from gauntlet.harness.transport import http
 from gauntlet.harness.transport.tls import Tls
@@ -358,12 +359,8 @@ class Member:
         return await self.metric(b"etcd_server_proposals_applied_total")
 
     async def metric(self, name: bytes) -> int:
-        """Returns the value of a metric, summed over all labels, or 0 if the member does not report it."""
-        try:
-            page = (await get_page(self, "/metrics")).body
-        except OSError:
-            return 0
-        return round(sum(map(float, re.findall(rb"^%b\S* (\S+)$" % name, page, re.MULTILINE))))
+        """Returns the sum of all samples whose line on /metrics begins with `name`, or 0 if there is none."""
+        return round((await metrics_if_any(self)).total_by_prefix(name.decode()))
 
     async def ask_version(self) -> str:
         """Returns the version that the member reports, or an empty string."""
@@ -436,6 +433,20 @@ async def get_page(member: Member, path: str, timeout: float = _ASK_SECONDS) -> 
     scheme, _, address = member._gauntlet_http_url.partition("://")
     tls = None if scheme == "http" else member.tls
     return await http.request(address or member.direct, "GET", path, timeout=timeout, tls=tls)
+
+
+async def read_metrics(member: Member, timeout: float = _ASK_SECONDS) -> Metrics:
+    """Fetches the member's metrics. Raises OSError if the member does not respond."""
+    response = await get_page(member, "/metrics", timeout)
+    return Metrics(response.body.decode(errors="replace") if response.status == HTTPStatus.OK else "")
+
+
+async def metrics_if_any(member: Member, timeout: float = _ASK_SECONDS) -> Metrics:
+    """Fetches the member's metrics, or returns empty metrics if the member does not respond."""
+    try:
+        return await read_metrics(member, timeout)
+    except OSError:
+        return Metrics()
 
 
 async def version_by_http(member: Member) -> str:

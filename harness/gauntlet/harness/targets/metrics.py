@@ -1,14 +1,11 @@
-"""Fetches and parses the Prometheus metrics on a member's page /metrics."""
+"""Parses the Prometheus metrics on a member's page /metrics."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from http import HTTPStatus
-from typing import Final, NamedTuple, Self
-
-from gauntlet.harness.targets.member import Member, get_page
+from typing import Final, NamedTuple
 
 _LABEL: Final = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
 
@@ -18,17 +15,10 @@ class Metrics(NamedTuple):
 
     page: str = ""
 
-    @classmethod
-    async def of(cls, member: Member) -> Self:
-        """Fetches the member's metrics. Raises OSError if the member does not respond."""
-        response = await get_page(member, "/metrics")
-        return cls(response.body.decode(errors="replace") if response.status == HTTPStatus.OK else "")
-
     def samples(self, name: str) -> Iterator[tuple[dict[str, str], float]]:
         """Yields the labels and the value of each sample of this name."""
-        for labels, value in re.findall(rf"(?m)^{re.escape(name)}(\{{.*\}})? (\S+)", self.page):
-            with suppress(ValueError):
-                yield dict(_LABEL.findall(labels)), float(value)
+        for labels, value in self._lines(name, r"(?:\{.*\})?"):
+            yield dict(_LABEL.findall(labels)), value
 
     def total(self, name: str, /, **labels: object) -> float | None:
         """Returns the sum of the samples with these labels, or None if there is none."""
@@ -36,10 +26,12 @@ class Metrics(NamedTuple):
         values = [value for own, value in self.samples(name) if wanted.items() <= own.items()]
         return sum(values) if values else None
 
+    def total_by_prefix(self, prefix: str) -> float:
+        """Returns the sum of the samples whose line begins with `prefix`, which may reach into the labels."""
+        return sum(value for _, value in self._lines(prefix, r"\S*"))
 
-async def metrics_if_any(member: Member) -> Metrics:
-    """Fetches the member's metrics, or returns empty metrics if the member does not respond."""
-    try:
-        return await Metrics.of(member)
-    except OSError:
-        return Metrics()
+    def _lines(self, start: str, rest: str) -> Iterator[tuple[str, float]]:
+        """Yields the match of `rest` and the value, for each line with `start`, that pattern and a number."""
+        for matched, value in re.findall(rf"(?m)^{re.escape(start)}({rest}) (\S+)", self.page):
+            with suppress(ValueError):
+                yield matched, float(value)

@@ -23,7 +23,7 @@ from gauntlet.harness.targets.base import Member, Target
 from gauntlet.harness.targets.foreign_member import not_offered
 from gauntlet.harness.targets.links import BACKEND, PEER
 from gauntlet.harness.targets.machine.data_files import data_of, holds_data
-from gauntlet.harness.targets.metrics import metrics_if_any
+from gauntlet.harness.targets.member import metrics_if_any
 
 Lacks = Mapping[Assumption, str]
 """For each assumption that does not hold, the words that complete "The fault needs ..."."""

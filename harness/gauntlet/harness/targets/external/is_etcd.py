@@ -9,7 +9,7 @@ from typing import Final
 
 from gauntlet.harness.targets.base import FILES, Member, Target, examination_of
 from gauntlet.harness.targets.external.examination.connection_errors import is_served_by_go
-from gauntlet.harness.targets.metrics import metrics_if_any
+from gauntlet.harness.targets.member import metrics_if_any
 
 _PAGE_BYTES: Final = 4096
 

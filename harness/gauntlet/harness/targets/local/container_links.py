@@ -14,7 +14,7 @@ from itertools import permutations
 from typing import Any, Final
 
 from gauntlet.harness.targets.links import Links
-from gauntlet.harness.targets.member import Member
+from gauntlet.harness.targets.member import Member, read_metrics
 from gauntlet.harness.targets.metrics import Metrics
 from gauntlet.harness.targets.network.switchboard_client import LinkCount
 from gauntlet.harness.toxiproxy.adapter import Toxiproxy
@@ -60,7 +60,7 @@ class ContainerLinks(Links):
     async def _read(self, member: Member) -> None:
         asked = asyncio.get_running_loop().time()
         with suppress(OSError):
-            metrics = await Metrics.of(member)
+            metrics = await read_metrics(member)
             for labels, _ in metrics.samples("etcd_server_id"):
                 self._ids[member.name] = labels.get("server_id", "")
             then, earlier = self._last_read.get(member.name, (asked, metrics))

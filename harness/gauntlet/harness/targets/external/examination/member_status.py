@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -17,16 +16,14 @@ from gauntlet.harness.settings.external_limits import probe_key
 from gauntlet.harness.targets.base import Target, examination_of
 from gauntlet.harness.targets.external.session import Session
 from gauntlet.harness.targets.health import NOT_PERMITTED
-from gauntlet.harness.targets.member import get_page
+from gauntlet.harness.targets.member import metrics_if_any
 from google.protobuf.message import Message
 
 if TYPE_CHECKING:
     from gauntlet.harness.client import EtcdClient
 
 ASK_SECONDS: Final = 3.0  # for a call, with its connection
-_ACTIVE_PEER: Final = re.compile(
-    rb'^etcd_network_active_peers\{Local="([0-9a-f]+)",Remote="([0-9a-f]+)"\} 1(?:\.0)?$', re.M
-)
+_ACTIVE_PEERS: Final = "etcd_network_active_peers"
 _DENIAL: Final = re.compile(
     "permission denied|user name is empty|authentication failed|user (name )?not found"
 )
@@ -84,13 +81,12 @@ async def connected_members(target: Target, endpoints: Sequence[str]) -> set[int
 
     Returns None if no endpoint reports that metric.
     """
-    pages = []
-    for name in endpoints:
-        with suppress(OSError):
-            pages.append((await get_page(target.members[name], "/metrics")).body)
-    if not any(b"etcd_network_active_peers" in page for page in pages):
+    pages = [await metrics_if_any(target.members[name]) for name in endpoints]
+    if not any(_ACTIVE_PEERS in metrics.page for metrics in pages):
         return None
-    return {int(end, 16) for page in pages for ends in _ACTIVE_PEER.findall(page) for end in ends}
+    links = [labels for metrics in pages for labels, value in metrics.samples(_ACTIVE_PEERS) if value == 1]
+    ends = (labels.get(end, "") for labels in links for end in ("Local", "Remote"))
+    return {int(end, 16) for end in ends if re.fullmatch("[0-9a-f]+", end)}
 
 
 async def unconnected(target: Target, endpoints: Sequence[str], ids: Collection[int]) -> list[int]:

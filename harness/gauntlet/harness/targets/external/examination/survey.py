@@ -42,7 +42,8 @@ from gauntlet.harness.targets.external.examination.member_status import Lookout,
 from gauntlet.harness.targets.external.examination.state import ALARM, StateReader
 from gauntlet.harness.targets.external.examination.storage import add_metrics, storage_problems
 from gauntlet.harness.targets.external.examination.voters import add_voter_states
-from gauntlet.harness.targets.metrics import Metrics, metrics_if_any
+from gauntlet.harness.targets.member import metrics_if_any
+from gauntlet.harness.targets.metrics import Metrics
 
 CONNECTIONS: Final = 8  # to each endpoint; a balancer that draws among three then hides once in 2,000 times
 FOR_EACH_VOTER: Final = 14  # connections to a balancer, before a voter counts as not behind it
