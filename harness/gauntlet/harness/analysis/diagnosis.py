@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
 from typing import Any, NamedTuple
@@ -77,12 +77,14 @@ def lead_up(diagnosis: Diagnosis, members: Members, end_ns: int) -> tuple[int, i
     return begun[-1] if begun else min(cause, at_ns - LOOK_BACK), at_ns
 
 
-def diagnose_run(directory: RunDirectory, run: Run, checks: Sequence[CheckResult]) -> Diagnosis | None:
+def diagnose_run(
+    directory: RunDirectory, run: Run, checks: Sequence[CheckResult], logs: Callable[[], Logs] | None = None
+) -> Diagnosis | None:
     """Returns the diagnosis for the results of the checks, using the members' hashes and logs in the run
-    directory.
+    directory. `logs` returns those logs, if the caller may have parsed them already.
     """
     members = members_of(directory)
-    logs = cache(lambda: read_logs(directory.path, members))
+    logs = logs or cache(lambda: read_logs(directory.path, members))
 
     def dated(check: CheckResult) -> CheckResult:
         if check.name != LOGS or not check.findings:
@@ -97,15 +99,15 @@ def diagnose_run(directory: RunDirectory, run: Run, checks: Sequence[CheckResult
     return diagnose(run, list(map(dated, checks)), hashes, lambda member: logs().snapshots(member))
 
 
-def add_diagnosis(directory: RunDirectory, results: Results, run: Run) -> None:
+def add_diagnosis(directory: RunDirectory, results: Results, run: Run, logs: Callable[[], Logs]) -> None:
     """Sets `results.diagnosis` if the store is at fault, and makes the first damage the explanation.
     Also sets `results.grave_bugs`."""
     if results.parts and results.parts.blamed in ("application", "command"):
         return
     with gc_paused():
         of_the_store = [check for check in results.deciding_checks if check.name != APPLICATION]
-        found = diagnose_run(directory, run, of_the_store)
-        if results.undecided and (damage := _damage_by_known_bug(directory, results, run)):
+        found = diagnose_run(directory, run, of_the_store, logs)
+        if results.undecided and (damage := _damage_by_known_bug(directory, results, run, logs)):
             found = damage
             results.undecided.reason = f"{damage.damage}: {results.undecided.reason}"
     if found is not None:
@@ -134,7 +136,9 @@ def _add_last_error(found: Diagnosis, results: Results, members: Members) -> Non
             results.undecided.reason += words
 
 
-def _damage_by_known_bug(directory: RunDirectory, record: Results, run: Run) -> Diagnosis | None:
+def _damage_by_known_bug(
+    directory: RunDirectory, record: Results, run: Run, logs: Callable[[], Logs]
+) -> Diagnosis | None:
     """Returns the diagnosis of a store whose data a known bug has corrupted, or None if there is no such
     damage.
 
@@ -150,5 +154,5 @@ def _damage_by_known_bug(directory: RunDirectory, record: Results, run: Run) -> 
         if check.name == "hashes":
             first = next(iter(check.known_bugs.values()))
             checks.append(replace(check, verdict=Verdict.INVALID, explanation=first))
-    found = diagnose_run(directory, run, checks)
+    found = diagnose_run(directory, run, checks, logs)
     return found if found and found.harm else None

@@ -220,7 +220,8 @@ def _directory(path: Path, format: str, model: str | None, options: Options) -> 
                 return _file(file, format, model, options)
         if clients := sorted(path.glob("client-*")):
             return _report(path, clients, model)
-    from gauntlet.harness.analysis.pipeline import planned_checks, read_run, required_checks
+    from gauntlet.harness.analysis.planned_checks import planned_checks, required_checks
+    from gauntlet.harness.analysis.reading import read_run
 
     directory = RunDirectory.open(path)
     if model is not None and _is_searched(model):
@@ -582,7 +583,7 @@ def _certified_checks(saved: Saved, named: set[str]) -> tuple[str, ...]:
     """Returns the checks that a run's certificate must cover: either all that this release applies to the
     run, or all that applied when it was recorded. `named` are the checks in the certificate.
     """
-    from gauntlet.harness.analysis.pipeline import recorded_checks
+    from gauntlet.harness.analysis.planned_checks import recorded_checks
 
     today = (*saved.checks, "stats")
     if saved.format != RUN_DIRECTORY or named == set(today):

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final
 
 import msgspec
-from gauntlet.harness.analysis.pipeline import planned
+from gauntlet.harness.analysis.planned_checks import planned
 from gauntlet.harness.errors import HarnessError
 from gauntlet.harness.hunt.attempt import Outcome
 from gauntlet.harness.hunt.directory import FINDING, read_finding

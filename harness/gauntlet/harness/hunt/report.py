@@ -14,9 +14,11 @@ from gauntlet.checkers.explain.diagnosis import Diagnosis, diagnose_finding
 from gauntlet.checkers.explain.story import in_words, tell
 from gauntlet.checkers.run import error_of
 from gauntlet.checkers.verdict import Explanation
+from gauntlet.harness.analysis.checking import find_check
 from gauntlet.harness.analysis.diagnosis import DIAGNOSIS, Crash, crash_of, diagnosis_in
 from gauntlet.harness.analysis.member_logs import NAME as LOGS
-from gauntlet.harness.analysis.pipeline import find_check, judge, read_run
+from gauntlet.harness.analysis.pipeline import judge
+from gauntlet.harness.analysis.reading import read_run
 from gauntlet.harness.analysis.timed_logs import read_logs
 from gauntlet.harness.errors import counted, printable
 from gauntlet.harness.hunt.attempt import Outcome

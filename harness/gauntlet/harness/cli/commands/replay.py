@@ -38,7 +38,7 @@ def replay(
     Exit codes: those of the run (0 valid, 1 invalid, 2 unknown); 2 also if the replay diverged; 3 the harness
     failed.
     """
-    from gauntlet.harness.analysis.pipeline import planned
+    from gauntlet.harness.analysis.planned_checks import planned
     from gauntlet.harness.analysis.replay_divergence import course_of
 
     original = RunDirectory.open(directory)

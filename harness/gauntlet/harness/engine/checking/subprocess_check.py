@@ -11,7 +11,8 @@ import os
 import sys
 from pathlib import Path
 
-from gauntlet.harness.analysis.pipeline import judge, planned_checks
+from gauntlet.harness.analysis.pipeline import judge
+from gauntlet.harness.analysis.planned_checks import planned_checks
 from gauntlet.harness.records.rundir import RunDirectory
 from gauntlet.harness.records.schema import faults_of
 from gauntlet.harness.report import write_report
