@@ -19,12 +19,12 @@ from gauntlet.checkers.timeline.known import known_store
 from gauntlet.harness.known_bugs import symptoms
 from gauntlet.harness.known_bugs.entry import KnownBug, Occasion
 from gauntlet.harness.known_bugs.preconditions import got_a_snapshot
+from gauntlet.harness.settings.member_settings import DEAD_STREAM_SECONDS
 from porcupine.history import Operation
 
 ENDLESS_TTL: Final = (
     9_223_372_036  # s: Go's longest duration, for a lease whose time its member does not count
 )
-DEAD_STREAM: Final = 35 * SECOND  # until it is replaced: etcd's first keep-alive probe comes after 30 s
 
 
 def _endless_ttl(finding: Finding, operations: Sequence[Operation]) -> bool:
@@ -120,7 +120,9 @@ def _had_no_stream_after_a_power_loss(occasion: Occasion) -> bool:
     return bool(calls) and any(
         any(life.dropped_messages_without_a_stream for life in occasion.lives.of(cause.member))
         for cause in environment(occasion.run).of({Effect.RESTART})
-        if cause.fault == "power" and cause.start <= min(calls) and max(calls) <= cause.end + DEAD_STREAM
+        if cause.fault == "power"
+        and cause.start <= min(calls)
+        and max(calls) <= cause.end + DEAD_STREAM_SECONDS * SECOND
     )
 
 

@@ -28,6 +28,8 @@ from gauntlet.harness.settings.validators import for_member
 
 T = TypeVar("T")
 
+DEAD_STREAM_SECONDS: Final = 35
+"""How long etcd takes to replace a stream to a silent peer: its first keep-alive probe comes after 30 s."""
 ELECTION_MS: Final = 1000  # etcd's default
 
 # These two sets cover etcd 3.4 to 3.7.

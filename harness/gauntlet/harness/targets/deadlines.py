@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from gauntlet.harness.settings.member_settings import parse_flags
+from gauntlet.harness.settings.member_settings import DEAD_STREAM_SECONDS, parse_flags
 from gauntlet.harness.settings.options import Options
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.settings.validators import for_member
@@ -20,7 +20,6 @@ ELECTION_SECONDS: Final = 6.0
 ELECTION_TIMEOUTS: Final = 5
 RECOVERY_TIMEOUTS: Final = 6  # one round takes up to two, and votes may split
 ASSUMED_ELECTION_TIMEOUT: Final = 5.0  # seconds; that of k3s, RKE2 and Kubespray
-KEEP_ALIVE_SECONDS: Final = 35.0  # for simulated etcd: only its probe tells it of a peer that has lost power
 
 
 class Deadlines(NamedTuple):
@@ -57,7 +56,7 @@ def deadlines_of(target: Target) -> Deadlines:
     restart = max(least, 2 * (state_of(target).start_seconds or 0.0))
     recovery = max(RECOVERY_SECONDS, FOR_EACH_MEMBER * target.options.nodes)
     if target.spec.features.controls_goroutines:
-        recovery += KEEP_ALIVE_SECONDS
+        recovery += DEAD_STREAM_SECONDS  # only then does simulated etcd notice that a peer has lost power
     recovery = max(recovery, RECOVERY_TIMEOUTS * timeout, restart)
     return Deadlines(
         start=max(target.options.start_timeout, recovery),
