@@ -9,7 +9,8 @@ Rules:
 4. Every failure is a `gauntlet.api.errors.RpcError`, classified definite or indefinite there. Cancelling the
    calling task is the one exception: that raises asyncio.CancelledError, and the operation is indefinite.
 
-The calls travel by grpcio, which is what users' programs use, unless another channel is given (channel.py).
+The calls travel by grpcio, which is what users' programs use, unless another channel is given
+(transport/channel.py).
 """
 
 from __future__ import annotations
@@ -63,7 +64,9 @@ class Stream(Generic[Request, Response]):
         self._reading: asyncio.Task[bytes | None] | None = None
 
     async def send(self, request: Request) -> None:
-        """Returns when the request has been handed to the transport. RpcError when the call has ended."""
+        """Sends a request on the stream, and returns once the transport has it. Raises RpcError if the call
+        has ended.
+        """
         await self._call.send(request.SerializeToString())
 
     async def half_close(self) -> None:
@@ -152,7 +155,10 @@ class Connection:
             await self._channel.ready()
 
     async def call(self, path: str, request: Message, *, timeout: float | None = None) -> Message:
-        """One attempt at a unary call, e.g. path "/etcdserverpb.KV/Put". RpcError when it fails."""
+        """Makes one attempt at a unary call, and returns the response. Raises RpcError if it fails.
+
+        `path` names the method, as in "/etcdserverpb.KV/Put".
+        """
         method = services.get(path)
         if method is None or not method.unary:
             raise ValueError(f"{path!r} is not a unary method")
@@ -306,7 +312,9 @@ class EtcdClient(Connection):
     async def lease_keep_alive(
         self, *leases: int
     ) -> Stream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]:
-        """A keep-alive stream; every request renews one lease once, and is answered once."""
+        """Opens a keep-alive stream, and sends a request for each of `leases`. Every request renews one lease
+        once, and gets one response.
+        """
         requests = [pb.LeaseKeepAliveRequest(ID=lease) for lease in leases]
         stream = await self.stream("/etcdserverpb.Lease/LeaseKeepAlive", *requests)
         return cast("Stream[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]", stream)

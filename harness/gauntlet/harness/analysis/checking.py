@@ -49,9 +49,9 @@ PER_OPERATION = 0.002  # seconds more
 
 @dataclass(frozen=True, slots=True)
 class Checked:
-    """The results of a run's checks, with all else that its verdict needs to know of the history.
+    """The results of a run's checks, plus the other facts from the history that the verdict needs.
 
-    It does not refer to the history, which can be freed.
+    It holds no reference to the history, so the history can be freed.
     """
 
     results: dict[str, CheckResult]
@@ -59,12 +59,14 @@ class Checked:
     asked: tuple[str, ...]
     """The checks that the plan and the workloads call for."""
     always: tuple[str, ...]
-    """The checks that every run on such a cluster has."""
+    """The names of the checks that run whatever the workload is: `stats`, and the checks of the members that
+    apply to this cluster.
+    """
     cluster: Cluster
     application_is_unused: bool
-    """Whether the run has relayed for an application, but no request came."""
+    """Whether the run was set up to record an application's requests, but the application sent none."""
     has_parts: bool
-    """Whether the store and an application get a verdict each."""
+    """Whether the store and the user's application get separate verdicts."""
     weakened: list[WeakenedRule]
     """The rules that could not be applied in full, because a setting of the members is unknown."""
     hints: list[str]
@@ -140,7 +142,9 @@ def _cluster_of(saved: SavedRun, results: Mapping[str, CheckResult]) -> Cluster:
 
 
 def _further_checks(saved: SavedRun) -> tuple[str, ...]:
-    """Returns the checks of what faults and the harness's own clients have added to the history."""
+    """Returns the names of the checks to run in addition to the workloads' own: those that apply to every
+    history, and those for the operations that faults and the harness's own clients have added.
+    """
     names = (*BESIDE, *(name for fault in saved.faults for name in fault.checks))
     if saved.plan.episodes and not saved.plan.profile:
         names += Sizes.checks

@@ -19,7 +19,9 @@ _BY_NAME: Final[Mapping[str, _Combine]] = {
     **dict.fromkeys(("longest_outage_seconds", "longest_outage_resolution_seconds"), max),
     **dict.fromkeys(("peak_memory_bytes", "peak_bytes", "search_bytes"), max),
 }
-"""How to combine the numbers in and below a field, where a sum makes no sense."""
+"""The function, such as `max`, that combines a field's values from several epochs where a sum makes no sense,
+by field name. It also applies to the numbers nested in that field.
+"""
 
 
 def added_up(details: Sequence[Mapping[str, Any]], numbers: _Combine | None = None) -> dict[str, Any]:

@@ -60,7 +60,10 @@ def _with_the_search(checks: tuple[str, ...], plan: Plan, directory: RunDirector
 
 
 def recorded_checks(directory: RunDirectory) -> tuple[str, ...]:
-    """Returns what `planned_checks` was when the run was recorded. Its workloads may have changed since."""
+    """Returns the names of the history checks that the run called for when it was recorded.
+
+    They can differ from `planned_checks`, because the run's workloads may have changed since.
+    """
     plan, _ = planned(directory, stored := directory.read_plan())
     if "judged_by" in stored:
         try:
@@ -100,5 +103,7 @@ def required_checks(directory: RunDirectory) -> set[str]:
 
 
 def of_an_application(plan: Plan) -> set[str]:
-    """Returns the checks that need an application's requests. A scenario may do without any."""
+    """Returns the name of the check that needs an application's requests, as a set. The set is empty for a
+    hand-written scenario, which need not make such requests.
+    """
     return set() if plan.scripted else {APPLICATION}

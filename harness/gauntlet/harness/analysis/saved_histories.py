@@ -414,8 +414,8 @@ def judge(saved: Saved, seconds: float | None, kernel: str | None, executor: Exe
 def _properties(saved: Saved, checks: Sequence[CheckResult]) -> dict[str, PropertyResult]:
     """Returns the result for each property of the store, such as linearizability.
 
-    The result is empty if the history is of another system, or if a single check of something else was
-    requested and found no known bug. The check's own result is enough then.
+    The result is empty if the history is not of etcd, or if the user requested a single check that is not of
+    the store as a whole and it found no known bug. The check's own result is enough then.
     """
     is_of_the_store = saved.model in (AS_RUN, "etcd", BY_VALUES) or any(check.known_bugs for check in checks)
     if saved.loaded is not None or not is_of_the_store:
@@ -454,7 +454,9 @@ def _with_history(saved: Saved, history: History) -> Saved:
 
 
 def _try_initial(saved: Saved, loaded: Loaded, seconds: float | None) -> None:
-    """Checks invalid transactions again if their registers seem to start at another value than nil."""
+    """Checks an invalid history of transactions again with other initial values, if its registers seem not to
+    start at nil. The outcome is noted in `loaded`.
+    """
     if values := loading.initials_of_transactions(loaded.history):
         loaded.try_initials(
             values, lambda other: judge(_with_history(saved, other.history), seconds, None, None).verdict

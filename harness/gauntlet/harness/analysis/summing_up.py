@@ -95,7 +95,9 @@ def sum_up(saved: SavedRun, checked: Checked, suspect: Run | None, seconds: floa
 def _add_application(
     results: Results, saved: SavedRun, checked: Checked, deciding: list[CheckResult]
 ) -> None:
-    """Adds what was not judged of an application and why its command failed, and explains the store first."""
+    """Adds to `results` the caveats on what was not checked of the user's application, and hints on why its
+    command failed. If the store is at fault, makes a finding against the store the main explanation.
+    """
     if APPLICATION in checked.results:
         results.reservations += checked.results[APPLICATION].details.get(NOT_JUDGED, [])
     if results.parts and results.parts.blamed == "store":

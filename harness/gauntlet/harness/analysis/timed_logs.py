@@ -64,7 +64,9 @@ class Shown(NamedTuple):
 
 
 class _Period(NamedTuple):
-    """A part of the run in which a member's clock ran at one `rate`. It began `ahead_ns` ahead."""
+    """A period of the run in which a member's clock ran at a constant `rate`. At its start, the clock was
+    `ahead_ns` ahead of the true time.
+    """
 
     start_ns: int
     end_ns: int

@@ -27,7 +27,7 @@ class UnseenVerdictWarning(UserWarning):
 
 
 class SilentPassWarning(UserWarning):
-    """A test has passed that `strict-tests` would fail."""
+    """Warns that a pytest test has passed, but would fail with the setting `strict-tests`."""
 
 
 @dataclass(eq=False)

@@ -41,8 +41,8 @@ class Dialers:
     """
 
     def __init__(self, copies: Sequence[Copy], helpers: Sequence[Copy] = ()) -> None:
-        """`copies` are the processes of the service under test, and `helpers` are the run's other
-        commands.
+        """Sets up the lookup of which process opened a connection. `copies` are the processes of the service
+        under test, and `helpers` are the run's other commands.
         """
         self._copies, self._helpers = copies, helpers
         self._lookup = DialerLookup()

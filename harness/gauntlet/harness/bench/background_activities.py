@@ -103,7 +103,7 @@ class Activity(Described, ABC):
 
 
 class Watchers(Activity):
-    """--watchers watchers get every change that the load makes."""
+    """Watchers, as many as --watchers says, get every change that the load makes."""
 
     sizes = ("watchers",)
     is_timed = False
@@ -199,7 +199,7 @@ class Hash(Activity):
 
 
 class Expiry(Activity):
-    """--leases leases with a key each are granted for two seconds, and expire."""
+    """Leases, as many as --leases says, are granted for two seconds with one key each, and expire."""
 
     sizes = ("leases",)
 

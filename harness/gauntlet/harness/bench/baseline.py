@@ -131,7 +131,9 @@ def _is_of_an_earlier_release(results: Results) -> bool:
 
 
 def suspended(results: Results) -> bool:
-    """Returns whether targets were suspended between short turns (legacy_turns.py)."""
+    """Returns whether these results were measured by the method of legacy_turns.py: the targets alternated in
+    short turns, and each one's processes were suspended outside its own turns.
+    """
     return turns_of(results) == SHORT and bool(results.about.get("suspends", True))
 
 
@@ -394,7 +396,8 @@ def _not_compared(cell: Cell, target: str, now: Results) -> str:
 def _version(results: Results, load: str) -> str | None:
     """Returns the version of the load with which the results were measured, or None if it is unknown.
 
-    Of the releases that saved no versions, the later one is recognized by its field `caveats`.
+    If an early release saved the results without versions, a built-in load has version 1. The exception is
+    `kubernetes`, which has version 2 if the results have the field `caveats`.
     """
     if isinstance(versions := results.about.get("loads"), dict):
         return str(versions[load]) if load in versions else None

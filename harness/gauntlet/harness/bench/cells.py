@@ -274,8 +274,8 @@ def _loads_of(load: str, beside: str) -> list[str]:
 
 
 def _built_in_sizes(load: str, beside: str) -> list[str]:
-    """Returns the names of the size settings that affect the built-in loads and activities among these. No
-    user class is imported.
+    """Returns the names of the size settings, such as `keys`, that affect the built-in loads and activities
+    named by `load` and `beside`. No user class is imported.
     """
     built_in = LOADS.get(load) or TIMED.get(load)
     names = list(built_in.sizes) if built_in else []

@@ -67,7 +67,9 @@ class Measured:
 
 
 class Callers(Protocol):
-    """The callers of a running load, such as a `Loop`."""
+    """The interface through which a load generator controls the concurrent clients of a running load, and
+    reads their counters. `Loop` is one implementation.
+    """
 
     tally: Tally
 

@@ -60,7 +60,10 @@ class Generators:
     """
 
     def __init__(self, processes: int, directory: Path) -> None:
-        """`processes` is the number of generator processes for each job."""
+        """Creates an empty pool of load generators, which will use up to `processes` processes for each job.
+
+        `directory` holds their logs and their shared clock file.
+        """
         self._count = processes
         self._directory = directory
         self._processes: list[_Process] = []

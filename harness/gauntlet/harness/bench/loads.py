@@ -159,7 +159,7 @@ class Range(_OneRequest):
 
 
 class Serializable(_OneRequest):
-    """One key is read from the member that is asked, without a look at the others."""
+    """One key is read serializably: the member responds without contacting the others."""
 
     writes = False
 
@@ -185,7 +185,7 @@ class Range100(Load):
 
 
 class Pages(Load):
-    """All keys are read, in pages of 500 of one revision; each page counts."""
+    """All keys are read at one revision, in pages of 500. Each page counts as one operation."""
 
     writes = False
 
@@ -255,8 +255,9 @@ class Txn(Load):
 
 
 class Kubernetes(Txn):
-    """As recorded from kube-apiserver 1.34: of 100 requests 45 update an object, 28 read one, 23 create one
-    and 4 delete one. Objects have 2,200 bytes. Of 57 watches with previous values, one gets their events."""
+    """The request mix recorded from kube-apiserver 1.34: 45% updates, 28% reads, 23% creations and 4%
+    deletions of 2,200-byte objects. One of 57 watches with previous values gets the events.
+    """
 
     usual_value_size = 2200
     version = 2

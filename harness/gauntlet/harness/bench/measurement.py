@@ -65,8 +65,10 @@ class Visit:
         say: Say,
         progress: Say,
     ) -> None:
-        """`say` receives the messages that should stay on the screen, and `progress` a transient description
-        of what is being measured.
+        """Prepares to measure one part of a benchmark on the target `name` in round `number`.
+
+        `say` receives the messages that should stay on the screen, and `progress` a transient description of
+        what is being measured.
         """
         self.name = name
         self.cluster = BenchCluster(plan, part, name, directory, say)
@@ -232,7 +234,9 @@ class Visit:
                 await self.measure(part.cell(rate=rate), lag)
 
     async def _climb(self, peak: float, lag: float, required_rates: set[float]) -> None:
-        """Measures rising rates until the target falls behind, and the required ones in any case."""
+        """Measures the load at rising request rates until the target falls behind. The `required_rates` are
+        measured even after that.
+        """
         keeps_up = True
         for rate in sorted(required_rates.union(climb(peak))):
             if keeps_up or rate in required_rates:

@@ -108,7 +108,7 @@ class _About(msgspec.Struct):
 
 
 class _SavedResults(msgspec.Struct):
-    """The schema of a baseline."""
+    """The schema of a file of saved benchmark results, such as a baseline."""
 
     about: dict[str, Any]
     targets: Annotated[list[str], msgspec.Meta(min_length=1)]
@@ -240,7 +240,7 @@ class Results:
 
     @property
     def was_busy(self) -> bool:
-        """Whether other work kept the machine so busy that only CPU can be compared."""
+        """Whether other work kept the machine so busy that only the targets' CPU time can be compared."""
         return float(self.about.get("machine", {}).get("busy", 0)) > BUSY
 
     def size(self, nodes: int) -> str:
@@ -381,8 +381,8 @@ class Results:
         ]
 
     def bounded_ratios(self, cell: Cell, target: str, name: str) -> list[float]:
-        """Returns the per-round `ratios`, with WIDEST or its inverse where only one target served
-        anything.
+        """Returns the target's figure divided by the first target's, for each round. If only one of the two
+        served any request, the finite limit WIDEST or its inverse replaces a ratio of infinity or 0.
         """
         ratios = [max(ratio, 1 / WIDEST) for ratio in self.ratios(cell, target, name)]
         if name == "rate":
@@ -439,7 +439,9 @@ class Results:
         return "p50" if p99 is None else "p99"
 
     def is_never_served(self, cell: Cell, target: str, name: str) -> bool:
-        """Returns whether this percentile falls on refused requests in most rounds."""
+        """Returns whether the target refused so many requests in most rounds that the latency percentile
+        `name` falls on a request that was never served.
+        """
         values = self.values(cell, target, name)
         return name in PERCENTILES and bool(values) and median_low(values) >= NEVER_MS
 

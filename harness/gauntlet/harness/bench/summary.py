@@ -121,7 +121,9 @@ def _costs(results: Results, target: str, its: Sequence[Ratio], figure: str) -> 
 
 
 def _contrary_costs(results: Results, target: str, its: Sequence[Ratio]) -> list[str]:
-    """Returns a clause for each cost that differs in a way that the speeds do not suggest."""
+    """Returns a clause for each cost, such as CPU or memory, that differs from the first target's in a way
+    that the speeds do not suggest: for example, a faster target that uses more memory.
+    """
     speeds = {speed.word for speed in its}
     expected = {cost for speed, cost in ((FASTER, LOWER), (SLOWER, HIGHER)) if speed in speeds}
     if len(expected) > 1:  # Mixed speeds fill the sentence, and the table has the costs.

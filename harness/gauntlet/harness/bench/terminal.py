@@ -68,7 +68,9 @@ def _heading(results: Results) -> list[str]:
 
 
 def _cells(results: Results) -> Iterator[tuple[Results, Cell]]:
-    """Yields the compared cells, each followed by its kinds of request, with the results that hold them."""
+    """Yields (results, cell) for each compared benchmark configuration, followed by a pair for each of its
+    kinds of request. The first item is the `Results` object that holds the cell's figures.
+    """
     for cell in results.compared:
         yield results, cell
         for kind in results.by_kind.cells:
@@ -178,7 +180,9 @@ def _client_limit(results: Results) -> list[str]:
 
 
 def _rates(results: Results) -> list[str]:
-    """Returns a sentence on whether each rate of --rates was sustained. Several sustained rates share one."""
+    """Returns a sentence for each rate of --rates on whether it was sustained. If several were sustained, one
+    sentence covers them all.
+    """
     rates = given_rates(results)
     missed = [rate.sentence for rate in rates if rate.verdict != SUSTAINED]
     if len(rates) - len(missed) < 2:

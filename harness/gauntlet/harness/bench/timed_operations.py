@@ -99,7 +99,7 @@ def _local_members(target: Target) -> list[LocalMember]:
 
 
 class Restore(Timed):
-    """Wipes all members' disks, and measures the time until their own tool has restored a snapshot for each
+    """Wipes all members' disks, and measures the time until their etcdutl has restored each from a snapshot
     and they complete linearizable reads.
     """
 

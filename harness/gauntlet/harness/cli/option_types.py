@@ -63,5 +63,7 @@ def times(ctx: click.Context, param: click.Parameter, values: Sequence[str]) -> 
 
 
 def joined(_ctx: click.Context, _param: click.Parameter, values: Sequence[str]) -> str:
-    """Merges the comma-separated lists of a repeated option. `none` and `auto` start the list again."""
+    """Merges the comma-separated lists of a repeated option into one. The value `none` or `auto` discards the
+    items before it, and is itself discarded if another value follows.
+    """
     return join_lists(values)

@@ -65,13 +65,13 @@ class Skipped(Refused):
 
 
 class OverBudget(Refused):
-    """The request would write more than is left of the budget."""
+    """Raised if a request would write more than is left of the run's write budget."""
 
     option = f"a larger --write-budget, or {DISPOSABLE}"
 
 
 class OverQuota(OverBudget):
-    """The budget was cut to the space that the members have left, and the request would write more."""
+    """Raised if a request would exceed a write budget that was reduced to fit the members' free space."""
 
     option = "more space below the members' quota"
 

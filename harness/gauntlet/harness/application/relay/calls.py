@@ -60,7 +60,7 @@ class Call:
     def __init__(
         self, caller: Caller, method: MethodInfo, token: str, timeout: float | None, tags: dict[str, bool]
     ) -> None:
-        """`timeout` is the application's timeout for the call, in seconds."""
+        """Prepares to record one RPC. `timeout` is the application's timeout for the call, in seconds."""
         self.method = method
         self._caller, self._history = caller, caller.history
         self._rpc = f"{method.service.rpartition('.')[2]}/{method.name}"

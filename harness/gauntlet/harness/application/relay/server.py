@@ -112,8 +112,10 @@ class Relay:
         new_client: Callable[[], int],
         before_compaction: Callable[[int], Awaitable[None]],
     ) -> None:
-        """`new_client` returns an unused client number for the history. `before_compaction(revision)` is
-        awaited before a compaction request is forwarded.
+        """Creates a relay that records calls in `history`. It does not listen yet.
+
+        `new_client` returns an unused client number for the history. `before_compaction(revision)` is awaited
+        before a compaction request is forwarded.
         """
         self._history, self._new_client, self._before_compaction = history, new_client, before_compaction
         self._logins: dict[str, dict[str, Any]] = {}

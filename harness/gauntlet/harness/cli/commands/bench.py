@@ -304,7 +304,9 @@ def bench(
 
 
 def _with_rates(code: int, results: Results) -> int:
-    """Returns the exit code, made worse by the rates that were not sustained."""
+    """Returns the exit code `code`, changed to WORSE if a rate of --rates was not sustained, or else to
+    UNDECIDED if the verdict on a rate is undecided. WORSE is never changed.
+    """
     from gauntlet.harness.bench import sustained_rates
 
     verdicts = {rate.verdict for rate in sustained_rates.given_rates(results)}

@@ -52,7 +52,9 @@ def recheck(
 
 
 def _declare(directory: RunDirectory, plan: Plan, locks: tuple[str, ...]) -> None:
-    """Stores the changed plan, so that the report and the repeat command agree with the verdict."""
+    """Saves the locks and required properties of `plan` in the run's directory, so that the report and the
+    command that repeats the run agree with the new verdict.
+    """
     from gauntlet.harness.engine.planning.prepare import check_required
 
     if locks and not plan.relayed:

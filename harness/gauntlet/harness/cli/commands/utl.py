@@ -96,7 +96,9 @@ def _given(name: str, default: str) -> str:
 
 
 def _do(module: str, function: str, *arguments: Any, **options: Any) -> int:
-    """Runs one of the node's offline tools."""
+    """Calls `function` in `module` of gauntlet.reference.utl, the Python node's offline tools, and returns
+    the exit code.
+    """
     run = importlib.import_module(f"{TOOLS}.commands").run
     work = getattr(importlib.import_module(f"{TOOLS}.{module}"), function)
     code: int = run(partial(work, *arguments, **options))

@@ -49,8 +49,10 @@ class HuntResult:
 
     @property
     def error(self) -> str:
-        """The exception of a run that makes the hunt end with an error, or "". A new finding takes
-        precedence.
+        """A description of the exception in a run that makes the hunt end with an error, or "" if there is
+        none.
+
+        It is also "" if the hunt has a new finding, which takes precedence.
         """
         return exception_in(self.search.findings) if self.series.ends_in_error else ""
 

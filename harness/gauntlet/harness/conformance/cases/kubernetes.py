@@ -94,7 +94,9 @@ async def an_empty_list_tells_the_revision_to_watch_from(t: Talk) -> None:
 
 @case("kubernetes")
 async def a_list_comes_in_pages(t: Talk) -> None:
-    """The next page begins right after the last key; count says how many there are from a page's start on."""
+    """Each page of a list begins right after the previous page's last key. Its `count` is the number of keys
+    from the page's start to the end of the range.
+    """
     names = [f"pods/{number}" for number in range(5)]
     await objects(t, *names)
     first = await listed(t, t.range("pods/", "pods0", limit=2))
@@ -264,8 +266,8 @@ async def claim_compaction(t: Talk, version: int, value: bytes) -> Any:
 
 @case("kubernetes")
 async def one_api_server_at_a_time_compacts(t: Talk) -> None:
-    """API servers compare the version of one key: the one that raises it compacts, and the others see the new
-    value.
+    """Only one API server wins the right to compact: the one whose txn on the compaction key's version
+    succeeds. The others see the key's new value.
     """
     answer = await claim_compaction(t, -1, b"")  # a version that no key has: the present one is shown
     kvs = current(answer).kvs

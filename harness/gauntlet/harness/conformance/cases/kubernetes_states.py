@@ -66,8 +66,8 @@ class Kind:
             await self._write(self.key, revision, self.t.op_delete(self.key))
 
     async def read(self) -> None:
-        """Checks every get and list at the current and each uncompacted past revision, and watches from the
-        latter.
+        """Checks gets and lists of this resource kind at the current revision and at each uncompacted past
+        revision. Also checks watches that start at those past revisions.
         """
         ask, range_of = self.store.ask, self.t.range
         for revision in (0, *(each for each in self.past if each >= self.store.compacted)):

@@ -1,7 +1,8 @@
 """Conformance cases for races: of clients that create the same thing at once, exactly one succeeds.
 
-The store must keep what that client sent. A faulty store can pass by chance. The word "concurrent" in a
-case's name keeps its entry in a profile valid.
+The store must keep what that client sent. A faulty store can pass by chance. So a profile may accept the
+failure of a case with "concurrent" in its name, and that entry is not reported as obsolete if the case
+passes.
 """
 
 from __future__ import annotations

@@ -49,7 +49,8 @@ def for_each_family(area: str) -> Callable[[Body], None]:
 async def objects_with(t: Talk, names: Names) -> None:
     """Checks that objects with similar names are created, updated and deleted independently.
 
-    Each name must be absent before its creation and after its deletion, so once while each other name exists.
+    Each name must be absent before its creation and after its deletion. For every other name, one of these
+    two reads happens while that other name exists.
     """
     revisions = {}
     for name in names:
@@ -88,8 +89,8 @@ async def lists_of(t: Talk, names: Names) -> None:
 async def watches_of(t: Talk, names: Names) -> None:
     """Checks that watches on similar keys and prefixes each get only their own events.
 
-    A store takes past events from a query and new ones from a filter, so another round of writes follows each
-    kind.
+    A store finds past events with a database query and new ones with a filter, so the case writes both before
+    and after it creates the watches.
     """
     ranges = {name: (name, "") for name in names} | {f"{name}/x": (f"{name}/", f"{name}0") for name in names}
     created = await objects(t, *ranges)
