@@ -23,7 +23,7 @@ class Mismatch(Exception):
 
 
 class NotPossible(Exception):
-    """The target cannot be set up as a case or a sequence needs it, so that one is skipped."""
+    """Raised to skip a case or a sequence because the target cannot be set up as it needs."""
 
 
 def words(value: object) -> str:

@@ -103,7 +103,7 @@ async def obstacle(case: Case, client: EtcdClient, has_auth: bool) -> str:
 
 
 def obstacle_among(obstacles: Obstacles, case: Case) -> str:
-    """Returns the reason that applies to this case; empty if none does."""
+    """Returns the reason in `obstacles` why this case cannot pass, or "" if none applies to it."""
     return next((why for patterns, why in obstacles.items() if _among(case, patterns)), "")
 
 

@@ -1,6 +1,7 @@
-"""Sends a list both as Range and as RangeStream, and reads the stream as an API server of Kubernetes does.
+"""Sends a list request both as Range and as RangeStream, and checks that the two agree.
 
-The rules are those of `streamChunks` and `GetList` in k8s.io/apiserver 0.37:
+The stream is read as a Kubernetes API server reads it, by the rules of `streamChunks` and `GetList` in
+k8s.io/apiserver 0.37:
 1. A store may refuse the stream only with the status UNIMPLEMENTED, and before its first response.
 2. The first header gives the list's revision. The last response gives `count` and `more`.
 3. A response without objects must be the last one, and must not announce more.

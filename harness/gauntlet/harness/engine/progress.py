@@ -87,11 +87,11 @@ class Observer:
 
 
 class Stopped(Exception):
-    """Somebody asked the run to end early."""
+    """Raised when the run has been asked to end early."""
 
 
 class Stop:
-    """A request to end early, made once, noticed wherever the run waits."""
+    """A one-time request to end a run early, which the run notices wherever it waits."""
 
     def __init__(self) -> None:
         self._event = asyncio.Event()

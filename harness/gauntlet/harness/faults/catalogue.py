@@ -1,4 +1,7 @@
-"""The table of faults that release 00ec67c exported. `known_faults` is the current one."""
+"""The table of faults that release 00ec67c exported, kept for compatibility.
+
+`known_faults` returns the current table.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,10 @@ __all__ = ["FAULTS", "GROUPS", "Fault", "FaultKind", "FaultSpecError", "Refused"
 
 @dataclass(frozen=True, slots=True)
 class FaultKind:
-    """A view of the class `build` in which `name` and `about` are strings."""
+    """An entry of the legacy fault table. It describes the fault class `build` in plain fields.
+
+    `name` and `about` are strings here, and not methods.
+    """
 
     name: str
     kind: str

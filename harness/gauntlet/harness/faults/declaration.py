@@ -23,20 +23,20 @@ class Assumption(Enum):
     """Something that is true of etcd and not of every store, and without which a fault cannot act."""
 
     ETCD_FLAGS = auto()
-    """Members obey etcd's flags, and have its files."""
+    """The assumption that members obey etcd's flags, and have etcd's files."""
     WHOLE_API = auto()
     LEADER = auto()
-    """A member's status names a leader."""
+    """The assumption that a member's status names a leader."""
     HTTP = auto()
-    """Members serve HTTP on their client port."""
+    """The assumption that members serve HTTP on their client port."""
     METRICS = auto()
-    """Members serve etcd's metrics on their client port."""
+    """The assumption that members serve etcd's metrics on their client port."""
     OWN_DATA = auto()
-    """Members keep data in their folders."""
+    """The assumption that members keep data in their own folders."""
     PEER_LINKS = auto()
-    """Members use the links between them."""
+    """The assumption that members reach each other through the links that faults can break."""
     ANY_LINKS = auto()
-    """Members use the links between them, or links to a backend."""
+    """The assumption that members reach each other, or a backend, through links that faults can break."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,8 +71,9 @@ class Declaration:
     Two faults of one disk cannot, because they would repair each other's damage.
     """
     sharp: bool = False
-    """Whether the fault is the slight delay that lets probes see short races
-    (faults/planning/sharp_phases.py).
+    """Whether the fault is the slight delay of one member that lets probe requests expose short races.
+
+    See faults/planning/sharp_phases.py.
     """
     when_idle: Mapping[str, Any] = field(default_factory=dict)
     """Fault parameters that replace the randomly chosen ones while no client writes."""

@@ -132,9 +132,11 @@ class FaultContext:
     active.
     """
     holding: dict[str, list[str]] = field(default_factory=dict)
-    """On an external cluster: the members that each fault takes from the quorum, until it is healed."""
+    """Maps a fault's ID to the members of an external cluster that it keeps out of the quorum until
+    healed.
+    """
     may_lose_quorum: bool = False
-    """Whether a fault may take the quorum of an external cluster because another member is missing."""
+    """Whether a fault may cost an external cluster its quorum when another member is already missing."""
     look_at: Callable[[str], Awaitable[None]] = _no_look
     """Reads a member's state into the history. Use it for a running member that healing will restart."""
 
@@ -156,7 +158,7 @@ class RunContext(FaultContext):
     named_clients: dict[str, Gate] = field(default_factory=dict)
     """The connections of each client that a scenario has named."""
     may_put: bool = True
-    """False if the store's profile leaves KV/Put out."""
+    """Whether faults may send KV/Put. It is False if the store's profile leaves that RPC out."""
 
 
 def observer_of(context: FaultContext) -> MemberObserver | None:
@@ -359,7 +361,10 @@ class Fault(ABC):
         return assigned
 
     async def _leader(self, within: float | None = None, other_than: str | None = None) -> str:
-        """Waits for a leader, by default for as long as an election takes. Raises Refused."""
+        """Waits for a leader other than `other_than`, and returns its name. Raises Refused on a timeout.
+
+        The timeout is `within` seconds, by default as long as an election takes.
+        """
         leader = await observed_leader(self.context, within, other_than)
         if leader is None or leader == other_than:
             raise Refused(_why_no_leader(self.target))
@@ -400,7 +405,7 @@ def noting_failure(fault: Fault, request: str) -> Iterator[None]:
 
 
 async def names_no_leader(context: FaultContext) -> bool:
-    """Returns whether the store is not etcd, and has no leader by design or does not tell it."""
+    """Returns whether the store is a non-etcd store that has no leader, or does not report one."""
     observer = observer_of(context)
     return observer is not None and await observer.names_no_leader()
 

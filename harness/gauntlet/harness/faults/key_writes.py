@@ -1,4 +1,4 @@
-"""How a fault writes a key, so that it sends no put to a store that is not tested for any."""
+"""Writes keys on behalf of faults, and avoids KV/Put on a store whose profile leaves it out."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ if TYPE_CHECKING:
 
 
 async def write(context: FaultContext, client: Client, key: str, value: str) -> int:
-    """Gives the key this value, and returns the revision of that. Raises RpcError.
+    """Writes `value` to the key, and returns the write's revision. Raises RpcError.
 
-    Where the store's profile leaves puts out, it writes as an API server of Kubernetes does: by a transaction
-    that compares the key's revision, and again if somebody else was faster.
+    If the store's profile leaves puts out, it writes as a Kubernetes API server does: with a transaction that
+    compares the key's revision, and that is retried after a conflict.
     """
     from gauntlet.workloads.client import compare, get, put  # lists of faults do without
 

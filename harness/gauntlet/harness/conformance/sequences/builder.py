@@ -1,7 +1,7 @@
-"""Puts a sequence together from rounds.
+"""Builds a generated test sequence, round by round.
 
-A round prepares some changes, makes them, puts a member through a recovery, and then audits and uses the
-state.
+A round prepares some changes to the cluster's state, makes them, puts a member through a recovery (such as a
+restart), and then audits and uses the state.
 """
 
 from __future__ import annotations

@@ -50,8 +50,9 @@ class Callers:
         return services[PATHS[rpc]].unary
 
     async def connect(self, member: str, rpc: str) -> Client:
-        """Returns a new client of `member` whose transport suits `rpc`. It is root while authentication is
-        on.
+        """Returns a new client of `member` whose transport suits `rpc`.
+
+        The client acts as the user root while authentication is on.
         """
         return await self._connect(member, self._is_json(rpc, member))
 

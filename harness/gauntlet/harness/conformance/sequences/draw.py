@@ -216,7 +216,7 @@ def without_a_quorum(seed: int, abilities: Abilities) -> Script:
 
 
 def _sent_to(member: str, steps: Iterable[Step]) -> Iterator[Send]:
-    """Yields root's requests among the steps."""
+    """Yields each of the user root's calls in `steps` as a `Send` to `member`, which awaits no response."""
     for step in steps:
         if isinstance(step, Call) and step.user == ROOT:
             yield Send(replace(step, member=member))

@@ -44,7 +44,7 @@ class Recovery:
 
 
 def takes_away(kind: type[Fault]) -> bool:
-    """Returns whether the members of the fault cannot serve while it lasts."""
+    """Returns whether this kind of fault keeps the members that it hits from serving while it lasts."""
     return kind.takes_down or declaration_of(kind).severs_links
 
 
@@ -58,9 +58,9 @@ def rebuilds_state(kind: type[Fault]) -> bool:
 def crash(
     fault: str, members: Sequence[str], random: Random, under_load: bool = False, again: bool = False
 ) -> list[Step]:
-    """Returns the steps that take these members down, and start them again at once.
+    """Returns the steps that take these members down with `fault`, and restart them at once.
 
-    `again`: the power may fail once more while the member starts.
+    With `again`, a power failure may be repeated while the member starts.
     """
     kind = known_faults()[fault]
     params = {**kind.draw(random, members), **declaration_of(kind).in_a_block, "members": list(members)}

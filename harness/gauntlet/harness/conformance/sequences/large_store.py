@@ -76,7 +76,10 @@ def crowd() -> list[Step]:
 
 
 def discard(lease: int) -> Iterator[list[Step]]:
-    """Yields two large deletions, and a compaction that is still at work when it has responded."""
+    """Yields groups of steps that delete much of the large store and then compact it.
+
+    They revoke `lease` and delete a large range. The compaction is still running when its response arrives.
+    """
     yield [call("Lease/LeaseRevoke", ID=lease)]
     yield [call("KV/DeleteRange", key=b"z", range_end=b"zz")]
     yield [call("KV/Put", key=_BUSY), call("KV/Compact", revision=NOW)]

@@ -1,10 +1,11 @@
-"""Draws how the members of a sequence are set up, and how that changes while it runs.
+"""Chooses random flags and environment variables for the members that run a generated sequence.
 
 Rules:
-1. The settings are those of hunts, and those that workloads ask for. What the sequence states stays as it is.
-2. A sequence whose faults are drawn may also get other limits, which the sizes of its `Fill` steps follow.
-3. In such a sequence, some members may get other settings from one round on. Whatever restarts them applies
-   those, and one of them is restarted gracefully before that round's audit.
+1. The candidates are the settings that hunts vary, and the flags that workloads ask for. Settings that the
+   sequence itself specifies are kept.
+2. A sequence with random faults may also get other request limits. The sizes of its `Fill` steps follow them.
+3. In such a sequence, some members may get other settings from one round on. These apply at a member's next
+   restart, and one of the members is restarted gracefully before that round's audit.
 """
 
 from __future__ import annotations

@@ -136,7 +136,10 @@ def reads(names: Names) -> Iterator[Part]:
 
 
 def ways_to_read(key: bytes, names: Names) -> Iterator[Call]:
-    """Yields a read of the key with each option, as a stream, and at each place of a transaction."""
+    """Yields steps that read the key in every way: with each option, as a stream, and within txns.
+
+    The read appears at each possible position in a txn.
+    """
     operation = get(key)
     yield Call("KV/Range", operation.request_range)
     yield Call("KV/RangeStream", operation.request_range)

@@ -92,7 +92,7 @@ class Fill:
     member: str = FIRST
 
     def sized(self, limit: int) -> Call:
-        """Returns the request for a limit of so many bytes or operations."""
+        """Returns the put or txn of this step, given the member's `limit` in bytes or operations."""
         size = max(1, limit + self.excess)
         if self.limit == "bytes":
             step = call("KV/Put", key=self.key, value=self.value.ljust(size, b"."))
@@ -106,7 +106,7 @@ class Fill:
 
 @dataclass(frozen=True, slots=True)
 class Follow:
-    """Begins a watch that resumes after a lost connection, as those of etcd's clients do."""
+    """A step that starts a watch which resumes after a lost connection, as in etcd's clients."""
 
     key: bytes
     range_end: bytes
@@ -118,7 +118,7 @@ class Follow:
 
 @dataclass(frozen=True, slots=True)
 class Renew:
-    """Keeps a lease alive until it is gone, on a stream that is opened again when it breaks."""
+    """A step that keeps a lease alive until it is gone, and reopens its stream if that breaks."""
 
     lease: int
     member: str = FIRST
@@ -129,7 +129,7 @@ class Renew:
 
 @dataclass(frozen=True, slots=True)
 class Observe:
-    """Observes an election until the stream breaks or the round ends."""
+    """A step that observes an election until the stream breaks or the sequence's round ends."""
 
     name: str
     member: str = FIRST
@@ -140,7 +140,7 @@ class Observe:
 
 @dataclass(frozen=True, slots=True)
 class Contend:
-    """A call of the lock or election service for one lease. A contender may be left waiting for its turn."""
+    """A step that calls the lock or election service with one lease. The call may be left waiting."""
 
     action: Literal["lock", "unlock", "campaign", "proclaim", "resign"]
     name: str
@@ -153,7 +153,7 @@ class Contend:
 
 @dataclass(frozen=True, slots=True)
 class AwaitExpiry:
-    """Waits until a short lease has ended."""
+    """A step that waits until a short lease has expired."""
 
     lease: int
     member: str = FIRST
@@ -198,7 +198,7 @@ class Http:
 
 @dataclass(frozen=True, slots=True)
 class CheckHealth:
-    """Compares the member's health pages with the alarms."""
+    """A step that checks that the member's /health responses agree with the raised alarms."""
 
     member: str = FIRST
 
@@ -219,7 +219,7 @@ class ChangeFlags:
 
 @dataclass(frozen=True, slots=True)
 class SwitchAuth:
-    """Turns authentication on or off, unless it is already. The user root is made when first needed."""
+    """A step that turns authentication on or off, if needed. The user root is created on first use."""
 
     on: bool
 
@@ -237,7 +237,7 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class Lead:
-    """Hands the leadership to a member."""
+    """A step that transfers the leadership to `member`."""
 
     member: str
 
@@ -290,7 +290,10 @@ class End:
 
 @dataclass(frozen=True, slots=True)
 class Audit:
-    """Reads and uses all state at every member. `member` also has to replay its history to a watch."""
+    """A step that reads and uses all replicated state at every member, to reveal any damage.
+
+    The past events of `member`, the member under test, are also watched again.
+    """
 
     member: str = FIRST
 

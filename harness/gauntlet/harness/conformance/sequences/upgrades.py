@@ -1,12 +1,12 @@
-"""Draws sequences that begin on the previous minor release of etcd, and upgrade it to the target.
+"""Generates sequences that begin on the previous minor release of etcd, and upgrade it to the target.
 
 Rules:
-1. Each round takes the cluster towards the other release, member by member. A round makes changes of every
-   kind, before its first member moves or while the releases are mixed.
-2. Faults and snapshots come before the members' moves, between them, and after the last.
-3. A round may stop halfway, so that the next one takes a mixed cluster back.
-4. With a short log, the releases read each other's snapshots. With etcd's usual one, which nothing here
-   fills, a member that starts applies all that the other release has logged.
+1. Each round upgrades or downgrades the cluster towards the other release, member by member. It makes state
+   changes of every kind, before its first member switches or while the releases are mixed.
+2. Faults and snapshots come before the members' switches, between them, and after the last.
+3. A round may stop halfway, so that the next one downgrades a mixed cluster.
+4. With a short Raft log, the releases read each other's snapshots. With etcd's usual log length, which these
+   sequences never reach, a member that starts applies all that the other release has logged.
 """
 
 from __future__ import annotations

@@ -134,11 +134,10 @@ class Hunt:
         return None
 
     def _report(self, base: Base, blame: Blame, directory: HuntDirectory) -> HuntDirectory:
-        """Shrinks the hunt's finding for the blamed symptom, and reports it as the stage's failure instead of
-        the run.
+        """Shrinks the hunt's finding for the symptom in `blame`, and makes it the stage's failure report.
 
-        There is no such finding if the hunt filed the symptom under one that the base commit has too. Returns
-        the hunt's directory.
+        That replaces the report of the failed run. There is no such finding if the hunt grouped the symptom
+        with one that the base commit has too. Returns the hunt's directory.
         """
 
         def own() -> list[Finding]:

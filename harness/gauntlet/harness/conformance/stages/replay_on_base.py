@@ -246,7 +246,7 @@ class _Replays:
         return symptom.is_in(self.seen_on_base)
 
     async def repeats_on_patch(self, symptom: Symptom) -> bool:
-        """Returns whether each of the first `repeat.LEAST` replays on the patch shows the symptom."""
+        """Returns whether each of the first `try_other_etcd.LEAST` replays on the patch shows the symptom."""
         results = self._results[self._patch]
         while _count(symptom, results) == len(results) < repeat.LEAST:
             await self._play(self._patch, 1)

@@ -60,7 +60,7 @@ class Audit:
         return any(trial.has_failed for trial in self._recorded)
 
     async def look(self) -> None:
-        """Reads at every member of a healed, quiet cluster, and writes nothing."""
+        """Makes the audit's reads at every member of a healed, quiet cluster, and writes nothing."""
         services = self._connected()
         await self._take(services, self._steps.reads(services))
 
@@ -97,8 +97,9 @@ class Audit:
             raise_errors([self._beside_the_load])
 
     async def glance(self, member: str) -> None:
-        """Makes the audit's reads once at one member: before a scenario, or before healing a fault restarts
-        it.
+        """Makes the audit's reads at one member, without retries.
+
+        It is called before a scenario, and before the healing of a fault restarts the member.
         """
         await self.stop()  # a client makes one call at a time
         await self._try(self._steps.reads(self._connected()), [member], attempts=1)

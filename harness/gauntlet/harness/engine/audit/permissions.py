@@ -24,8 +24,8 @@ TRIED_RANGES: Final = 2  # by each of them
 async def list_rights(etcd: Client, numbers: Sequence[int]) -> None:
     """Lists the users and roles, and reads each by name. One that was deleted meanwhile is no failure.
 
-    Each of these reads goes through Raft's log, so those of one list are sent together, and share its syncs.
-    The history records them under `numbers`, which are LISTED client numbers for this member.
+    Each of these reads goes through Raft's log, so the reads for one list are sent together to share disk
+    syncs. The history records them under `numbers`, the `LISTED` client numbers set aside for this member.
     """
 
     async def read(number: int, rpc: str, request: Message, refusal: RpcError) -> None:

@@ -1,7 +1,7 @@
-"""Recorded reads of the oldest revision that a store still has, for runs in which others may compact.
+"""Regularly reads a store's oldest available revision, in runs where other clients may compact.
 
-Each one that succeeds shows how far the store was compacted at most, so that a false claim of a compaction is
-still found (`gauntlet.checkers.timeline.compactions`).
+Each successful read is recorded, and gives an upper bound on the compacted revision. So the checks still
+detect a false "compacted" error (`gauntlet.checkers.timeline.compactions`).
 """
 
 from __future__ import annotations
@@ -30,10 +30,9 @@ class CompactionProbe:
             await self.look()
 
     async def look(self) -> None:
-        """Reads at the oldest revision that it has noted and that is not compacted, and notes the current
-        revision.
+        """Reads at the oldest remembered revision that is not compacted, and remembers the current revision.
 
-        After any other error than a compaction, the next call uses another member.
+        After any error other than "compacted", the next call uses another member.
         """
         revisions, skipped = self._revisions, 1
         while True:

@@ -82,7 +82,7 @@ class Connections:
                 await self._as_user(member).refresh_token(probe_key(self._plan.prefix), READ_ATTEMPTS)
 
     def _as_user(self, member: str) -> UserConnection:
-        """Returns the permanent connection to `member`, with its watching client to log in for it.
+        """Returns the permanent connection to `member`, wrapped so that the store watch's client logs it in.
 
         A watch outlives its token, so that client would not notice by itself when the token is lost.
         """

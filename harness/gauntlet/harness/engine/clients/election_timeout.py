@@ -1,4 +1,4 @@
-"""Finds the election timeout from which the deadlines of a run follow."""
+"""Determines the members' election timeout, from which a run's deadlines are derived."""
 
 from __future__ import annotations
 

@@ -101,7 +101,7 @@ class ClientPool:
         self._open = [each for each in self._open if each[0] not in gone]
 
     async def move(self, numbers: Container[int], members: Sequence[str]) -> None:
-        """Connects the clients with these numbers to one of `members`, if theirs is not among them."""
+        """Reconnects each client in `numbers` to one of `members`, unless it already uses one of them."""
         abandoned = []
         for place, (client, connection) in enumerate(self._open):
             if connection is None or client.number not in numbers or client.member in members:

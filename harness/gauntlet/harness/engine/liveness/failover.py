@@ -264,9 +264,9 @@ class FailoverWatch:
         ]
 
     def _settled_at(self) -> float:
-        """Returns the second of the run from which no earlier fault can keep the members apart.
+        """Returns the run time, in seconds, after which no earlier fault can still disconnect the members.
 
-        After a firewall has dropped its packets, TCP may back off for as long again.
+        After a firewall has dropped packets, TCP may back off for as long again as the fault lasted.
         """
         if self._trials.facts.managed:
             return 0.0
@@ -290,7 +290,10 @@ class FailoverWatch:
         return 2 * len(voters & {statuses[name].header.member_id for name in names}) > len(voters)
 
     def _doubt(self, control: Control, got_on: bool) -> str:
-        """Returns why a failure may not be the store's fault, or an empty text."""
+        """Returns why a failed failover trial may not be the store's fault, or "" if there is no such doubt.
+
+        `got_on` says whether the members made progress during the trial.
+        """
         if not control.was_prompt:
             return "local reads or syncs were slow too"
         if got_on:

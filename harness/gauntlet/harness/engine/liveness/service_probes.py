@@ -1,4 +1,4 @@
-"""The services that a workload can use, and the smallest exchange that shows each of them working."""
+"""The kinds of requests that a member must serve, each with the shortest exchange that tests it."""
 
 from __future__ import annotations
 
@@ -146,7 +146,7 @@ class Services:
             )
 
     def of_rpc(self, rpc: str) -> Iterator[Service]:
-        """Yields the exchange that uses this RPC of keys, leases, locks or elections, if there is one."""
+        """Yields the `Service` that tests this KV, lease, lock or election RPC, if there is one."""
         match rpc.partition("/"):
             case "KV", _, "Txn":
                 yield Service("transaction", self._create)

@@ -47,7 +47,7 @@ _PAUSE: Final = 0.1
 
 
 class _NotOwed(Exception):
-    """The store does not offer the service, or the run may not use it any more."""
+    """Raised to excuse a liveness trial: the store lacks the service, or the run may no longer use it."""
 
 
 class Liveness:

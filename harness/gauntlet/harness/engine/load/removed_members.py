@@ -1,7 +1,7 @@
-"""Follows the members that the owner of an external cluster removes or replaces during a run.
+"""Tracks the members that the owner of an external cluster removes or replaces during a run.
 
-An endpoint has departed while the member that last responded there is no voter. Nobody waits for it, and it
-gets no load. It is back once a voter responds at its address.
+An endpoint counts as departed while the member that last responded there is not a voter. The run does not
+wait for it, and sends it no load. It is back once a voter responds at its address.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ Line = Mapping[str, Any]
 
 
 def is_no_verdict(code: str, message: str) -> bool:
-    """Returns whether an error is about the member, and says nothing of the request."""
+    """Returns whether an error means that the member failed to serve, not that the request was wrong."""
     return code in FAILURES or any(message == error.message for error in _OF_THE_MEMBER)
 
 

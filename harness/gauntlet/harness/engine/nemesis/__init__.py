@@ -1,1 +1,1 @@
-"""What decides on the faults of a run: a schedule, episodes, or a test's script."""
+"""The nemeses, which decide a run's faults by a schedule, by episodes, or by a test's script."""

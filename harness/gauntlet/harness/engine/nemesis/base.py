@@ -15,7 +15,7 @@ class Nemesis(ABC):
     outlasts_a_crash = False
     """Whether the load goes on until `run` returns, although a member has ended by itself."""
     gives_overtime = False
-    """Whether the load may last `OVERTIME` seconds longer for needed calls that the faults have prevented."""
+    """Whether the load may last `OVERTIME` seconds longer if faults kept required RPCs from succeeding."""
     ends_briefly = False
     """Whether the final checks skip waiting for leases to expire and for space to be freed."""
     members_have_caught_up = False
@@ -30,8 +30,11 @@ class Nemesis(ABC):
 
     @property
     def audits_under_load(self) -> bool:
-        """Whether an audit follows each restart. An application or a test that has the store to itself may
-        count on every revision being its own."""
+        """Whether the cluster's state is audited during the load, after each restart of a member.
+
+        It is not in a run without workloads: an application or a test that has the store to itself may rely
+        on every revision being its own.
+        """
         return bool(self._live.run.workloads)
 
     async def notice_removals(self) -> None:

@@ -60,10 +60,10 @@ class Scripted(Nemesis):
             await self._live.follow_members()
 
     async def _complete_evidence(self, blocks: Blocks) -> None:
-        """Gives the workloads time for the calls that they need and that have not succeeded yet.
+        """Waits briefly, after the script, until each RPC that the workloads need has succeeded once.
 
-        Without a workload, a scenario may have made no write at all, or only some that were meant to fail.
-        One write then shows that the cluster serves after it. A scenario that did nothing gets none.
+        Without a workload it sends one write instead, to show that the cluster still serves: the scenario may
+        have made no writes, or only some that were meant to fail. It sends none if the scenario did nothing.
         """
         run, load = self._live.run, self._live.load
         if load.workloads:

@@ -1,4 +1,4 @@
-"""What the workloads and faults of a run need of its cluster, and which of that they do not get."""
+"""Determines what a run's workloads and faults need from the cluster, and which needs are unmet."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def needs_of_fault(fault: type[Fault]) -> Needs:
 
 
 def needs_of_run(plan: Plan, workloads: Sequence[type[Workload]], faults: Sequence[type[Fault]]) -> Needs:
-    """Returns what these workloads and faults need together."""
+    """Returns the combined requirements of these workloads and faults on the cluster."""
     needs = _needs_of_any_seed(plan)
     for fault in dict.fromkeys(faults):
         needs |= needs_of_fault(fault)

@@ -44,7 +44,10 @@ def starts_again(kind: type[Workload], plan: Plan) -> bool:
 
 
 def needing_the_whole_run(plan: Plan) -> list[str]:
-    """The names of the user's workloads and checks that have not declared that they work by epochs."""
+    """Returns the names of the user's workloads and checks that do not declare support for epochs.
+
+    Epochs are the parts of a long run that are checked separately.
+    """
     kinds = plan.workloads()
     usual = Workload.epoch_seconds
     own = (kind for kind in kinds if kind not in BUILT_IN and as_meant(kind).epoch_seconds == usual)

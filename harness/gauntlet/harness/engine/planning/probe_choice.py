@@ -19,9 +19,10 @@ SHARE: Final = 0.25  # of the run's rate, at the most, where calls are costly
 
 
 def allows_probes(plan: Plan, target: Target) -> bool:
-    """Returns whether the run has a workload and a check that judges probes, and nothing rules them out.
+    """Returns whether the run may send probes (extra requests beside the workload).
 
-    A user's own class may count on their absence, except on real members that Gauntlet starts.
+    It needs a workload, and a check that judges probes. A user's own workload or check may rely on their
+    absence, and so rules them out, except on real members that Gauntlet starts.
     """
     if not (plan.workloads() and set(Chaser.checks) <= _checks_of(plan)):
         return False
@@ -29,14 +30,20 @@ def allows_probes(plan: Plan, target: Target) -> bool:
 
 
 def has_probes(plan: Plan, target: Target, has_faults: bool) -> bool:
-    """Returns whether the run has probes of either kind. The cluster must have been started."""
+    """Returns whether the run sends probes (extra requests beside the workload), full or simple.
+
+    The cluster must have been started.
+    """
     if not allows_probes(plan, target):
         return False
     return _allows_full_probes(plan, target, has_faults) or _allows_plain_probes(plan, target, has_faults)
 
 
 def probe_kind(plan: Plan, target: Target, profile: Profile, has_faults: bool) -> type[Chaser] | None:
-    """Returns the class of the run's probes. Where both kinds are allowed, the profile decides."""
+    """Returns the workload class that sends the run's probes (extra requests), or None if it has none.
+
+    If both full and simple probes are allowed, the store's profile decides.
+    """
     if not has_probes(plan, target, has_faults):
         return None
     if not _allows_full_probes(plan, target, has_faults):

@@ -26,7 +26,7 @@ from gauntlet.harness.targets.machine.data_files import data_of, holds_data
 from gauntlet.harness.targets.member import metrics_if_any
 
 Lacks = Mapping[Assumption, str]
-"""For each assumption that does not hold, the words that complete "The fault needs ..."."""
+"""Maps each assumption of faults that a store does not meet to the words after "The fault needs"."""
 
 BYPASSED: Final = "members that reach each other at {cluster} or {advertised}, which these do not"
 _ASK_SECONDS: Final = 2.0
@@ -43,8 +43,10 @@ def faults_in_vain(plan: Plan, lacks: Lacks) -> dict[str, str]:
 
 
 def why_in_vain(kinds: Iterable[type[Fault]], plan: Plan, lacks: Lacks) -> dict[str, str]:
-    """Returns a sentence by the name of each fault that assumes what the store lacks, or that sends a call
-    which the plan's profile leaves out."""
+    """Returns the reason, by fault name, for each of `kinds` that could not affect the store.
+
+    Such a fault assumes something in `lacks`, or sends an RPC that the plan's profile leaves out.
+    """
     profile, found = read_profile(plan.profile), {}
     for kind in kinds:
         declared = declaration_of(kind)
@@ -58,7 +60,7 @@ def why_in_vain(kinds: Iterable[type[Fault]], plan: Plan, lacks: Lacks) -> dict[
 
 
 def lacks_by_plan(plan: Plan) -> Lacks:
-    """Returns what a store lacks for certain, by the fields of its command line and by its profile."""
+    """Returns the faults' assumptions that the store cannot meet, judging by its command and profile."""
     spec = plan.spec
     if spec.features.takes_flags:
         return {}
@@ -75,8 +77,10 @@ def lacks_by_plan(plan: Plan) -> Lacks:
 
 
 async def lacks_when_running(target: Target) -> Lacks:
-    """Returns what the running members turn out to lack, if they are local processes of an unknown program.
-    It writes nothing."""
+    """Probes the running members, and returns the faults' assumptions that they do not meet.
+
+    It probes only local processes of an unknown program, and writes nothing.
+    """
     features, members = target.spec.features, list(target.members.values())
     is_unknown = features.any_program or (target.spec.etcds and not target.etcd_versions)
     if not (is_unknown and features.local_processes):

@@ -72,7 +72,7 @@ def _visibility(target: Target) -> Visibility:
 
 
 def save_facts(directory: RunDirectory, facts: Facts, target: Target, **more: object) -> None:
-    """Writes the facts into the run's plan, and `more` beside them."""
+    """Adds the cluster's `facts`, and the extra fields in `more`, to the run's saved plan."""
     directory.update_plan(
         **more,
         facts=to_builtins(facts),
@@ -105,10 +105,10 @@ def is_script(program: str) -> bool:
 
 
 async def _with_gateway(member: MemberFacts, dial: Dial, endpoint: str, key: bytes) -> MemberFacts:
-    """Returns the member's facts with whether it has a JSON gateway.
+    """Probes whether the member has a JSON gateway, and returns its facts with the answer added.
 
-    A gateway that serves nothing is taken to be off. Two services are tried, because one that lacks a single
-    route is on, and has a bug.
+    A gateway that serves nothing is taken to be off. Two services are tried, because a gateway that lacks a
+    single route is on, and has a bug.
     """
     async with EtcdClient(endpoint, timeout=GATEWAY_SECONDS, dial=dial) as client:
         for request in (client.status, lambda: client.get(key, serializable=True)):

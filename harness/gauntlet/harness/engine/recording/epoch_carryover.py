@@ -1,12 +1,12 @@
-"""What the checks of an epoch need to know of the history before it, beside the store.
+"""Carries over to a new epoch what its checks need from the earlier history, besides the store's keys.
 
 - Calls that may still take effect, and revocations, which a late response can overtake. A revocation is left
   out if its ID was granted again, since the checks would take the new lease for the revoked one.
 - Of each lease, the renewal that keeps it longest, and the last call that may have renewed it.
-- The streams that are open, with the position of each watcher; an application's that have just ended too.
+- The open streams, with each watcher's position, and an application's streams that have just ended.
 
-Each is given as lines of the history. To leave a lease out is always safe: the checks then take it for one
-that is older than the history.
+All of this is carried as lines of the history. Leaving a lease out is always safe: the checks then treat it
+as older than the history.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ class OwnDelay:
 
     @property
     def median_ms(self) -> float | None:
-        """The delay of the median call, or None if there was no call."""
+        """The median delay in ms that the harness itself added to a call, or None if there was no call."""
         left = sum(self._by_delay.values()) / 2
         for delay, calls in sorted(self._by_delay.items()):
             left -= calls

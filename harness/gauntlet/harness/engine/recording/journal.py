@@ -38,7 +38,7 @@ class Journal:
         self._clock: RunClock | None = None
 
     def begin(self) -> RunClock:
-        """Returns the clock of the history, whose second 0 is now."""
+        """Starts the history's clock at 0, and returns it."""
         self._clock = RunClock(asyncio.get_running_loop().time)
         self.members.machine["begin"] = self._machine()
         return self._clock
@@ -55,7 +55,7 @@ class Journal:
             self.epochs.root.write_members(self.members.to_json())
 
     def phase(self, phase: str) -> None:
-        """Tells the user what the run does now."""
+        """Sets the run's current phase, and notifies the observer that shows it to the user."""
         self.view.phase = phase
         self.observer.phase(self.view)
 
@@ -82,7 +82,7 @@ class Journal:
         return bool(self.members.died or self.members.unhealthy)
 
     def note_deaths(self) -> bool:
-        """Returns whether a member has ended by itself. The first is recorded, with the end of its log."""
+        """Returns whether any member has exited by itself. Records the first such exit with its log's end."""
         if death := death_in(self._target):
             is_local = self._target.spec.features.local_processes
             if is_local and shutil.disk_usage(self._target.options.directory).free < ROOM:

@@ -35,7 +35,10 @@ PHASES = 500  # of a schedule, that a plan lists
 
 @contextlib.contextmanager
 def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
-    """Makes a run's directory, and writes into its plan how the block ended. Stopped is no error."""
+    """Creates and yields a run's directory, and records in its saved plan how the `with` block ended.
+
+    A `Stopped` exception is suppressed, and the run is marked as interrupted.
+    """
     plan, directory = prepared.plan, RunDirectory.create(path)
     stamp = datetime.datetime.now(datetime.UTC).isoformat(timespec="milliseconds")
     begun: dict[str, object] = {
@@ -106,7 +109,7 @@ def disk_is_full(error: BaseException | None) -> bool:
 
 
 def discard(path: Path) -> None:
-    """Removes a run, and the folder of all runs when that was all it held."""
+    """Deletes a run's directory, and also the folder of all runs if that is then empty."""
     shutil.rmtree(path, ignore_errors=True)
     if path.parent.name == RUNS.name:
         with contextlib.suppress(OSError):

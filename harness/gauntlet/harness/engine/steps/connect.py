@@ -176,7 +176,7 @@ async def connect(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncEx
 
 
 async def _claim(run: PreparedRun, journal: Journal, stop: Stop, stack: AsyncExitStack) -> Claim | None:
-    """Examines an external cluster, and claims a prefix on it."""
+    """Examines an external cluster and reserves a key prefix on it. Returns the claim, if one is needed."""
     members = journal.members
     if not run.plan.spec.features.managed:
         found = members.examination = await stop.unless(examine_again(run.target))
@@ -230,7 +230,7 @@ async def _learn_facts(run: PreparedRun, journal: Journal) -> Facts:
 
 
 async def _warn_of_unused_links(run: PreparedRun, journal: Journal) -> None:
-    """Tells the user if the run has faults between members, and those do not use their links."""
+    """Warns if the run has network faults between members, but members do not use the proxied links."""
     target, needs = run.target, {fault.needs for fault in possible(run.plan, run.faults)}
     if needs.isdisjoint((PEER_NETWORK, PEER_PACKETS)) or not target.has_links:
         return
@@ -258,7 +258,10 @@ def _begin_history(run: PreparedRun, journal: Journal, clock: RunClock) -> tuple
 
 
 def _checkpoint(journal: Journal, recorder: Recorder, load: Load, faults: list[dict[str, Any]]) -> None:
-    """Saves what a check would need if the run were killed now. `faults` are not in their file yet."""
+    """Writes a checkpoint with what the checks would need if the run were killed now.
+
+    `faults` has the fault records that have not been written to their file yet.
+    """
     members = replace(journal.members, workload=load.record())
     journal.epochs.current.checkpoint(members, recorder.cut_off(), redact_json(faults))
 

@@ -217,7 +217,7 @@ def _recent_faults(faults: Sequence[Record], horizon: int) -> list[Record]:
 
 
 def _recent_leaders(records: Sequence[Record], horizon: int) -> list[Record]:
-    """Returns the leader records from that of the member that led at the time `horizon` onward."""
+    """Returns the leader records since the time `horizon`, starting with the last leader before it."""
     before = [each["at_ns"] for each in records if each["at_ns"] < horizon and each.get("member")]
     since = max(before, default=0)
     return [each for each in records if each["at_ns"] >= since]

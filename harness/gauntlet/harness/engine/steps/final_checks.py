@@ -88,9 +88,10 @@ class FinalChecks:
             await self._live.follow_members()
 
     async def _recover_voters(self, seconds: float) -> set[str]:
-        """Waits for the voters of an external cluster, unless the wait for its endpoints has covered them.
+        """Waits up to `seconds` for all voters of an external cluster to recover.
 
-        Returns the departed endpoints at which a voter serves again.
+        It does nothing if the earlier wait for the endpoints covered every voter. Returns the endpoints whose
+        member had been removed, and at which a voter serves again.
         """
         before, departed = self._members.examination, state_of(self._target).departed
         if before is None or not before.voters or (before.has_an_endpoint_for_each_voter and not departed):

@@ -88,7 +88,7 @@ class LoadUnderFaults:
             raise Stopped
 
     async def _turn(self, pace: Callable[[], Awaitable[None]] | None) -> bool:
-        """Waits until a client may take its next step. Returns False if there is none."""
+        """Waits until a client may take its next step. Returns False if the load is over."""
         if self._load.goes_on:
             await self._live.context.load.wait()
             if pace is not None:
@@ -155,7 +155,9 @@ class LoadUnderFaults:
             self._live.audit.after_phase(faults)
 
     async def _until_over(self, faults: asyncio.Task[None]) -> None:
-        """Waits for the planned end, and for that of the faults unless `--until` cuts them short."""
+        """Waits until the load's time is up and, unless `--until` is given, the `faults` task has
+        finished.
+        """
         load, application = self._load, self._live.application
         overtime, seconds = 0.0, self._plan.until or self._plan.duration
         while not self._journal.note_deaths() or (self._nemesis.outlasts_a_crash and not faults.done()):
@@ -195,7 +197,7 @@ class LoadUnderFaults:
 
 
 async def _wait_for_all(asked: asyncio.Task[Any], work: Sequence[asyncio.Task[Any]], seconds: float) -> None:
-    """Waits for all of the work, but no longer than the seconds, and not once somebody asked to stop."""
+    """Waits until all `work` is done, `seconds` have passed, or `asked` (a stop request) is done."""
     loop = asyncio.get_running_loop()
     deadline, waiting = loop.time() + seconds, set(work)
     while waiting and not asked.done() and (left := deadline - loop.time()) > 0:

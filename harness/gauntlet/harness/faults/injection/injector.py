@@ -95,7 +95,7 @@ class Injector:
         return [*self.records[self._written :], *self.in_force(now), *self.from_outside()]
 
     def in_force(self, now: int) -> list[dict[str, Any]]:
-        """Returns the records of its faults that have not been healed, as if they ended now."""
+        """Returns the records of the faults that have not been healed, as if they ended at `now`."""
         cut = {"applied": True, "took_effect": False, "cut short": True}
         faults = (fault for fault in self._active.values() if not declaration_of(type(fault)).sharp)
         return [record_of(fault, self._begun[fault.id], now, cut) for fault in faults]
@@ -307,7 +307,7 @@ class Injector:
             await asyncio.sleep(pause)
 
     async def keep_undoing(self) -> None:
-        """Tries the `undo` commands that the schedule has given up, until all have succeeded."""
+        """Retries the user's `undo` commands that the schedule gave up on, until all have succeeded."""
         async with asyncio.TaskGroup() as tasks:
             for fault in self._undoing:
                 tasks.create_task(self._retry(fault, lambda: True))

@@ -99,7 +99,10 @@ class Schedule(Injector):
                 return
 
     async def _quiet_and_faults(self, phase: Phase, clock: Clock) -> bool:
-        """Carries a phase out. Returns False if the schedule was over before its faults."""
+        """Waits through the phase's quiet period, then injects its faults.
+
+        Returns False if the schedule ended during the quiet period.
+        """
         if not await self._wait(phase.quiet):
             return False
         if phase.faults:

@@ -1,6 +1,6 @@
-"""The replacement of a hung Toxiproxy (targets/links.py), as a fault of all its links.
+"""Records the replacement of a hung Toxiproxy (targets/links.py) as a fault on all its links.
 
-Nobody planned it, so it never counts as a fault that took effect. It is recorded because the checks have to
+It is unplanned, so it never counts as a fault that took effect. It is recorded because the checks have to
 know that the links were stalled and their connections cut, and the report has to show it.
 """
 
@@ -29,7 +29,10 @@ class Replacements:
         self._known = set(self._all())
 
     def new_records(self, now: int) -> list[dict[str, Any]]:
-        """Returns a line of faults.jsonl for each replacement since the last call. now: ns of the run."""
+        """Returns a line of faults.jsonl for each replacement of a hung Toxiproxy since the last call.
+
+        `now` is the run's current time in nanoseconds.
+        """
         records = []
         for replacement in self._all():
             if replacement not in self._known:

@@ -106,7 +106,7 @@ class Blocks:
         return bool(self._open or self._injector.records)
 
     async def begin(self, request: FaultRequest) -> Fault:
-        """Returns the fault once it has started. Raises Refused, or the error of its start."""
+        """Starts the requested fault and returns it. Raises Refused, or the error with which it failed."""
         kind, params = request
         async with self._changing_phase:
             self._check_overlap(kind)

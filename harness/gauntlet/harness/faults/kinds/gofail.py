@@ -130,7 +130,9 @@ class ArmedPoint:
         return self.hits
 
     def wanted_type(self) -> str:
-        """Returns the Go type that the point takes, if the member has logged that it was given another."""
+        """Returns the Go type that the failpoint expects, if the member logged a type mismatch, or else
+        "".
+        """
         if "return" not in self.terms.actions or self.member.log is None:
             return ""
         logged = self.member.log.read_bytes()[self._log_start :].decode(errors="replace")

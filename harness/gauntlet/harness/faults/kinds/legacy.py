@@ -62,7 +62,10 @@ def for_cluster_of(size: int, kind: type[Fault]) -> type[Fault]:
 
 
 def also_with_target(init: Init) -> Init:
-    """Lets `Schedule` take `(plan, target, writer, leader, recovery)` as well."""
+    """Decorates `Schedule.__init__` so that it also accepts its legacy arguments.
+
+    Those are `(plan, target, writer, leader, recovery)`.
+    """
 
     def with_target(
         self: object,

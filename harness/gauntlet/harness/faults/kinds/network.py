@@ -251,7 +251,10 @@ def felt(toxics: Sequence[Toxic] | None, before: Probe, now: Probe) -> bool:
 
 
 def can_be_felt(toxics: Sequence[Toxic] | None) -> bool:
-    """Returns False if there is nothing among the toxics but latencies of zero."""
+    """Returns whether the toxics can affect a link, which they cannot if all are latencies of zero.
+
+    None stands for a link that is switched off, and gives True.
+    """
     return toxics is None or any(
         toxic.type != "latency" or any(toxic.attributes.values()) for toxic in toxics
     )

@@ -25,7 +25,7 @@ GRACE: Final = 10.0  # seconds for a member to end
 
 
 class DowngradeStuck(NotServing):
-    """A step of a downgrade was not done in AGREED_SECONDS."""
+    """Raised if a step of a downgrade is not done within `AGREED_SECONDS`."""
 
 
 class ProcessFault(Fault):
@@ -85,8 +85,10 @@ async def until_it_serves(member: Member, seconds: float = RESTART_SECONDS) -> b
 
 
 async def until_it_responds(member: Member, seconds: float = RESTART_SECONDS) -> bool:
-    """Waits for the member's first response, as a hasty procedure does. Returns False if the member has
-    ended, or takes too long."""
+    """Waits until the member responds at all, even if it is not healthy yet, as a hasty procedure does.
+
+    Returns False if the member exits or `seconds` pass first.
+    """
     return await _until(member, member.ask_version, seconds, pause=0.02)
 
 
