@@ -514,7 +514,9 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
 
 
 def _in_words(error: BaseException, attempt: Attempt | None) -> str:
-    """Returns what to show in place of a traceback, or an empty text where the traceback helps."""
+    """Returns the message to show in place of the error's traceback, or "" if the traceback should be
+    shown.
+    """
     from gauntlet.harness.errors import HarnessError, RunFailed, ScenarioError
 
     if isinstance(error, RunFailed) and error.why and attempt is not None:
@@ -599,7 +601,9 @@ def profile_workload(config: pytest.Config) -> str:
 
 
 def is_external(config: pytest.Config) -> bool:
-    """Returns whether the tests' target is a cluster that Gauntlet does not start. The suites ask for it."""
+    """Returns whether the tests' target is a cluster that Gauntlet does not start. The ready-made test suites
+    use this.
+    """
     from gauntlet.harness.plan import DEFAULT
     from gauntlet.harness.settings.pytest_layers import for_test
     from gauntlet.harness.settings.target_spec import TargetSpec

@@ -48,7 +48,9 @@ class Roll:
         return self.voters - self.up - (self.unseen if trust_unseen else set())
 
     def loses_quorum(self, taken: Collection[str], missing: Collection[int]) -> bool:
-        """Returns whether no quorum is left without these endpoints and these members."""
+        """Returns whether the cluster lacks a quorum if the endpoints `taken` and the members with the IDs
+        `missing` are down.
+        """
         behind_balancers = sum(not self.ids[name] for name in taken)
         left = self.voters.difference(missing, (self.ids[name] for name in taken))
         return len(left) - behind_balancers <= len(self.voters) // 2

@@ -170,7 +170,7 @@ def _lack(error: Exception) -> str:
 
 
 def _named_files(plan: Plan) -> dict[str, str]:
-    """Returns the files of this machine that the plan names, by their options."""
+    """Returns the paths of the local files that the plan's options refer to, by option name."""
     names = (name for name, option in OPTIONS.items() if option.paths in (Paths.FILE, Paths.NAME_OR_FILE))
     return {option_of(name): getattr(plan, name) for name in names if _is_file(getattr(plan, name))}
 

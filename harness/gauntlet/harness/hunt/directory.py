@@ -344,7 +344,10 @@ class HuntDirectory:
         return findings
 
     def write_index(self, findings: Findings, patch: Sequence[str] = (), is_cut_short: bool = False) -> Path:
-        """Writes the page of the whole hunt. `patch` has the lines on the coverage of a patch."""
+        """Writes index.html, which lists the hunt's findings and runs, and returns its path.
+
+        `patch` has lines of text on how much of a patch the runs have covered.
+        """
         runs = [self._listed(each, each.summary, findings) for each in self.outcomes if each.summary]
         runs += [_unrecorded(each, self.path) for each in self.outcomes if not each.summary]
         runs = [replace(run, tested=for_people(run.short_target)) for run in runs]

@@ -92,7 +92,9 @@ DURATIONS: Final = (10.0, 15.0, 20.0, 25.0, 35.0)  # of runs with faults
 HTTP_PORT: Final = f"--{HTTP_URLS}={ANY_PORT}"
 CONFIG_FILE: Final = f"--config-file={os.devnull}"  # Gauntlet merges all other flags into a copy of it
 SETUPS: Final = (HTTP_PORT, CONFIG_FILE)
-"""Flags that work only with real processes, with no proxy for clients and no script that adds flags."""
+"""The etcd flags that a hunt draws only if the members are local processes, with no proxy for clients and no
+script that adds flags.
+"""
 
 # Each line is one thing to change, with the ways to do it. A flag that is still experimental in some version
 # has another name there.
@@ -296,7 +298,10 @@ def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Seq
 
 
 def workload_cards(target: str, given: Mapping[str, Any], episodic: bool) -> Mapping[str, int]:
-    """Returns the workloads that a run with or without episodes may have, and how often each comes."""
+    """Returns the workloads from which a hunt draws one for a run, with their relative frequencies.
+
+    `episodic` is whether the run consists of episodes (short aimed experiments).
+    """
     if named := given.get("workload") or read_profile(given.get("profile", "")).workload:
         return {named: 1}
     if "episodes" in given:
@@ -433,7 +438,10 @@ def _flags(
 def drawn_flags(
     random: Random, settings: Sequence[Sequence[str]], nodes: int, given: Sequence[str]
 ) -> list[str]:
-    """Draws flags for members that have the `given` ones already, and changes no setting twice."""
+    """Returns random member flags from `settings`, to be added to the `given` flags.
+
+    No setting is changed twice, so those that `given` sets are left out.
+    """
     named = {flag.setting for flag in parse_flags(given)}
     if nodes > 1:  # see `_survivable`
         named.add("auto-compaction-retention")

@@ -38,7 +38,9 @@ class Actions:
         self._stimuli = [name for name in routes.names if not routes.restarts(name) and name not in KINDS]
         faults = [kind for kind in KINDS if kind in routes.faults]
         self.kinds = {kind: KINDS[kind] * affordable(routes.price(kind)) for kind in faults}
-        """The weights of the kinds of action that this run can use at any place."""
+        """The weight with which each kind of action is drawn, for the kinds that this run can use at any
+        place in etcd's code.
+        """
         self.kinds[STIMULUS] = KINDS[STIMULUS]
         self._objects = _shares_by_object(routes)
         self._tried: defaultdict[tuple[object, str], float] = defaultdict(float)

@@ -42,7 +42,10 @@ LOAD_IN_A_FAULT: Final = 0.4  # the same where the other members can go on witho
 
 
 class Aim:
-    """Draws the episodes of one run, out of its plan's workloads and faults, and counts them in the table."""
+    """Draws the episodes (short aimed experiments) of one run from its plan's workloads and faults.
+
+    Each episode is counted as tried in `table`, the hunt's statistics.
+    """
 
     first_surveys = 0.2
     """The share of episodes that only survey which sites a stimulus reaches, while some stimulus is
@@ -109,7 +112,10 @@ class Aim:
         return any(action == FAIL or self.routes.restarts(action) for action in episode.do)
 
     def share_under_load(self, episode: Episode) -> float:
-        """Returns the chance that the clients go on during this episode, which has actions."""
+        """Returns the probability that the clients keep sending requests during this episode.
+
+        The episode must have at least one action.
+        """
         if episode.do[0] == "pause":
             return 1.0
         if self.plan.nodes > 1 and self.routes.only_hinders(episode.stimulus):
@@ -117,8 +123,10 @@ class Aim:
         return UNDER_LOAD
 
     def urgency(self, name: str) -> int:
-        """Returns the priority for surveying this stimulus among those surveyed equally often. Higher is
-        sooner.
+        """Returns the priority of a stimulus (a workload step or fault) for a survey of the code that it
+        reaches.
+
+        It breaks ties between stimuli that were surveyed equally often. Higher is sooner.
         """
         if name.startswith(f"{self.plan.workload}."):  # few other runs have this step
             return 1

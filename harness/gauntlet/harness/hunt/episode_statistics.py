@@ -45,7 +45,9 @@ class Stimulus(Struct):
 
 
 class Tally(Struct):
-    """A number of runs, and how many of them reached each block or site near a patch."""
+    """Counts the runs that had one stimulus (a workload step or fault), and how many of them reached each
+    coverage block or code site near a patch.
+    """
 
     runs: int = 0
     reached: dict[str, int] = {}

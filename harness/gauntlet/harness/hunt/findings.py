@@ -134,9 +134,9 @@ class Finding:
 class Findings(Watched):
     """The distinct failures of many runs.
 
-    `seconds`: of virtual time. `failed`: how often the harness could not carry a run out, by the reason;
-    `first_failed` has an example of each. `caveats` counts the runs by what their verdicts do not cover, such
-    as a fault that was never injected.
+    `seconds` is the total virtual time of the runs. `failed` counts the runs that the harness could not carry
+    out, by the reason, and `first_failed` has an example for each reason. `caveats` counts the runs by what
+    their verdicts do not cover, such as a fault that was never injected.
     """
 
     runs: int = 0

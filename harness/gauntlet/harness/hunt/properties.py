@@ -29,8 +29,9 @@ GUARANTEES: Final = {
     if check.name != APPLICATION
     for name, guarantee in check.guarantees.items()
 }
-"""The text of each guarantee of a store, by `check.name`. Those of a service or a user's check are not
-here.
+"""The description of each guarantee that a store is checked for, by `CHECK.GUARANTEE`.
+
+The guarantees of the user's service and of a user's own check are not included.
 """
 
 

@@ -112,7 +112,9 @@ class Bench:
     """
 
     def __init__(self, plan: Plan, folder: Path) -> None:
-        """Raises TargetError if the target is not a program that Gauntlet can start locally."""
+        """Prepares the plan's target for replays. Raises TargetError if it is not a program that Gauntlet can
+        start locally.
+        """
         target = provide(Options(plan.spec.members, nodes=1), directory=folder)
         if not isinstance(target, LocalCluster):
             raise TargetError(f"{plan.target} is no program of ours to start")
@@ -163,7 +165,7 @@ class Bench:
 
 
 class _Lines:
-    """A history in memory; see `gauntlet.workloads.client.History`."""
+    """Collects the lines of a history in memory. It implements `gauntlet.workloads.client.History`."""
 
     def __init__(self) -> None:
         self.written: list[dict[str, Any]] = []

@@ -103,7 +103,7 @@ async def _campaign(
 
 
 def keep(plan: Plan, parent: Path, observer: Observer | None = None) -> Outcome:
-    """Runs a plan, and leaves its directory, with a report, below `parent`."""
+    """Runs the plan in a new directory below `parent`, writes its HTML report, and returns the outcome."""
     outcome = attempt(plan, default_directory(plan, parent), observer)
     if outcome.directory is not None:
         if plan.strict:

@@ -33,8 +33,10 @@ DEAR: Final = 3.0  # the price from which a stimulus is used less
 
 
 class Place(NamedTuple):
-    """A site in etcd's code, at a member with a given role. Without traps, `site` is the name of a
-    stimulus.
+    """A site in etcd's code, at a member with a given role.
+
+    On a target without traps (breakpoints), `site` holds the name of a stimulus (a workload step or fault)
+    instead.
     """
 
     role: str
@@ -82,7 +84,8 @@ class Routes:
         self.to: dict[Place, list[Route]] = self._find()
         self.best = {place: max(routes, key=lambda route: route.merit) for place, routes in self.to.items()}
         self.owned: dict[str, dict[Place, float]] = {name: defaultdict(float) for name in self.names}
-        """For each stimulus, its share of each place in the code that it reaches.
+        """For each stimulus (a workload step or fault), the places in etcd's code that it reaches, each with
+        the share of that place which is attributed to the stimulus.
 
         The share is small for a place that every stimulus reaches.
         """

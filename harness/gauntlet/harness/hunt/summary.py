@@ -16,8 +16,9 @@ from gauntlet.harness.records.properties import State
 
 
 def verdict_clauses(findings: Findings) -> list[str]:
-    """Returns what the line of the verdict says after its counts: whether the histories are linearizable, and
-    the caveats of the runs."""
+    """Returns the clauses that follow the counts in the verdict line of many runs: whether the histories are
+    linearizable, and the runs' caveats.
+    """
     return [*filter(None, [linearizability(findings)]), *brief_caveats(findings.caveats)]
 
 
@@ -85,7 +86,9 @@ def property_lines(findings: Findings) -> Iterator[str]:
 
 
 def as_json(findings: Findings) -> dict[str, Any]:
-    """Returns the keys that the JSON of a hunt and that of `simulate` share."""
+    """Returns the JSON fields that the results of `hunt` and `simulate` share: the properties, the unjudged
+    guarantees and the caveats.
+    """
     return {
         "properties": findings.properties.to_json(),
         "unjudged_guarantees": findings.properties.unjudged(),

@@ -91,8 +91,8 @@ class Symptom:
         return cls(DAMAGE, f"a member {diagnosis.harm}")
 
     def among(self, explanations: Mapping[str, Explanation]) -> Explanation:
-        """Returns this symptom's explanation from a run's saved FINDINGS, even if it is stored under another
-        label.
+        """Returns this symptom's explanation from those in a run's results.json, even if it was saved under
+        another label.
         """
         bare = replace(self, call="")
         same = (about for about in explanations.values() if Symptom.of(about["check"], about) == bare)
@@ -177,7 +177,7 @@ def symptoms(
 
 
 def errors_in(lines: Iterable[Mapping[str, Any]]) -> dict[int, str]:
-    """Returns the message of each line of a history that has an error, by its id."""
+    """Returns the error message of each line of a history that has an error, by the line's ID."""
     return {line["id"]: line["error"].get("message", "") for line in lines if "error" in line}
 
 

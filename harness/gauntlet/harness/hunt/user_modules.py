@@ -67,8 +67,10 @@ def use(unpacked: Path) -> None:
 
 
 def _folders_of(module: str) -> list[Path]:
-    """Returns the folders in which Python finds the first part of the name: several for a namespace
-    package. The working directory is searched last, as for every `module:Class`."""
+    """Returns the folders from which Python would import the module's top-level package or file.
+
+    A namespace package has several. The working directory is searched last, as for every `module:Class`.
+    """
     if "" not in sys.path:
         sys.path.append("")
     try:
@@ -104,7 +106,10 @@ def _files_of(folder: Path, module: str) -> list[Path]:
 
 
 def _imports(name: Path, source: bytes) -> Iterator[str]:
-    """Yields the absolute names that a file imports, also in its functions. name: its path in the folder."""
+    """Yields the absolute names that a Python source file imports, including inside functions.
+
+    `name` is the file's path relative to the folder that it is imported from.
+    """
     try:
         tree = ast.parse(source)
     except (SyntaxError, ValueError):  # whoever imports the file reports that

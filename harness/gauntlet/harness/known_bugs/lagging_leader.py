@@ -57,7 +57,7 @@ def _may_lack_the_grant(run: Run, grant: Operation, question: Operation) -> bool
 
 
 def _showing_the_end(run: Run, end: Operation, question: Operation) -> list[Operation]:
-    """Returns the operations that found the lease gone since its last grant."""
+    """Returns `end` and the other operations that found the lease of `question` gone since its last grant."""
     lease = _lease_of(run, question)
     granted = max((grant.back for grant in lease.grants if grant.call <= _returned(question)), default=0)
     return [end, *(seen.operation for seen in lease.gone if seen.call > granted)]
@@ -94,7 +94,10 @@ def _are_from_one_leader(run: Run, witness: Operation, question: Operation) -> b
 
 
 def _is_forwarded(operation: Operation) -> bool:
-    """Returns whether the leader responds to this request from its memory, whichever member gets it."""
+    """Returns whether the operation is a lease keep-alive or time-to-live request.
+
+    The leader responds to those from its memory, whichever member gets them.
+    """
     return isinstance(operation.call, c.KeepAlive | c.TimeToLive)
 
 

@@ -23,8 +23,9 @@ from porcupine.history import Operation
 class Lookalikes:
     """A wrapper for `Run.known` that also notes which known bugs match the findings that are not suppressed.
 
-    It suppresses the same findings as `known`, and notes those that `by_version` would suppress. It also
-    notes which grave bugs of `versions` explain a finding, given the run and its members' logs.
+    It suppresses the same findings as the callback `known`. It notes those that `by_version` would suppress,
+    which has such a callback for each version reported by a store that may not be etcd. It also notes which
+    grave bugs of `versions` explain a finding, given the run and its members' logs.
     """
 
     def __init__(
@@ -57,7 +58,7 @@ class Lookalikes:
         return None
 
     def advice(self, findings: Iterable[Explanation]) -> list[str]:
-        """Returns the hints for the findings that were reported."""
+        """Returns hints for the user about the known etcd bugs that match these reported findings."""
         codes = {str(finding.get("code")) for finding in findings}
         return [*self._on_grave_bugs(codes), *self._on_versions(codes)]
 

@@ -23,7 +23,9 @@ Span = tuple[int, int]
 
 
 class FaultRecord(Protocol):
-    """What this module reads of a fault's record."""
+    """The fields of a fault's record that this module needs: its times, and the members' versions at its
+    end.
+    """
 
     @property
     def start_ns(self) -> int: ...

@@ -154,9 +154,10 @@ def inner_watch_refused(finding: Finding, operations: Sequence[Operation]) -> bo
 
 
 def _is_refused_inside(trial: Fields) -> bool:
-    """Returns whether the trial failed as it does when the member's own watch is refused.
+    """Returns whether a trial of a lock or election failed as it does when the member's internal watch is
+    refused.
 
-    A waiter gets the reason. An observer's stream only ends.
+    A waiting caller then gets the reason as an error, while an `Observe` stream just ends.
     """
     if not trial.get("logged_in"):
         return False
@@ -178,7 +179,9 @@ def waiter_stayed(finding: Finding, _operations: Sequence[Operation]) -> bool:
 
 
 def promotion_hangs(finding: Finding, operations: Sequence[Operation]) -> bool:
-    """Returns whether promotions got no response under load, or the audit's trial of one failed."""
+    """Returns whether the finding is that MemberPromote requests got no response under load, or that the
+    audit's test request for a promotion failed.
+    """
     if finding.has(Code.NEVER_ANSWERED):
         return any(map(triggers.promotion, operations))
     return _is_failed_trial(finding, "Cluster/MemberPromote request")

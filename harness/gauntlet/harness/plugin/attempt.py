@@ -79,7 +79,9 @@ class Attempt:
         self._steps: list[Step] = []
 
     def __reduce__(self) -> tuple[type[None], tuple[()]]:
-        """Makes a copy or pickle of the attempt None, so that a copy of a cluster's settings has no owner."""
+        """Makes copying or pickling the attempt yield None, so that a copy of a cluster's settings has no
+        owner.
+        """
         return type(None), ()
 
     # What its runs ask.

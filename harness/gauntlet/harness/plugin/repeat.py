@@ -25,7 +25,10 @@ _RERUNS_FAILURES: Final = ("lf", "failedfirst", "stepwise")
 
 @dataclass
 class Seeds:
-    """The seeds of a test. Its cluster and its first run have `first`, and each further run `step` more."""
+    """The seeds of a pytest test.
+
+    Its cluster and its first run use the seed `first`, and the seed grows by `step` with each further run.
+    """
 
     first: int
     step: int = 1
@@ -33,7 +36,11 @@ class Seeds:
 
     @classmethod
     def of(cls, config: pytest.Config, tests: Iterable[str]) -> Seeds:
-        """Returns the seeds for tests that fix none: given, remembered from a failure, or new."""
+        """Returns the seeds for tests that do not set their own.
+
+        They come from pytest's options, or else from an earlier failure that is being rerun, or else are
+        random.
+        """
         if (given := setting(config, "first_seed")) is not None:
             return cls(PYTEST_OPTIONS["first_seed"].parse([str(given)]))
         if any(config.getoption(name, False) for name in _RERUNS_FAILURES):
@@ -65,7 +72,10 @@ def _cached(config: pytest.Config, test: str) -> Any:
 
 
 def _key(test: str) -> str:
-    """Each test has a file of its own, because the workers of pytest-xdist write them."""
+    """Returns the key in pytest's cache under which the test's seeds are saved.
+
+    Each test has a key, and so a file, of its own, because the workers of pytest-xdist write them.
+    """
     return f"gauntlet/seeds/{hashlib.sha256(test.encode()).hexdigest()[:20]}"
 
 
@@ -87,7 +97,7 @@ def command(item: pytest.Item, seeds: Seeds | None, whole_file: bool = False) ->
 
 
 def _settings_among(arguments: Iterable[str]) -> Iterator[str]:
-    """Yields the arguments that decide what a test does, except its seeds."""
+    """Yields those of pytest's command-line arguments that affect what a test does, except for the seeds."""
     switches = {option_name(name) for name, option in PYTEST_OPTIONS.items() if option.is_switch}
     rest = iter(arguments)
     for argument in rest:

@@ -41,7 +41,7 @@ class Listed(TypedDict):
 
 
 def write_settings(terminal: pytest.TerminalReporter, tests_by_note: Mapping[str, Sequence[str]]) -> None:
-    """Lists the settings that did not apply."""
+    """Prints a section of pytest's terminal summary with the settings that had no effect, and their tests."""
     if tests_by_note:
         terminal.section("gauntlet settings that did not apply", yellow=True)
     for note, tests in sorted(tests_by_note.items()):
@@ -102,7 +102,9 @@ def _write_run(terminal: pytest.TerminalReporter, test: str, listed: Listed, lin
 
 
 def _shows_failures(terminal: pytest.TerminalReporter) -> bool:
-    """Returns whether pytest prints a failure with its sections, which name its report and its command."""
+    """Returns whether pytest's `--tb` style prints the extra sections of a failure, which give the path of
+    the HTML report and the repeat command.
+    """
     return terminal.config.getoption("tbstyle") not in ("no", "line")
 
 

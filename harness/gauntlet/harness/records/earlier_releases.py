@@ -68,7 +68,9 @@ def fault(record: dict[str, Any]) -> dict[str, Any]:
 
 
 def is_sharp_phase(record: Mapping[str, Any]) -> bool:
-    """Returns whether a line of faults.jsonl is a sharp phase, which 0.5.0 saved in that file."""
+    """Returns whether a line of faults.jsonl records a sharp phase (a slight delay of one member while the
+    workloads pause) rather than a fault. Gauntlet 0.5.0 saved both in that file.
+    """
     return "sharp" in record
 
 

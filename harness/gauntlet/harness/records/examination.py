@@ -112,7 +112,7 @@ class VoterState(StrEnum):
 
 
 class ListedMember(Struct):
-    """An entry of `MemberList`. The texts are the cluster's, and must not be trusted."""
+    """A member as the cluster's `MemberList` response gives it. Its name and URLs are untrusted input."""
 
     id: int
     name: str
@@ -126,7 +126,7 @@ class ListedMember(Struct):
         return not (self.name or self.client_urls)
 
     def advertises(self, address: str) -> bool:
-        """Returns whether one of its client URLs is this HOST:PORT."""
+        """Returns whether one of the member's client URLs has the HOST:PORT `address`."""
         return any(url.rpartition("://")[2].rstrip("/") == address for url in self.client_urls)
 
 
@@ -226,7 +226,9 @@ class Examination(Struct):
 
     @property
     def may_hide_a_quorum(self) -> bool:
-        """Whether the voters that were not seen serving are enough to serve without those that were."""
+        """Whether the voters that were not seen serving requests are numerous enough to form a quorum by
+        themselves.
+        """
         return len(self.voters) - len(self.voters_that(VoterState.SERVES)) >= self.quorum
 
     def member_at(self, endpoint: Endpoint) -> int:

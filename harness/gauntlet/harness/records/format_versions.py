@@ -28,7 +28,9 @@ class Format(NamedTuple):
         return {**value, FIELD: self.version}
 
     def check(self, value: Mapping[str, Any], path: Path, error: type[FormatError] = FormatError) -> None:
-        """Raises `error` unless this release can read the value, which came from `path`."""
+        """Raises `error` unless this release can read the format version of `value`, a JSON object from the
+        file `path`.
+        """
         from porcupine.history import HistoryError  # too slow to load for --help
         from porcupine.jsonl import check_version
 

@@ -19,8 +19,11 @@ encode: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).en
 
 
 class LineWriter:
-    """Appends JSON objects, one a line. `close` returns when they are on the disk. A file named *.gz gets a
-    gzip member at each flush, so what was flushed can be read whatever follows it."""
+    """Appends JSON objects to a file, one per line. `close` returns once they are on the disk.
+
+    A file named *.gz gets a complete gzip member at each flush, so flushed data stays readable even if the
+    rest of the file is damaged.
+    """
 
     def __init__(self, path: Path) -> None:
         self._file = path.open("ab")

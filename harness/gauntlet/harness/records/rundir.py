@@ -86,8 +86,9 @@ class _MaybeCompressed(_Entry):
 
 @dataclass(frozen=True, slots=True)
 class RunDirectory:
-    """The directory with the files of one run. It reads and writes plain JSON values, which `schema` gives
-    types.
+    """The directory with the files of one run.
+
+    Its methods read and write plain JSON values. schema.py defines the typed records for them.
     """
 
     path: Path

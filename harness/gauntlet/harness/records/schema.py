@@ -82,7 +82,10 @@ class FaultRecord(Struct):
 
     @property
     def since_ns(self) -> int:
-        """From when it may have acted. Before that, it waited for a leader or took its baseline."""
+        """The earliest time at which the fault may have affected the cluster, in ns.
+
+        Between `start_ns` and this time, the fault only waited for a leader or measured its baseline.
+        """
         return self.start_ns if self.in_force_ns is None else self.in_force_ns
 
 
@@ -373,8 +376,9 @@ class Recovered(Struct):
 
 
 class Border(Struct):
-    """The point between two epochs of a long run: the send time and the revision of the read of the whole
-    store with which the next epoch begins.
+    """The boundary between two epochs of a long run.
+
+    The next epoch begins with a read of the whole store. The fields are that read's send time and revision.
     """
 
     at_ns: int
@@ -484,7 +488,7 @@ class Undecided(Struct):
 
 
 class WeakenedRule(Struct):
-    """A rule that accepts more because a setting of the members is unknown."""
+    """A rule of a check that was applied more leniently, because one of the members' settings is unknown."""
 
     setting: str  # the name of etcd's flag
     guarantee: str  # CHECK.GUARANTEE
@@ -647,7 +651,9 @@ class Results(Struct):
 
     @property
     def deciding_checks(self) -> list[CheckResult]:
-        """The checks, without their violations of properties that do not decide the verdict."""
+        """The results of the checks, reduced to the violations of those properties that decide the
+        verdict.
+        """
         if not unrequired_violations(self.properties):
             return self.checks
         deciding = [name for name, result in self.properties.items() if result.decides]

@@ -85,9 +85,10 @@ def _faults(results: Results) -> Iterator[Row]:
 
 
 def downtime_words(results: Results) -> str:
-    """Returns for how long the cluster took no write, and how long a failover took and members were away.
+    """Returns a text on the run's downtime: how long the cluster accepted no write, how long failovers took,
+    and how long members were absent.
 
-    A run without an outage says "none" only if it had a fault, or a limit for outages.
+    For a run without an outage, the text says "none" only if the run had a fault, or a limit for outages.
     """
     service, went_through = results.stats.get("service") or {}, results.went_through
     said = []

@@ -84,7 +84,7 @@ def link(folder: Path, path: Path) -> str:
 
 
 def colour_of(state: str) -> str:
-    """Returns the class of page.css for a verdict, or for the outcome of a test."""
+    """Returns the CSS class in page.css that colours a verdict, or the outcome of a test."""
     if state in ("valid", "invalid", "unknown"):
         return state
     return {PASSED: "valid", FAILED: "invalid"}.get(state, "plain")

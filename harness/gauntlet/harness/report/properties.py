@@ -57,10 +57,9 @@ def remark_on(results: Results) -> str:
 
 
 def failure_words(properties: Properties) -> str:
-    """Returns a remark for an invalid run that its values alone are linearizable, or "" if that does not
-    apply.
+    """Returns the remark "the values alone are linearizable" for an invalid run, or "" if it does not apply.
 
-    It keeps readers from mistaking the first violation for a contradiction between values.
+    The remark keeps readers from mistaking the first violation for a contradiction between values.
     """
     linearizability = properties[Property.LINEARIZABILITY]
     if linearizability.state is State.HELD and linearizability.qualified:

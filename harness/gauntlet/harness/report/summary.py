@@ -66,7 +66,7 @@ class Summary:
     setting: Sequence[Row]
     """The rows that describe what was tested, the faults that it had, and its downtime."""
     proof: Sequence[str]
-    """The lines that show a violation, or how a member or the command has ended."""
+    """The lines of evidence for the verdict: a violation, or how a member or the user's command exited."""
     rows: Sequence[Row]
     details: Sequence[Row]
 
@@ -94,7 +94,7 @@ def summarize(run: Checked) -> Summary:
 
 
 def explanation_of(results: Results) -> list[str]:
-    """Returns the lines of the first violation, of which the first is its headline."""
+    """Returns the lines of text that explain the run's first violation. The first line is the headline."""
     found, parts = results.explanation, results.parts
     if found is None and results.verdict is Verdict.INVALID and not results.failed_command:
         found = first_explanation(results.deciding_checks)
@@ -126,7 +126,7 @@ def _printable(rows: Iterable[Row]) -> list[Row]:
 
 
 def _why(results: Results) -> list[str]:
-    """Returns the sentence for the verdict, and then the lines of its proof."""
+    """Returns the sentence that gives the main reason for the verdict, followed by the lines of evidence."""
     if results.failed_command:
         return [results.failed_command]
     if results.undecided:

@@ -49,7 +49,9 @@ def tables(run: RunFiles) -> str:
 
 
 def in_detail(run: RunFiles) -> str:
-    """Returns the section with each property, and the figures that the summary leaves out."""
+    """Returns the report's HTML section with the result for each correctness property, and the figures that
+    the summary leaves out.
+    """
     if (summed_up := summary(run)) is None:
         return ""
     rows = []

@@ -120,7 +120,7 @@ class RecordedClient(Verbs[Mode]):
 
     @verb
     async def grant(self, ttl: int, *, renew: bool = False) -> int:
-        """Returns the ID of a new lease of so many seconds.
+        """Grants a lease of `ttl` seconds, and returns its ID.
 
         With `renew`, this client renews it after each third of that time, and retries when that fails. It
         does so until `stop_renewing`, or until the lease or the scenario ends.
@@ -312,7 +312,7 @@ def _written(request: Message) -> Iterator[tuple[bytes, bytes]]:
 
 
 def _request(kind: Any, fields: dict[str, Any]) -> Any:
-    """Returns a message with these fields. Those that hold bytes may be given as text."""
+    """Returns a protobuf message of the class `kind` with these fields. Bytes fields may be given as text."""
     for field in kind.DESCRIPTOR.fields:
         if field.type == field.TYPE_BYTES and field.name in fields:
             fields[field.name] = data(fields[field.name])

@@ -79,7 +79,9 @@ def _cut_of_a_client(session: Session, names: Sequence[str], given: Mapping[str,
 
 
 async def choose_failpoint(session: Session, members: Sequence[str], point: str, terms: str) -> FaultRequest:
-    """Returns the fault that arms this point at these members."""
+    """Returns the request for a fault that arms the failpoint `point` with gofail's `terms` at these
+    members.
+    """
     if not session.target.spec.features.local_processes:
         raise ScenarioError(
             f"{session.target.spec.short} has no failpoints: use the target etcd:VERSION or reference,"
@@ -107,7 +109,9 @@ async def choose_toxic(
     stream: str,
     toxicity: float,
 ) -> FaultRequest:
-    """Returns the fault that puts this toxic on the link to one member, or between two."""
+    """Returns the request for a fault that puts a Toxiproxy toxic on the client link of one member, or on the
+    link between two members.
+    """
     if len(members) not in (1, 2):
         raise ScenarioError(
             "a toxic takes one member, for the link of its clients, or two for one between them"
@@ -130,7 +134,9 @@ async def choose_toxic(
 
 
 def _ready_for(session: Session, fault: str | type[Fault], given: Mapping[str, Any]) -> type[Fault]:
-    """Returns the fault's class, if this cluster allows it and was started with what it needs."""
+    """Returns the fault's class. Raises an error unless the cluster supports the fault, and was started with
+    everything that the fault needs.
+    """
     target = session.target
     if (
         isinstance(fault, str)

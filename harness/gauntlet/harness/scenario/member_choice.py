@@ -24,7 +24,9 @@ _FIRST_CONFIRMATION: Final = 0.3
 
 
 def check_name(target: Target, member: str) -> None:
-    """Raises ScenarioError unless this is a member, a spare, `leader` or `follower`."""
+    """Raises ScenarioError unless `member` is the name of a member or a spare member, `leader` or
+    `follower`.
+    """
     known = [*target.members, LEADER, FOLLOWER]
     if not isinstance(cast(object, member), str):
         raise ScenarioError(f"a member is given by its name, such as {known[0]!r}, not as {member!r}")
@@ -68,7 +70,9 @@ class MemberChoice:
         return names
 
     async def resolve(self, *members: str) -> list[str]:
-        """Returns the names with `leader` and each `follower` replaced by a member that is one now."""
+        """Returns the names, with `leader` and each `follower` replaced by a member that currently has that
+        role.
+        """
         for member in members:
             if member in self._live.run.absent:
                 raise ScenarioError(f"{member} was down when this scenario began, and takes no part in it")
@@ -92,7 +96,10 @@ class MemberChoice:
         )
 
     def is_hit(self, member: str) -> bool:
-        """Returns whether a fault names the member, or names none and so may hit any."""
+        """Returns whether the member is affected by an active fault, is not running, or has left the cluster.
+
+        A fault that names no members counts as affecting all of them.
+        """
         faults = (fault for fault in self._blocks.in_force if fault.needs != APPLICATION)
         is_named = any(member in fault.members or not fault.members for fault in faults)
         return (
@@ -115,7 +122,7 @@ class MemberChoice:
         return PATIENT_SECONDS
 
     async def leader(self, seconds: float = _CONFIRMATION) -> str | None:
-        """Returns the member that leads and confirms a read with a quorum within so many seconds, or None.
+        """Returns the name of the leader if it confirms a read with a quorum within `seconds`, or else None.
 
         A leader that is cut off goes on claiming to lead for a while, so its claim alone is not enough.
         """
@@ -127,8 +134,10 @@ class MemberChoice:
         return member.name if await observer.sample() == claimed else None
 
     async def _is_cut_off(self, member: str) -> bool:
-        """Returns whether faults have closed the member's links to a majority. A store that serves stale
-        reads would confirm one even then."""
+        """Returns whether faults have cut the member off from a majority of the cluster.
+
+        A test read cannot show this, since a store that serves stale reads would respond even then.
+        """
         members = self._target.members
         closed = [other for other in members if await self._are_cut_apart(member, other)]
         return 2 * (len(members) - len(closed)) <= len(members)

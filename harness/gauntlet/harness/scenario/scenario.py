@@ -172,12 +172,15 @@ class Scenario(Verbs[Mode]):
         name: str = "",
         require_leader: bool = False,
     ) -> RecordedClient[Mode]:
-        """Returns a recorded client of one member. By default, each call goes to one that no fault hits.
+        """Returns a client of one member, whose calls are recorded in the history.
 
-        `timeout` is that of each call. By default it is the mark's; without one, 1.5 s while faults hit
-        the member or a majority, and else 10 s. With authentication on, the client is root, unless it has a
-        `user`; an empty one stays anonymous. A `name` is as in `endpoints_of`. With `require_leader`, a
-        member without a leader refuses its calls and ends its watches.
+        Without `member`, each call goes to a member that no fault affects.
+
+        `timeout` applies to each call. It defaults to the timeout in the test's mark; without that, to 1.5 s
+        while faults affect the member or a majority, and otherwise to 10 s. With authentication on, the
+        client is root unless `user` is given; an empty `user` stays anonymous. `name` is as in
+        `endpoints_of`. With `require_leader`, a member without a leader refuses the client's calls and ends
+        its watches.
         """
         __tracebackhide__ = True
         if member != "":
@@ -217,18 +220,19 @@ class Scenario(Verbs[Mode]):
     # Faults.
 
     def fault(self, fault: str | type[Fault], /, *members: str, **params: Any) -> FaultBlock:
-        """Returns a block in which a fault of `gauntlet faults`, or one of your own, hits these members.
+        """Returns a context manager that injects a fault at these members for the duration of its block.
 
-        The seed draws the members and the parameters that are not given. `app-cut` takes the name of a
-        client in place of a member.
+        `fault` is one that `gauntlet faults` lists, or one of your own. Members and parameters that are not
+        given are drawn from the seed. `app-cut` takes the name of a client in place of a member.
         """
         return self._block(partial(choose_fault, self._session, fault, members, params, self._random))
 
     def failpoint(self, *members: str, point: str, terms: str) -> FailpointBlock[Mode]:
-        """Returns a block in which a failpoint of these members is armed. It sends no request.
+        """Returns a context manager that arms a failpoint of these members for the duration of its block.
 
-        `terms` are gofail's, such as `panic`, `sleep("2s")` or `return("disk is full")`. The verdict is
-        unknown unless the point is hit. A member that has panicked is restarted when the block ends.
+        It sends no request to trigger the failpoint. `terms` are gofail's, such as `panic`, `sleep("2s")` or
+        `return("disk is full")`. The verdict is unknown unless the point is hit. A member that has panicked
+        is restarted when the block ends.
         """
         choose = partial(choose_failpoint, self._session, members, point, terms)
         block: FailpointBlock[Mode] = FailpointBlock(self._session, choose)
@@ -243,10 +247,10 @@ class Scenario(Verbs[Mode]):
         stream: str = "downstream",
         toxicity: float = 1.0,
     ) -> FaultBlock:
-        """Returns a block with a plain toxic, whose arguments are those of toxiproxy-python's `add_toxic`.
+        """Returns a context manager that applies one Toxiproxy toxic for the duration of its block.
 
-        With one member, it acts on the connections of clients to that member. With two, it acts on those that
-        the first opens to the second.
+        The arguments are those of toxiproxy-python's `add_toxic`. With one member, the toxic acts on the
+        connections of clients to that member. With two, it acts on those that the first opens to the second.
         """
         return self._block(
             partial(choose_toxic, self._session, members, type, attributes or {}, stream, toxicity)
@@ -270,11 +274,14 @@ class Scenario(Verbs[Mode]):
     async def restart_member(
         self, member: str, *, flags: Sequence[str] | None = None, version: str | None = None
     ) -> str:
-        """Starts a member on its data, after stopping it if it runs. Returns its name once it serves, or
-        sooner if a fault hits it or too few others run.
+        """Restarts a member with its existing data, or starts it if it is stopped, and returns its name.
 
-        `flags` follow those that the mark gives to all members, and replace those that this member had for
-        itself. `version` is a release of etcd, the path of a binary, or `reference`. Both stay.
+        It waits until the member serves, but returns sooner if a fault affects the member or too few others
+        run.
+
+        `flags` come after those that the test's mark gives to all members, and replace this member's own
+        earlier flags. `version` is a release of etcd, the path of a binary, or `reference`. Both stay in
+        effect for later restarts.
         """
         return await self._session.see_through(restarts.restart(self._session, member, flags, version))
 

@@ -121,7 +121,7 @@ class Triggered(Fault):
 
 
 class DropResponse(Triggered):
-    """A write of a copy is applied, and its connections break before the response."""
+    """A write of the service is applied, and the writer's connections break before the response."""
 
     turns = 3
     did = "lost the response to a write"
@@ -275,8 +275,9 @@ async def watches_with_events(fault: Triggered) -> list[Habit]:
 
 
 class HoldWatch(CompactWhileAway):
-    """A compaction or a restart makes a copy list and watch again. If the new watch has no start revision, it
-    is delayed until its keys have changed."""
+    """A compaction or a restart makes a copy of the service list and watch again. If the new watch has no
+    start revision, it is delayed until its keys have changed.
+    """
 
     did = "made to start over, with its new watches held back"
     _watches: list[Habit]
@@ -351,7 +352,9 @@ class HoldWatch(CompactWhileAway):
 
 
 class LaggingMember(Triggered):
-    """A copy loses its connections, and its new ones go to a member that is cut off and behind."""
+    """A copy of the service loses its connections, and its new ones go to a member that is cut off and
+    behind.
+    """
 
     causes: ClassVar[Causes] = (Effect.CLIENTS, Effect.PARTITION)
     least_members = 3
@@ -435,7 +438,7 @@ class OfALease(Triggered):
 
 
 class PauseHolder(OfALease):
-    """A copy that has just got a declared lock is frozen until its lease has expired."""
+    """A copy of the service that has just got a declared lock is frozen until its lease has expired."""
 
     did = "paused with the lock until its lease expired"
 
@@ -478,7 +481,7 @@ class LateWrite(OfALease):
 
 
 class ExpireLease(OfALease):
-    """A copy is cut off until the keys whose leases it renews have expired."""
+    """A copy of the service is cut off until the keys whose leases it renews have expired."""
 
     did = "cut off until its lease expired"
 

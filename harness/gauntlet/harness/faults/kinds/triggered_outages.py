@@ -64,7 +64,7 @@ class IsolateWatched(Outage, LaggingMember):
 
 
 class SilentConnection(Outage):
-    """A copy's open connections silently stop carrying data, while new connections work."""
+    """The open connections of a copy of the service silently stop carrying data, while new ones work."""
 
     overhead = 45.0  # kube-apiserver's pings take 40 s to notice
     did = "left with silent connections"
@@ -97,7 +97,7 @@ class SilentConnection(Outage):
 
 
 class LongOutage(Outage):
-    """All copies lose their connections, and new ones are reset for longer than ordinary retries last."""
+    """The service loses all its connections, and new ones are reset for longer than ordinary retries last."""
 
     overhead = 60.0
 

@@ -37,8 +37,9 @@ class LeaderObserver:
         interval: float = 0.2,
         timeout: float = 0.5,
     ) -> None:
-        """`clients` has one client per member, on its direct endpoint. `interval` and `timeout` are in
-        seconds.
+        """Creates an observer that polls `clients`, one for each member's direct endpoint.
+
+        `interval` and `timeout` are in seconds.
         """
         self._clients = dict(clients)
         self._clock = clock

@@ -42,7 +42,10 @@ class MemberObserver(LeaderObserver):
     def __init__(
         self, target: Target, witnesses: Mapping[str, Witness], prefix: str, clock: Clock, writer: Writer
     ) -> None:
-        """`prefix` is that of the run's keys."""
+        """Creates an observer that polls the members through the connections in `witnesses`.
+
+        `prefix` is the prefix of the run's keys.
+        """
         latency_ms = max((endpoint.latency_ms for endpoint in examination_of(target).endpoints), default=0)
         super().__init__({}, clock, writer, timeout=STATUS_SECONDS + latency_ms / 1000)
         self._target = target
@@ -51,7 +54,7 @@ class MemberObserver(LeaderObserver):
         self._without_a_leader: set[str] = set()  # members whose status has named none, or is not offered
         self._has_heard_of_a_leader = False
         self.statuses: dict[str, pb.StatusResponse] = {}
-        """The latest of each member that has given one."""
+        """The latest Status response of each member that has responded, by the member's name."""
         self.on_statuses: Listener | None = None
         self.listener = self._note
         self.observe(witnesses)

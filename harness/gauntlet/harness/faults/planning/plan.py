@@ -330,9 +330,10 @@ class _Drawing:
         return PlannedFault(f"f{self._count}", kind, start, round(end, 3), params)
 
     def joined(self, phase: Phase, kind: type[Fault]) -> Phase:
-        """Returns the phase, with a fault of this kind added about as often as a phase has any other kind.
+        """Returns the phase, to which a fault of this kind may have been added at random.
 
-        The added fault never makes the phase longer.
+        The chance is about the same as that of any other kind being in a phase. The added fault never makes
+        the phase longer.
         """
         comes = self._random.random() < fmean(_BURSTS) / len(self._kinds)
         candidate = self._candidate(kind, first=False)

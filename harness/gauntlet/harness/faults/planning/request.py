@@ -59,7 +59,10 @@ def request(
 def allowed_kind(
     fault: str | type[Fault], given: Mapping[str, Any], members: Sequence[str], capabilities: Collection[str]
 ) -> type[Fault]:
-    """Returns the class that carries the fault out on such a cluster. Raises FaultSpecError if none does."""
+    """Returns the class that implements the fault on a cluster with these members and capabilities.
+
+    Raises FaultSpecError if the fault is invalid, or the cluster does not support it.
+    """
     if isinstance(fault, str):
         fault = _kind_of(fault, given)
     elif not (isinstance(fault, type) and issubclass(fault, Fault)):
@@ -76,7 +79,10 @@ def variant_of(kind: type[Fault], size: int, is_external: bool) -> type[Fault]:
 
 
 def _kind_of(name: str, given: Mapping[str, Any]) -> type[Fault]:
-    """Returns the one fault of this name, or a command fault if `do` is given. FaultSpecError."""
+    """Returns the fault class with this name, or one that runs the user's command if `do` is given.
+
+    Raises FaultSpecError unless that identifies exactly one fault.
+    """
     own = given.keys() & {"do", "undo"}
     if own and not given.get("do"):
         raise FaultSpecError(f"{name} needs the command do")

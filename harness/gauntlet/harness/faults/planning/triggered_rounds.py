@@ -34,7 +34,10 @@ BETWEEN_OUTAGES: Final = 200  # phases, which take about ten minutes
 def with_triggered_faults(
     drawn: FaultPlan, chosen: ChosenFaults, members: Sequence[str], capabilities: Collection[str]
 ) -> FaultPlan:
-    """Adds the triggered faults among the chosen ones to a schedule that was drawn from the others."""
+    """Returns the schedule `drawn` with the traffic-triggered faults among `chosen` added.
+
+    `drawn` was generated from the other chosen faults.
+    """
     triggered = [kind for kind in chosen if issubclass(kind, Triggered)]
     # A command that passes the group's other faults need not survive an outage, so those must be named.
     unnamed = (kind.name() for kind in triggered if kind in OUTAGES and kind.name() not in chosen.named)

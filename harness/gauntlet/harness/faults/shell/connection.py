@@ -49,7 +49,10 @@ class Shell:
 
     @classmethod
     async def open(cls, member: str, command: str, log: Path) -> Self:
-        """Runs the command with `sh` on this machine. Its errors go to the log."""
+        """Opens a shell on the member's machine by running `command` locally with `sh`, and returns it.
+
+        The command's errors go to `log`.
+        """
         ours, theirs = socket.socketpair()
         with theirs:
             reader, writer = await asyncio.open_unix_connection(sock=ours)

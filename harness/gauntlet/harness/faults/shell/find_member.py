@@ -103,7 +103,9 @@ class Machine:
         return [own for own in self.sockets if own.remote is None and own.local_port in ports]
 
     def also_runs(self, peer: ListedMember) -> bool:
-        """Returns whether another process listens here at a peer URL of that member."""
+        """Returns whether `peer` runs on this machine too: another process listens here at one of its peer
+        URLs.
+        """
         return any(
             self._is_local(address) and listener.local_port == url.port and listener.local in (None, address)
             for url in peer_urls(peer)
@@ -133,7 +135,11 @@ class Machine:
 
 
 class Wanted(NamedTuple):
-    """The member to find. `label` is its name in messages. `started`: in seconds since 1970, or 0."""
+    """The member whose process is to be found on a machine.
+
+    `label` is its name in messages. `started` is the process's start time in seconds since 1970, or 0 if that
+    is unknown.
+    """
 
     label: str
     member: ListedMember

@@ -57,8 +57,11 @@ exit
 
 
 class Steps(NamedTuple):
-    """A fault as shell commands. `undo` also succeeds if there is nothing to undo. `prove` prints what shows
-    the effect, or nothing. `renew` is run with every heartbeat."""
+    """The shell commands that inject, undo, prove and renew a fault.
+
+    `undo` also succeeds if there is nothing to undo. `prove` prints evidence of the effect, or nothing.
+    `renew` is run with every heartbeat.
+    """
 
     do: str
     undo: str

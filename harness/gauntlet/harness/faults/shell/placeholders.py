@@ -64,5 +64,8 @@ def name_positions(line: str) -> list[int]:
 
 
 def passes_name_on(line: str) -> bool:
-    """Returns whether a fault's command keeps a `{name}` that is not the shell variable `${name}`."""
+    """Returns whether a fault's command has a `{name}` that is not replaced as a placeholder.
+
+    The shell variable `${name}` does not count.
+    """
     return line.count(NAME) - line.count(f"${NAME}") > len(name_positions(line))
