@@ -626,7 +626,7 @@ class SharedCluster:
     """
 
     def __init__(self, folder: Path) -> None:
-        """`folder` holds the members' data while a cluster is running."""
+        """Creates the object without starting a cluster. `folder` holds the members' data while one runs."""
         self._folder = folder
         self._standing: ClusterUnderTest | None = None
 

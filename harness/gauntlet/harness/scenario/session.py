@@ -313,8 +313,8 @@ class Session:
 async def _end_stops(live: LiveRun, blocks: Blocks) -> list[str]:
     """Takes the members that the test has left down out of the run, and returns their names.
 
-    The final checks need a quorum, so without one the members are started again instead. So is a learner
-    always, because a later test would take its machine for a free one.
+    The final checks need a quorum, so if no quorum is running, the members are started again instead. A
+    learner is always started again, because a later test would take its machine for a free one.
     """
     target = live.run.target
     await blocks.notice_stops()

@@ -60,7 +60,7 @@ class Terms:
 
 
 def disposable_warning(target: str, load: str) -> str:
-    """Returns the line that precedes any use of a disposable cluster."""
+    """Returns the warning, printed before any use of a disposable cluster, that its data may be destroyed."""
     return f"disposable cluster: {load}; any data of {redact(target)} may be destroyed"
 
 

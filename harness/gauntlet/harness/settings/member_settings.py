@@ -265,7 +265,9 @@ class PlannedSettings:
 
 
 def _given_to(member: str, texts: Sequence[str]) -> list[str]:
-    """Returns the flags or variables of all members, followed by those of this one."""
+    """Returns the flags or variables in `texts` that apply to `member`: first those given for all members,
+    then its own without their prefix `MEMBER:`.
+    """
     common = [text for text in texts if for_member(text)[0] is None]
     return common + [text.partition(":")[2] for text in texts if text.startswith(f"{member}:")]
 

@@ -13,7 +13,7 @@ class Owner(Protocol):
 
     @property
     def command(self) -> str:
-        """The command that repeats the test, with the runs that it has made so far."""
+        """The command line that repeats the test, including the runs that the test has made so far."""
 
     @property
     def is_strict(self) -> bool:

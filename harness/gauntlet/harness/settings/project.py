@@ -136,7 +136,9 @@ def _limits(config: Config) -> Iterator[Setting]:
 
 
 def _targets_named(config: Config) -> tuple[str, ...]:
-    """Returns the table's `store` and then its `target`, as far as it has them."""
+    """Returns the values of `store` and `target` in this [tool.gauntlet] table, omitting any that is
+    unset.
+    """
     targets = [store_of(config)]
     if "target" in config.values:
         targets.append(_read(config, "target").value)
@@ -195,7 +197,7 @@ def _located(text: str, paths: Paths, folder: Path) -> str:
 
 
 def _import_from(folder: Path) -> None:
-    """Lets a `module:Class` be found beside the file that names it."""
+    """Appends the folder to `sys.path`, so that a `module:Class` is found beside the file that names it."""
     if str(folder) not in sys.path:
         sys.path.append(str(folder))
 
@@ -225,7 +227,10 @@ def is_on(config: Config, key: str) -> bool:
 
 
 def simulated_target(text: str) -> str:
-    """Returns the --target of a command that only simulates, where `simulated:` may be left out."""
+    """Returns the full --target for a command that only simulates, adding `simulated:` if it was left out.
+
+    Raises ConfigError if the target is invalid or cannot be simulated.
+    """
     spec = TargetSpec.parse(text)
     if spec.kind is Kind.ETCD and not spec.proxy:
         return f"{Kind.SIMULATED}:{text}"

@@ -79,7 +79,10 @@ def for_test(config: pytest.Config, item: Node | None = None) -> Resolved:
 
 
 def for_campaign(item: pytest.Item, values: Mapping[str, Any]) -> Resolved:
-    """Returns the settings of a campaign, where `values` are those of the mark gauntlet_seeds."""
+    """Returns the settings of a test that searches through many seeds (a campaign).
+
+    `values` are the arguments of its mark gauntlet_seeds.
+    """
     config = item.config
     for_runs = [*_ini_layer(config, None), *_typed_layer(config, None)]
     for mark in _marks(item):
@@ -171,7 +174,11 @@ def _typed_layer(config: pytest.Config, default_target: str | None) -> list[Sett
 
 
 def _texts(option: Option, given: object) -> list[str]:
-    """Returns the items of a value. In text, a repeatable option has one on each line."""
+    """Splits the value given for an option into a list of strings to parse.
+
+    A list gives its items. The text of a repeatable option has one item on each line, or is split at any
+    whitespace if the option takes comma-separated lists.
+    """
     if isinstance(given, list):
         return [str(item) for item in given]
     if not option.is_repeated:
@@ -225,11 +232,11 @@ def _given_for(
 
 
 def _target_beside(config: pytest.Config, name: str, by_option: bool) -> str | None:
-    """Returns the target that is named in the place where this permission is given.
+    """Returns the target named in the same source as the permission `name` (such as `disposable`), or None.
 
     pytest joins the file's `addopts`, PYTEST_ADDOPTS, the arguments and any @FILE among them into one command
     line, and lets `-o` replace single settings of the file. So the target that it ends up with may be from
-    another place.
+    another source.
     """
     typed = list(map(str, config.invocation_params.args))
     addopts = expanded(config, config.getini("addopts"))
@@ -256,7 +263,7 @@ def _target_beside(config: pytest.Config, name: str, by_option: bool) -> str | N
 
 
 def expanded(config: pytest.Config, arguments: Sequence[str]) -> list[str]:
-    """Returns the arguments with the lines of each @FILE in its place."""
+    """Returns pytest's arguments with each `@FILE` replaced by the lines of that file."""
     words = []
     for argument in arguments:
         if argument.startswith("@") and (file := config.invocation_params.dir / argument[1:]).is_file():

@@ -145,7 +145,7 @@ def ini_value(config: pytest.Config, name: str) -> Any:
 
 
 def setting(config: pytest.Config, name: str) -> Any:
-    """Returns the value of one of the plugin's own options, or None."""
+    """Returns a plugin option's value from pytest's command line, else its configuration file, else None."""
     given = typed_value(config, name)
     return ini_value(config, name) if given is None else given
 

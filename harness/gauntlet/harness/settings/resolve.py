@@ -216,7 +216,7 @@ def _why_replaced(earlier: Setting, later: Setting) -> str:
 
 
 def _is_missed(setting: Setting, resolved: Resolved) -> bool:
-    """Returns whether the user would have got something else if this setting had applied."""
+    """Returns whether applying this ignored setting would have given the user a different result."""
     if setting.name == "target" and setting.value == resolved.target:
         return False
     winner = resolved.settings.get(setting.name)

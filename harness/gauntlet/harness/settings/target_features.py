@@ -25,7 +25,9 @@ class Features:
     local_processes: bool = False
     """The members are processes that Gauntlet starts on this machine."""
     controls_goroutines: bool = False
-    """Gauntlet decides the order of etcd's goroutines, and can trap and dump them."""
+    """Whether Gauntlet schedules etcd's goroutines, and can stop them at breakpoints and dump their
+    stacks.
+    """
     any_program: bool = False
     """The members may run any store, which need not name a leader or report revisions as etcd does."""
     takes_flags: bool = False

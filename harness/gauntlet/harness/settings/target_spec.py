@@ -167,12 +167,16 @@ class TargetSpec:
 
     @property
     def has_peers(self) -> bool:
-        """Whether its members are told an address at which they can reach each other."""
+        """Whether the target's members are given addresses at which they can reach each other."""
         return self.takes_flags or "{cluster}" in self.argument or "{advertised}" in self.argument
 
     @property
     def shares_a_backend(self) -> bool:
-        """Whether a command gives its members a link to a backend, or a common name for their data there."""
+        """Whether the members of a `command:` target share a backend, such as a database.
+
+        They do if the command has a link to one (`{link:HOST:PORT}`), or a common name for their data
+        (`{run}`).
+        """
         return self.kind is Kind.COMMAND and (bool(self.backends) or "{run}" in self.argument)
 
     @property
@@ -248,13 +252,18 @@ class TargetSpec:
         return proxy + head + etcd + re.sub(r"[^,\s][^,]*", program, programs)
 
     def with_programs(self, programs: Sequence[str]) -> str:
-        """Returns this target of etcd, real or simulated, with other programs."""
+        """Returns the text of this real or simulated `etcd:` target with `programs` as its list of
+        programs.
+        """
         head, etcd, _ = self.text.partition(f"{Kind.ETCD}:")
         return head + etcd + ",".join(programs)
 
     def upgraded_from(self, release: str, members: int) -> str:
-        """Returns the target whose members begin on this release, while this target's program stands by for
-        an upgrade. Without a release, it returns this target."""
+        """Returns the --target text for an upgrade from `release` to this target's program.
+
+        All members start on `release`, and this target's program is listed after theirs, to be installed
+        later. If `release` is empty, returns this target's text unchanged.
+        """
         if not release:
             return self.text
         return self.with_programs([*[release] * members, *self.text.split(f"{Kind.ETCD}:", 1)[1:]])
@@ -311,7 +320,7 @@ class TargetSpec:
 
 
 def endpoints_target(addresses: str) -> str:
-    """Returns the target for a list of addresses as etcdctl takes it. The list may be that target already."""
+    """Turns etcdctl's list of addresses into an `endpoints:` target, adding that prefix if it is missing."""
     return f"{Kind.ENDPOINTS}:{addresses.removeprefix(f'{Kind.ENDPOINTS}:')}"
 
 

@@ -215,8 +215,8 @@ class Target(ABC):
 
     @property
     def gateway(self) -> Dial | None:
-        """The function that opens channels to the members' JSON gateways, or None unless they surely have
-        them.
+        """The function that opens channels to the members' JSON gateways, or None if they may have no
+        gateway.
         """
         return None
 
@@ -271,7 +271,10 @@ class Target(ABC):
 
     @property
     def tested_endpoints(self) -> dict[str, str]:
-        """Like `direct_endpoints`, but through the proxies of a target that has some under test."""
+        """`HOST:PORT` by member name, bypassing the links that faults break, but not a proxy under test.
+
+        Only for a `proxy:` target does this differ from `direct_endpoints`.
+        """
         return self.direct_endpoints
 
     @property
@@ -365,9 +368,11 @@ class Target(ABC):
         return
 
     def _gauntlet_precise_network(self) -> AbstractContextManager[None]:
-        """Returns a context manager that makes the network precise while probes look for short races.
+        """Returns a context manager within which a simulated network behaves like loopback. By default a
+        no-op.
 
-        It surrounds a sharp phase, for which a simulated network may be too coarse and lossy.
+        It surrounds a sharp phase, in which workloads pause and probes look for short races. The usual
+        simulated network may be too coarse and lossy for that.
         """
         return nullcontext()
 
@@ -465,7 +470,7 @@ class Target(ABC):
 
 
 def examination_of(target: Target) -> Examination:
-    """Returns the latest examination of an external cluster, and an empty one for any other target."""
+    """Returns the latest findings on an external cluster's endpoints and members. Empty for other targets."""
     from gauntlet.harness.records.examination import Examination  # loads msgspec
 
     return state_of(target).examination or Examination()

@@ -27,7 +27,7 @@ def member_or_spare(target: Target, name: str) -> Member:
 
 
 async def admit(target: Target, name: str) -> None:
-    """Counts a spare that has joined the cluster as a member."""
+    """Moves a spare that has joined the cluster to `target.members`, and records its version."""
     member = target.spares[name]
     member.version = member.version or await member.ask_version()
     target.members[name] = target.spares.pop(name)
@@ -35,7 +35,7 @@ async def admit(target: Target, name: str) -> None:
 
 
 def dismiss(target: Target, name: str) -> None:
-    """Counts a member that leaves the cluster as a spare."""
+    """Moves a member that leaves the cluster from `target.members` to `target.spares`."""
     target.spares[name] = target.members.pop(name)
     target.versions.pop(name, None)
 

@@ -45,7 +45,7 @@ class ApiOnlyMember(Member):
 
 
 async def offers_all(member: Member) -> bool:
-    """Says whether the member hashes its revisions, which only a store with all of etcd's API does."""
+    """Returns whether the member supports HashKV, which only a store with all of etcd's API does."""
     async with member.connect(member.direct, 3.0) as client:
         try:
             await client.hash_kv(1 << 62)  # refused at once, where the present would cost a full scan

@@ -1,4 +1,6 @@
-"""A trap stops one goroutine of a member at a site of its code, until it is released or the member ends."""
+"""The interface of a trap: a breakpoint that holds one goroutine of a member at a place in etcd's code, until
+it is released or the member exits.
+"""
 
 from __future__ import annotations
 

@@ -158,7 +158,9 @@ class Links:
         filter.
         """
         self.replacements: list[Replacement] = []
-        """Each time that a hung Toxiproxy was replaced, which cut the connections of all links."""
+        """One record for each replacement of a hung Toxiproxy server, which cut the connections of all
+        links.
+        """
         self._api = api
         self._restart = restart
         self._failure = ""  # describes a hang that was not repaired
@@ -502,12 +504,15 @@ async def _ping(link: Link, timeout: float) -> dict[str, Any]:
 
 
 def hide_spares(links: Links, spares: Mapping[str, Member]) -> None:
-    """Keeps the links of those spares that are not running out of `Links.all`. The mapping may change."""
+    """Makes `Links.all` omit the links of spare members that are not running.
+
+    `spares` is kept by reference, so later changes to it take effect.
+    """
     links._spares = spares
 
 
 def note_serving(links: Links) -> None:
-    """Notes that all members serve now, so that none of them is still joining."""
+    """Records the current time as one at which all members serve, and so none is still joining."""
     links._served_at = asyncio.get_running_loop().time()
 
 

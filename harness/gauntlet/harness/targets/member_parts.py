@@ -150,7 +150,9 @@ class Disk(ABC):
 
     @abstractmethod
     def disk_counts(self) -> DiskCounts:
-        """Returns the counters by which a fault proves its effect."""
+        """Returns how many writes and syncs were failed, delayed or blocked, which proves a fault's
+        effect.
+        """
 
 
 class VolatileDisk(Disk):
@@ -174,7 +176,9 @@ class StallingDisk(Disk):
 
 
 class CorruptibleDisk(Disk):
-    """A disk with etcd's files, which can be watched, and changed while the member is down."""
+    """A disk with etcd's files, on which WAL writes can be observed, and bits flipped while the member is
+    down.
+    """
 
     @abstractmethod
     async def flip_bit(self) -> str: ...

@@ -31,7 +31,10 @@ class Metrics(NamedTuple):
         return sum(value for _, value in self._lines(prefix, r"\S*"))
 
     def _lines(self, start: str, rest: str) -> Iterator[tuple[str, float]]:
-        """Yields the match of `rest` and the value, for each line with `start`, that pattern and a number."""
+        """Finds the lines that consist of the literal `start`, the regular expression `rest` and a number.
+
+        For each, yields the text that `rest` matched, and the number.
+        """
         for matched, value in re.findall(rf"(?m)^{re.escape(start)}({rest}) (\S+)", self.page):
             with suppress(ValueError):
                 yield matched, float(value)

@@ -54,7 +54,9 @@ def provide(options: Options, needs: Needs = _NO_NEEDS, directory: Path = _NOWHE
 
 
 def target_options(options: Options, needs: Needs = _NO_NEEDS, directory: Path = _NOWHERE) -> TargetOptions:
-    """Returns how the members are to be started."""
+    """Returns the options for starting the members, from the user's `options` and the required setup
+    `needs`.
+    """
     if TargetSpec.parse(options.target).features.behind_proxy:  # which takes its place behind a client link
         needs |= Needs(links=ALL_LINKS)
     flags = _by_member(options.flags, options.nodes)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class User(Protocol):
-    """Logs in, and leaves the token on a connection.
+    """The interface of an object that logs in to a member and stores the auth token on a connection.
 
     During a run this is a recording client, because the checks have to see every login.
     """
@@ -30,7 +30,7 @@ class User(Protocol):
     needs_token: bool
 
     def refused(self, why: str) -> None:
-        """Takes the error message of a call, and sets `needs_token` if that blames the token."""
+        """Sets `needs_token` if `why`, the error message of a failed call, blames the auth token."""
 
     async def keep_logged_in(self) -> None:
         """Logs in unless the token is believed to be valid. Raises RpcError."""
@@ -84,7 +84,10 @@ class UserConnection:
         return await self.call("Maintenance/Status", pb.StatusRequest(), timeout)
 
     async def call(self, rpc: str, request: Message, seconds: float | None) -> Any:
-        """Returns the response, or raises RpcError. Each attempt and the wait for a login get `seconds`."""
+        """Sends a request, logging in and retrying if it lacks a token, and returns the response.
+
+        Raises RpcError on failure. `seconds` is the timeout of each attempt, and of the wait for a login.
+        """
         return await self.with_login(
             lambda: self.connection.call(PATHS[rpc], request, timeout=seconds), seconds
         )

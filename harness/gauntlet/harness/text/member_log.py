@@ -1,7 +1,7 @@
-"""Parses a member's log into lines that know their process, their time, and what had been done to the member.
+"""Parses a member's log into lines, each with its process, its time, and the faults injected before it.
 
 One file has the output of all processes of a member, in order: etcd's JSON lines, Go's and Python's stack
-traces, and the marks that Gauntlet writes between them when it injects certain faults. Whatever draws
+traces, and the marks that Gauntlet writes between them when it injects certain faults. All code that draws
 conclusions from a log reads it through `parse` or `read_log`.
 """
 
@@ -54,7 +54,9 @@ class LogLine:
     is_damaged: bool = False
     """Whether a fault has damaged the member's files."""
     may_give_up: bool = False
-    """Whether a file operation of this process was made to fail, or a test has given it other settings."""
+    """Whether the process has a reason to exit with an error: one of its file operations was made to fail, or
+    a test has given it other settings.
+    """
 
     @property
     def level(self) -> str:

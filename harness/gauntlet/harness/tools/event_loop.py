@@ -25,7 +25,10 @@ T = TypeVar("T")
 
 class Runner:
     def __init__(self, real_time: bool = False) -> None:
-        """With `real_time`, `run` refuses to work while time.monotonic is frozen, as by freezegun."""
+        """Creates a runner of coroutines on its own event loop.
+
+        With `real_time`, `run` refuses to work while time.monotonic is frozen, as by freezegun.
+        """
         self.closed, self._real_time = False, real_time
         self._runner = asyncio.Runner()
         self._thread = ThreadPoolExecutor(1, "gauntlet")

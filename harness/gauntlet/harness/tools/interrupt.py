@@ -3,7 +3,7 @@
 1. While modules are loaded or a history is checked, nothing needs cleanup, and the process exits at once
    (`leave`). An exception would be unreliable there: it can be raised in a half-done import or in a callback
    of the garbage collector, and end as a traceback or be lost.
-2. While a cluster runs, the run is asked to stop (`observer.Stop`); a second signal changes nothing.
+2. While a cluster runs, the run is asked to stop (`progress.Stop`); a second signal changes nothing.
 3. Elsewhere they raise KeyboardInterrupt (`interrupted`), so that every `finally` runs.
 
 A signal that the parent process has set to be ignored (nohup, a background job) stays ignored.

@@ -18,7 +18,7 @@ _PR_SET_PTRACER = 0x59616D61
 
 
 def end_with(parent: int) -> None:
-    """Has this process killed when its parent ends; on Linux, when the thread that started it ends."""
+    """Arranges for this process to be killed when its parent (on Linux, the thread that started it) ends."""
     if sys.platform == "linux":
         libc = ctypes.CDLL(None, use_errno=True)
         if libc.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:

@@ -89,7 +89,7 @@ class Channel(Protocol):
 
 
 Dial = Callable[[str, Tls | None], Channel]
-"""Makes a channel to an endpoint; nothing is sent yet."""
+"""A function that creates a channel to an endpoint, without sending anything yet."""
 
 
 def target(endpoint: str) -> tuple[str, bool]:

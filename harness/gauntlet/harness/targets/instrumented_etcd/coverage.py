@@ -144,7 +144,10 @@ def _source_file(import_path: str) -> str:
 
 @cache
 def find_covdata() -> str:
-    """Returns Go's program that reads counters. `go tool` takes longer to find it than it takes to run."""
+    """Returns the path of Go's `covdata`, which reads coverage counters.
+
+    The path is cached, because `go tool` takes longer to find the program than the program takes to run.
+    """
     return run_go([find_go(_PURPOSE), "tool", "-n", "covdata"], Path("/"), _PURPOSE, GOWORK="off").strip()
 
 

@@ -347,7 +347,11 @@ class LocalCluster(Target):
             self._local[name].start()
 
     def _backends_of(self, member: str) -> tuple[tuple[str, str], ...]:
-        """Returns each backend with the address that the member dials: its link's, if it has one."""
+        """Returns pairs of a backend's address and the address at which the member dials that backend.
+
+        The second is the address of the member's link to the backend if it has one, or else the same as the
+        first.
+        """
         linked = [address for link, address in self._to_backends.items() if link.dialer == member]
         return tuple(zip(self.spec.backends, linked or self.spec.backends, strict=True))
 

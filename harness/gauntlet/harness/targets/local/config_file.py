@@ -90,7 +90,10 @@ def merged_config(entries: Mapping[str, Any], flags: Sequence[str], env: Mapping
 
 
 def catch_up_entries(entries: Mapping[str, Any], release: tuple[int, int] | None) -> str | None:
-    """Returns the file's value for `CATCH_UP`, or None if it has no key that this release reads."""
+    """Returns the value of `snapshot-catchup-entries` among the entries of an etcd config file.
+
+    Returns None if the file does not set it under a key that this release reads.
+    """
     keys = []
     if release is None or release >= (3, 6):
         keys.append(CATCH_UP)

@@ -61,7 +61,7 @@ RESTORE_SECONDS = 40.0
 
 
 class Cluster(Protocol):
-    """What a local member needs of its target."""
+    """The interface through which a local member uses the target that it belongs to."""
 
     options: TargetOptions
     spares: dict[str, Member]

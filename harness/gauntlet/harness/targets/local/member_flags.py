@@ -61,7 +61,7 @@ class Launch:
 
     @property
     def http_url(self) -> str:
-        """Where the member serves HTTP apart from gRPC, or an empty string."""
+        """The member's separate URL for HTTP requests, or "" if it has none apart from its gRPC address."""
         urls = self.settings.values.get(HTTP_URLS, "").split(",")
         url = next((url for url in urls if url.startswith(("http://", "https://"))), "")
         return url.replace("//0.0.0.0:", "//127.0.0.1:")
@@ -80,7 +80,7 @@ class Launcher:
     """
 
     def __init__(self, options: TargetOptions, names: Sequence[str]) -> None:
-        """`names` lists all members of the cluster, spares included."""
+        """Creates the launcher for a cluster. `names` lists all its members, spares included."""
         self.withheld: set[str] = set()
         self._options = options
         self._names = names

@@ -145,7 +145,7 @@ def release(version: str) -> tuple[int, int] | None:
 
 
 class Reference(Program):
-    """Our own node, started as a user would start it.
+    """The program of Gauntlet's own etcd-compatible node, started as a user would start it.
 
     This is the one place in the harness that knows how to start `gauntlet-etcd`; it imports nothing of it.
     """

@@ -14,12 +14,13 @@ _CAN_BE_TOLD = (3, 5, 14)
 
 
 def short_log(seed: int, given: MemberSettings, version: str) -> tuple[dict[str, str], int | None]:
-    """Returns variables for the settings that are not given, and how many entries the member keeps at most.
+    """Returns environment variables that keep a member's Raft log short, and the most entries that it keeps.
 
-    That number is None if a setting cannot be read. `version` is etcd's, and empty for any other program.
+    The variables set `snapshot-count` and `snapshot-catchup-entries`, unless those are in `given`. The number
+    of entries is None if a setting cannot be read. `version` is etcd's, and empty for any other program.
 
-    The second setting was experimental before 3.6, which knows both names and refuses to have two. An etcd
-    passes over variables that it does not know.
+    `snapshot-catchup-entries` was experimental before 3.6, which knows both names and refuses to get both.
+    etcd ignores variables that it does not know.
     """
     numbers = tuple(map(int, re.findall(r"\d+", version)[:3]))
     experimental = "experimental-" if numbers and numbers < (3, 6) else ""

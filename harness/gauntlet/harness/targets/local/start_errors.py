@@ -1,4 +1,4 @@
-"""Reads from the log of a starting member which setting of a script or an image keeps it from serving."""
+"""Finds in a starting member's log the setting, made by a script or an image, that keeps it from serving."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ _LOOK_SECONDS: Final = 0.5
 
 
 def colliding_variable(log: str) -> str | None:
-    """Returns the variable for which etcd has refused to start, because it also got the flag."""
+    """Returns the environment variable that the log shows etcd refusing because its flag was also given.
+
+    Returns None if the log has no such error.
+    """
     found = _COLLISION.search(log)
     return found[1] if found else None
 

@@ -34,7 +34,8 @@ def age_order(program: str) -> tuple[int, ...]:
     """Returns a key that sorts older programs first, and begins with their major and minor version. It is
     empty for a program without a version.
 
-    A path comes after the release whose version it reports, and our node after all that it follows.
+    A path sorts after the release whose version it reports. Gauntlet's own node sorts after all releases of
+    the minor series that it imitates.
     """
     if program == REFERENCE:
         return (*FOLLOWS, sys.maxsize)

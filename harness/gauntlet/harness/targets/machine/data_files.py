@@ -160,7 +160,7 @@ def _in_a_log(log: Path, random: Random) -> Sequence[int]:
 
 
 def _in_a_record(log: Path, random: Random) -> Sequence[int]:
-    """Returns the offsets of one record's content, or none if the log has no record."""
+    """Returns the byte offsets of a random record's content in this WAL file. Empty if it has no record."""
     with log.open("rb") as file:
         records = list(_records(file))
     if not records:

@@ -57,8 +57,8 @@ class DialerLookup:
     ) -> str | None:
         """Returns the name of the member that dialed, or None. `members` maps names to process IDs.
 
-        since: a time.monotonic() at which the connection existed. Lists that were read later are used again,
-        so a burst of connections costs no more than one.
+        `since` is a time.monotonic() at which the connection existed. Lists of the processes' connections
+        that were read after that time are reused, so a burst of connections costs no more than one.
         """
         names = {pid: name for name, pid in members.items()}
         if pid := self.holder(dialer, ours, names, since):

@@ -41,7 +41,10 @@ class LinkCount:
 
 
 class OwnAddress(NamedTuple):
-    """An address that only `dialer` is given. What arrives at `listen` goes on to the link's `proxy`."""
+    """An address of the switchboard relay that only the member `dialer` is given.
+
+    Connections that arrive at `listen` are forwarded to `proxy`, the proxy of the link to `target`.
+    """
 
     dialer: str
     target: str

@@ -52,7 +52,10 @@ Reading = dict[str, Items]  # by member
 async def compare_state(
     readers: Sequence[StateReader], states: Sequence[State] = _ALL_BUT_KEYS
 ) -> Comparison:
-    """Compares these kinds of state. Of a single member, it only asks whether authentication is on."""
+    """Compares the members' replicated state of the kinds in `states`, and returns the lasting differences.
+
+    With a single member, it only finds out whether authentication is on.
+    """
     found = Comparison([reader.member_id for reader in readers])
     if len(readers) <= 1:
         states = [State.AUTHENTICATION]

@@ -113,7 +113,9 @@ class Sighting:
 
     @property
     def serves(self) -> bool:
-        """Whether the cluster has confirmed a read through this member."""
+        """Whether the linearizable read through this member succeeded, or failed only for lack of
+        permission.
+        """
         return not isinstance(self.read, RpcError) or self.read.code in NOT_PERMITTED
 
     @property

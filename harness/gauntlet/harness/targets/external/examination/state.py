@@ -81,7 +81,7 @@ class StateReader:
         self._turns = asyncio.Semaphore(_AT_ONCE)
 
     async def require_root(self) -> None:
-        """Raises Unreadable if the member denies this user what needs the role root.
+        """Raises Unreadable if the member denies Gauntlet's user the calls that need the role root.
 
         It asks for the hash of a future revision, which the member refuses at once, after it has checked the
         user. That takes no entry of the log and no scan.
@@ -175,7 +175,11 @@ class StateReader:
         return items
 
     async def _ask(self, rpc: str, request: Message, attempts: int = _ATTEMPTS) -> Any:
-        """Returns the response, or None for a user or a role that is gone, and for a refused revision."""
+        """Sends the member a request and returns the response. Raises Unreadable if that fails despite
+        retries.
+
+        Returns None if the requested user or role no longer exists, or if HashKV refuses the revision.
+        """
         try:
             async with self._turns:
                 response = await self._call(rpc, request, _SECONDS)

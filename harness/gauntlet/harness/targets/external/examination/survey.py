@@ -138,7 +138,10 @@ class Survey:
 
     @property
     def has_wrong_password(self) -> bool:
-        """Whether every member that serves has refused the login. If only some have, they differ."""
+        """Whether every member that serves has refused the login.
+
+        If only some have refused it, that is a difference between the members and not a wrong password.
+        """
         return bool(self._contacts) and not any(contact.can_log_in for contact in self._contacts)
 
     async def compare(self, with_keys: bool = True) -> None:
@@ -361,7 +364,7 @@ def _with_their_endpoints(found: Examination, failures: Sequence[Problem | None]
 
 
 def _is_no_member(found: Examination, endpoint: Endpoint) -> bool:
-    """Returns whether every member that the cluster lists serves at another endpoint."""
+    """Returns whether the endpoint is outside the cluster, because every listed member serves elsewhere."""
     others = {other.member_id for other in found.endpoints if other.serves}
     return (
         bool(found.members)

@@ -75,7 +75,7 @@ def _of_learners(found: Examination) -> Iterator[Problem]:
 
 
 def _unnamed(member: ListedMember) -> str:
-    """Returns the ID of a member without a name, and where the others expect it."""
+    """Returns a label for a member without a name: its hexadecimal ID and its first peer URL."""
     return printable(" at ".join([f"{member.id:x}", *member.peer_urls[:1]])[:200])
 
 
