@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import ast
 import re
+from collections import defaultdict
 from collections.abc import Iterator
 from functools import cache
 from graphlib import TopologicalSorter
 from importlib import import_module
+from os.path import commonprefix
 from pathlib import Path
 
 import pytest
@@ -286,9 +288,43 @@ def test_a_package_has_the_layers_of_the_manual(package):
     assert not wrong
 
 
+def imports_between_parts():
+    """For each folder of the harness, which of its modules and subfolders import which others."""
+    graphs = defaultdict(lambda: defaultdict(set))
+    for name, used in imports_within("harness").items():
+        for other in used:
+            own, theirs = [*name.split("."), "__init__"], [*other.split("."), "__init__"]
+            depth = len(commonprefix([own, theirs]))
+            graphs[".".join(own[:depth])][own[depth]].add(theirs[depth])
+    return graphs
+
+
+def test_no_folders_of_the_harness_form_a_cycle():
+    graphs = imports_between_parts()
+    assert {"", "cli", "conformance", "targets.external.examination"} <= graphs.keys()
+    for graph in graphs.values():
+        TopologicalSorter(graph).prepare()  # raises CycleError, with the names
+
+
+@pytest.mark.parametrize("package", ["engine", "faults", "targets"])
+def test_a_package_has_the_layers_of_its_docstring(package):
+    folder = TOP / "harness/gauntlet/harness" / package
+    layers = ast.get_docstring(syntax(folder / "__init__.py")).partition("\nLayers, ")[2]
+    rows = ["__init__", *re.findall(r"(?m)^- ([\w, ]+): ", layers)]
+    depth = {name: number for number, row in enumerate(rows) for name in row.split(", ")}
+    parts = {path.relative_to(folder).parts[0].removesuffix(".py") for path in folder.rglob("*.py")}
+    assert depth.keys() == parts
+    assert not [
+        f"{name} must not import {other}"
+        for name, used in imports_between_parts()[package].items()
+        for other in used
+        if depth[other] <= depth[name]
+    ]
+
+
 def test_the_harness_has_no_import_cycle():
     order = list(TopologicalSorter(imports_within("harness")).static_order())
-    assert order.index("settings.spec") < order.index("plan") < order.index("run")
+    assert order.index("settings.target_spec") < order.index("plan") < order.index("run")
 
 
 def harness_lines(pattern, outside):
@@ -315,12 +351,13 @@ def test_few_lines_ask_for_the_kind_of_a_target():
 
 
 def test_the_engine_asks_for_the_kind_of_run_in_one_place_and_knows_no_fault_by_its_class():
-    found = harness_lines(r"plan\.(scripted|episodes)\b|issubclass\(", outside=("engine.nemesis.choice",))
-    assert not [line for line in found if line.startswith("gauntlet.harness.engine.")]
+    found = harness_lines(r"plan\.(scripted|episodes)\b|issubclass\(",
+    outside=("engine.planning.nemesis_choice",)) assert not [line for line in found if
+    line.startswith("gauntlet.harness.engine.")]
 
 
 def test_one_place_provides_clusters():
-    assert not harness_lines(r"\b(TargetOptions|create_target)\(", outside=("targets", "provision"))
+    assert not harness_lines(r"\b(TargetOptions|create_target)\(", outside=("targets",))
 
 
 def test_the_root_of_the_harness_has_only_entry_points_and_public_modules():
@@ -371,7 +408,7 @@ def test_only_one_module_takes_a_target_apart():
         r"""|\b(target|spec) (==|!=|in|not in) \(?("sim|"ref|SIM)"""
     )
     ours = [(name, path) for name, path in MODULES if within(name, "gauntlet.harness")]
-    assert not [name for name, path in ours if parses.search(path.read_text()) and path.stem != "spec"]
+    assert not [name for name, path in ours if parses.search(path.read_text()) and path.stem != "target_spec"]
 
 
 def test_pure_code_touches_nothing_of_the_world() -> None:

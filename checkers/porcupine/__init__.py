@@ -1,6 +1,9 @@
 """A linearizability checker for any system: give it a history and a model, get a verdict and the reason.
 
 See `porcupine.model` for how to write a model, and an example to copy.
+
+It searches for an order of the operations. Separate code confirms its results: `porcupine.verify` replays an
+order that was found, and `porcupine.exhaustive` tries every order of a shrunk violation.
 """
 
 from __future__ import annotations

@@ -1,8 +1,13 @@
 """Recognizes the circumstances of etcd's known bugs in the violations that checks report.
 
-A rule reports the plain violation, with typed evidence. If that shows the circumstances of a known bug, the
-finding gets a code that names them. `gauntlet.harness.known_bugs` matches these codes, and knows which
-release has which bug.
+No rule knows about a particular bug. Known bugs are matched afterwards:
+
+1. The rule reports the plain violation, with a code and typed `evidence`.
+2. If the evidence looks like a known bug, `refine` gives the violation a more specific code. Hunts tell
+   findings apart by their codes.
+3. The harness's known_bugs/table.py says whether the cluster's release has that bug.
+4. The harness's known_bugs/preconditions.py says whether the run did what triggers it. Only then is the
+   violation suppressed.
 """
 
 from __future__ import annotations

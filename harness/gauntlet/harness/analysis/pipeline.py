@@ -93,10 +93,7 @@ def _write_results(directory: RunDirectory, results: Results) -> dict[str, Any]:
 
 
 def _write_certificate(saved: SavedRun, checked: Checked) -> None:
-    """Writes the run's certificate file, which holds the evidence for the results of the requested checks.
-
-    An existing certificate is left unchanged if an earlier release recorded the run.
-    """
+    """Writes the evidence for the checks that the run asked for, but keeps a certificate of format 1."""
     directory = saved.directory
     if directory.is_format_1() and directory.certificate_file.exists():
         return

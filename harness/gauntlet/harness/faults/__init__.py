@@ -14,6 +14,20 @@
 
 A fault of your own is a subclass of Fault (fault.py): `--faults module:Class`, or an entry point of the group
 `gauntlet.faults`.
+
+Layers, each of which imports only those below it:
+
+- injection: starts, holds, proves, heals and records each fault
+- planning: what a request for a fault means; which faults come when
+- catalogue, command: the first release's table; faults of a user's own commands
+- registry, shell: the faults by name; faults through a shell at a member
+- kinds: the built-in faults
+- admin_client, key_writes: the calls and the writes that faults make
+- command_effects, quorum_guard: what a command did to members; protects an external cluster's quorum
+- fault: the base class
+- observers: who leads, and who responds
+- declaration, member_roles: what the engine may know of a fault; `leader` and `follower`
+- link_use, recording_protocols: whether members used a broken link; the writers of records
 """
 
 from gauntlet.checkers.environment.effects import Effect

@@ -15,6 +15,26 @@ member link runs through a Toxiproxy proxy of its own. Use:
         await target.links.cut("f1", "m1", "m2"); await target.links.release("f1")
 
 `start` must be called on the thread whose end means the end of the run (members die with it on Linux).
+
+links.py knows the intended state of every link, so it can replace a hung Toxiproxy. A muted link discards
+bytes, and closes its connections when it is healed. It does not hold the bytes back, because Toxiproxy takes
+seconds to lift such a stall.
+
+Layers, each of which imports only those below it:
+
+- provision: turns options and needs into a target
+- factory: the kinds of target by name
+- local: clusters of processes or containers that Gauntlet starts
+- external, machine: somebody else's clusters; the disk, clock and power of a local process
+- user_targets, deadlines: a user's own classes; how long to wait for a cluster
+- current_members, snapshot_restore: follows changes of the membership; restores all members
+- base, needs: the class `Target`; what faults and workloads need of one
+- links, foreign_member: the proxied connections; a member that is known only by its API
+- member, capabilities: the class `Member`; which faults a target supports
+- member_parts: a member's process, disk and clock
+- network, instrumented_etcd: the switchboard and packet loss; builds etcd with hooks
+- health, metrics, failpoints, goroutine_trap: what a member can be asked beside its API
+- user_connection, state, errors: unrecorded calls as a user; the harness's private state; exceptions
 """
 
 from importlib import import_module
