@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from functools import cache
 from graphlib import TopologicalSorter
 from importlib import import_module
-from os.path import commonprefix
 from pathlib import Path
 
 import pytest
@@ -294,7 +293,7 @@ def imports_between_parts():
     for name, used in imports_within("harness").items():
         for other in used:
             own, theirs = [*name.split("."), "__init__"], [*other.split("."), "__init__"]
-            depth = len(commonprefix([own, theirs]))
+            depth = next(number for number, part in enumerate(own) if part != theirs[number])
             graphs[".".join(own[:depth])][own[depth]].add(theirs[depth])
     return graphs
 
@@ -351,9 +350,10 @@ def test_few_lines_ask_for_the_kind_of_a_target():
 
 
 def test_the_engine_asks_for_the_kind_of_run_in_one_place_and_knows_no_fault_by_its_class():
-    found = harness_lines(r"plan\.(scripted|episodes)\b|issubclass\(",
-    outside=("engine.planning.nemesis_choice",)) assert not [line for line in found if
-    line.startswith("gauntlet.harness.engine.")]
+    found = harness_lines(
+        r"plan\.(scripted|episodes)\b|issubclass\(", outside=("engine.planning.nemesis_choice",)
+    )
+    assert not [line for line in found if line.startswith("gauntlet.harness.engine.")]
 
 
 def test_one_place_provides_clusters():

@@ -51,6 +51,8 @@ class _MovedModules:
     """Finds and loads a module by its earlier name. Both names then stand for the same module."""
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        if name == "gauntlet.harness.instrumented":  # an empty package, so that its moved module can be found
+            return ModuleSpec(name, None, is_package=True)
         if name not in _MOVED:
             return None
         from importlib.abc import Loader  # slow to load, and pytest imports this package in every session

@@ -7,6 +7,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from gauntlet.harness.bench import resource_meter
+from gauntlet.harness.targets.metrics import Metrics
 
 MEMORY = 50 << 20
 STORE = f"""
@@ -48,8 +49,8 @@ def test_a_child_that_has_ended_still_counts():
 
 @pytest.mark.parametrize("before", [True, False])
 def test_a_member_without_a_process_here_is_asked_for_its_metrics(before, monkeypatch):
-    page = {b"process_cpu_seconds_total": 1.5, b"process_resident_memory_bytes": 1000.0}
-    monkeypatch.setattr(resource_meter, "_metrics", AsyncMock(return_value=page))
+    page = Metrics("process_cpu_seconds_total 1.5\nprocess_resident_memory_bytes 1000\n")
+    monkeypatch.setattr(resource_meter, "metrics_if_any", AsyncMock(return_value=page))
     monkeypatch.setattr(resource_meter, "process_tree", Mock(side_effect=AssertionError))
     container = Mock(pid=1, host_pid=None)
     assert asyncio.run(resource_meter.cost([container], before=before)) == resource_meter.Cost(

@@ -425,7 +425,7 @@ def test_an_absence_ends_when_the_member_is_back_although_old_connections_stay_s
     status, silent = UserConnection.status, set()
 
     async def status_unless_silent(witness, *, timeout):
-        if witness.client.member in silent:
+        if witness.user.member in silent:
             await asyncio.sleep(timeout)
             raise RpcError(Code.DEADLINE_EXCEEDED, "no response")
         return await status(witness, timeout=timeout)

@@ -306,11 +306,11 @@ def test_the_last_line_and_cleanup_name_the_repair(target, tmp_path, monkeypatch
 
 SUITE = """
 import pytest
-from gauntlet.harness.engine.load import under_faults
+from gauntlet.harness.engine.steps import load_under_faults
 from gauntlet.harness.targets import deadlines
 
 deadlines.RECOVERY_SECONDS = deadlines.FOR_EACH_MEMBER = deadlines.RECOVERY_TIMEOUTS = 0.1
-under_faults.UNDO_SECONDS = 0.1
+load_under_faults.UNDO_SECONDS = 0.1
 
 @pytest.mark.gauntlet(phases="plan.toml", workload="kv", clients=2, rate=50, duration=0.5, seed=1)
 def test_that_expects_no_pass(gauntlet_run):

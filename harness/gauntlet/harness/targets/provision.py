@@ -31,9 +31,10 @@ from gauntlet.harness.settings.member_settings import (
 from gauntlet.harness.settings.options import OPTIONS, Options
 from gauntlet.harness.settings.target_spec import TargetSpec
 from gauntlet.harness.settings.validators import for_member
-from gauntlet.harness.targets import Target, TargetOptions, create_target
+from gauntlet.harness.targets.base import Target, TargetOptions
 from gauntlet.harness.targets.deadlines import start_deadline
 from gauntlet.harness.targets.external.endpoints import EndpointsTarget
+from gauntlet.harness.targets.factory import create_target
 from gauntlet.harness.targets.needs import ALL_LINKS, Needs
 
 _NO_NEEDS: Final = Needs()

@@ -127,7 +127,7 @@ def stores(checkout, monkeypatch):
     for name in ("found_programs", "find_covdata", "warm_up", "why_no_failpoints"):
         monkeypatch.setattr(runner, name, lambda *_arguments, **_options: "")
     monkeypatch.setattr(runner, "cores", lambda: 1)
-    monkeypatch.setattr(runner.numbered, "series", series)
+    monkeypatch.setattr(runner.numbered_sequences, "series", series)
     monkeypatch.setattr(search, "settable", lambda *_arguments, **_options: [])
     for module in (stage_clock, replay_on_base):
         monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: stores.now))
@@ -136,7 +136,7 @@ def stores(checkout, monkeypatch):
 
 def series(name, _seed, _abilities):
     """Returns three cases without their sequences, which would take long to draw."""
-    return runner.numbered.named_in(f"{name}_{number}" for number in range(1, 4))
+    return runner.numbered_sequences.named_in(f"{name}_{number}" for number in range(1, 4))
 
 
 def conformance(capsys, *words):
