@@ -95,12 +95,29 @@ def command_help(context: click.Context) -> Iterator[str]:
         for paragraph in inspect.cleandoc(text).split("\n\n"):
             verbatim = paragraph.startswith("\b")  # click's mark for lines that must not be wrapped
             yield f"```text{paragraph[1:]}\n```" if verbatim else prose(paragraph)
-    groups = defaultdict(list)
+    groups, as_for_run = defaultdict(list), []
     for param in command.params:
         if isinstance(param, click.Option) and not param.hidden:
-            groups[getattr(param, "group", "Options")].append((option_usage(param), option_meaning(param)))
+            if is_as_for_run(context, param):
+                as_for_run.append(max(param.opts, key=len))
+            else:
+                groups[getattr(param, "group", "Options")].append(
+                    (option_usage(param), option_meaning(param))
+                )
     for title, rows in groups.items():
         yield table((title, "meaning"), rows)
+    if as_for_run:
+        yield f"As for [`gauntlet run`](#gauntlet-run): {names(as_for_run)}."
+
+
+def is_as_for_run(context: click.Context, option: click.Option) -> bool:
+    """Returns whether `gauntlet run` has this option of another command, and describes it alike."""
+    if context.find_root().command is not cli.main or context.info_name == "run":
+        return False
+    of_run = options_of("run").get(option.opts[0])
+    if of_run is None or of_run.hidden:
+        return False
+    return (option_usage(of_run), option_meaning(of_run)) == (option_usage(option), option_meaning(option))
 
 
 def option_usage(option: click.Option) -> str:
