@@ -1,10 +1,12 @@
 """Counts how often a healthy store does not pass.
 
-    python scripts/false_alarms.py --real 200 --simulated 800 --out false-alarms
+    python scripts/false_alarms.py --real 100 --simulated 1000 --out false-alarms
 
 Each sample is drawn from the seed: a test that `gauntlet init` writes, a test of a suite, an example
-scenario, or a default run, on the node or on etcd. A real one runs beside a busy process, and in three of
-four a member, Gauntlet or both are stopped now and then. Four of five simulated ones have a light rate.
+scenario, a default run, one run of a hunt, or a drawn sequence, on the node or on etcd. A default run has
+one, three or five members, and one in three has authentication. A real sample runs beside a busy process,
+and in three of four a member, Gauntlet or both are stopped now and then. Four of five simulated default runs
+and suites have a light rate.
 A test that is skipped is drawn again.
 
 Results are appended to OUT/results.jsonl, and the same command continues an interrupted count. A sample that
@@ -27,7 +29,7 @@ import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor, as_completed
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from random import Random
 from typing import Any, Final
@@ -36,7 +38,20 @@ import psutil
 
 SCENARIOS: Final = Path(__file__).resolve().parents[1] / "examples" / "scenarios"
 TARGETS: Final = {"real": ("reference", "etcd:3.7.4"), "simulated": ("simulated", "simulated:etcd:3.7.4")}
-SOURCES: Final = {"init": 3, "smoke": 2, "standard": 2, "long": 1, "scenarios": 4, "run": 4}  # with weights
+# Each with its weight.
+SOURCES: Final = {
+    "init": 3,
+    "smoke": 2,
+    "standard": 2,
+    "long": 1,
+    "scenarios": 4,
+    "run": 6,
+    "hunt": 3,
+    "sequence": 3,
+}
+MEMBERS: Final = (1, 3, 3, 5)  # of a default run
+AUTH_SHARE: Final = 1 / 3  # of the default runs
+SEQUENCES: Final = 6  # of a seed's series, of which one is played
 STALLED: Final = ("nothing", "member", "gauntlet", "both")
 LIGHT_RATE: Final = 100  # steps a second; at the default, a simulated run spends most of its CPU on the load
 LIGHT_SHARE: Final = 0.8  # of the simulated samples
@@ -66,6 +81,9 @@ class Sample:
     source: str
     stalled: str
     is_light: bool = False
+    members: int = 3
+    has_auth: bool = False
+    sequence: int = 1
 
 
 def draw(seed: int, kind: str, number: int) -> Sample:
@@ -74,7 +92,13 @@ def draw(seed: int, kind: str, number: int) -> Sample:
     [source] = random.choices(list(SOURCES), list(SOURCES.values()))
     stalled = random.choice(STALLED) if kind == "real" else "nothing"
     target = random.choice(TARGETS[kind])
-    return Sample(name, kind, target, source, stalled, kind == "simulated" and random.random() < LIGHT_SHARE)
+    is_light = kind == "simulated" and random.random() < LIGHT_SHARE
+    sample = Sample(name, kind, target, source, stalled, is_light)
+    if source == "run":
+        return replace(sample, members=random.choice(MEMBERS), has_auth=random.random() < AUTH_SHARE)
+    if source == "sequence":
+        return replace(sample, sequence=random.randint(1, SEQUENCES))
+    return sample
 
 
 def prepare(sample: Sample, folder: Path, scenarios: dict[str, str]) -> list[str]:
@@ -82,8 +106,26 @@ def prepare(sample: Sample, folder: Path, scenarios: dict[str, str]) -> list[str
     gauntlet = [sys.executable, "-m", "gauntlet.harness"]
     (folder / "pyproject.toml").touch()  # or that of a folder above would apply
     if sample.source == "run":
-        rate = [f"--rate={LIGHT_RATE}"] if sample.is_light else []
-        return [*gauntlet, "run", "--target", sample.target, *rate, "--seed"]
+        command = [*gauntlet, "run", "--target", sample.target, f"--nodes={sample.members}"]
+        if sample.has_auth:
+            command.append("--auth")
+        if sample.is_light:
+            command.append(f"--rate={LIGHT_RATE}")
+        return [*command, "--seed"]
+    if sample.source == "hunt":  # which finishes the one run that it has begun
+        return [
+            *gauntlet,
+            "hunt",
+            "--target",
+            sample.target,
+            "--for=1s",
+            "--jobs=1",
+            "--no-shrink",
+            "--first",
+        ]
+    if sample.source == "sequence":
+        case = f"--case=sequences.drawn_{sample.sequence}"
+        return [*gauntlet, "conformance", "--target", sample.target, case, "--seed"]
     (folder / "one_test.py").write_text(ONE_TEST)
     (folder / "pytest.ini").touch()
     if sample.source == "init":

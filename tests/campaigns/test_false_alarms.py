@@ -28,6 +28,13 @@ def test_every_combination_is_drawn(kind, stalled):
     assert drawn == set(product(SCRIPT["TARGETS"][kind], SCRIPT["SOURCES"], stalled))
 
 
+def test_default_runs_have_every_size_with_and_without_authentication(tmp_path):
+    samples = [SCRIPT["draw"](1, "real", number) for number in range(200)]
+    commands = [SCRIPT["prepare"](sample, tmp_path, {}) for sample in samples if sample.source == "run"]
+    drawn = {(word, "--auth" in command) for command in commands for word in command if "--nodes" in word}
+    assert drawn == set(product(["--nodes=1", "--nodes=3", "--nodes=5"], [False, True]))
+
+
 @pytest.mark.parametrize("source", ["run", "smoke"])
 def test_most_simulated_samples_have_a_light_rate(source, tmp_path):
     def is_light(kind, number):
