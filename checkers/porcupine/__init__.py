@@ -17,7 +17,7 @@ from porcupine.problem import Reductions
 from porcupine.search import Budget, Stats, Verdict
 from porcupine.verify import CertificateError, verify
 
-__version__ = "0.5.0"  # of porcupine-py and of etcd-gauntlet: both builds read it here
+__version__ = "0.6.0"  # of porcupine-py and of etcd-gauntlet: both builds read it here
 
 __all__ = [
     "ANYTHING",
