@@ -186,7 +186,10 @@ class Client:
         self._changed = 0  # calls that changed something, or may have
 
     def require_leader(self) -> None:
-        """Makes this client's later calls and new streams fail at a member that has no leader."""
+        """Makes this client's later calls and new streams fail at a member that has no leader.
+
+        Their history lines are marked `require_leader`.
+        """
         if self.by_gateway:
             raise ValueError("require_leader is for gRPC clients, not for those of the JSON gateway")
         self.requires_leader = self._connection.requires_leader = True

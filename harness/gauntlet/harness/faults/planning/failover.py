@@ -1,5 +1,7 @@
 """Makes a generated schedule include one fault that disables the leader until a new leader accepts a write.
 
+A fault of the usual length would replace no leader where the election timeout is 5 s, as in k3s.
+
 It uses the first generated fault that hits only the leader, and that no other fault of its phase disturbs. If
 there is none, a phase is added, and the generated faults keep their IDs. A user-defined fault class keeps its
 own duration.

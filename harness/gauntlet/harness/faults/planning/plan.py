@@ -9,7 +9,8 @@ Rules:
 3. Faults are drawn without replacement: none comes a second time before all came once, as far as they fit.
 4. The members that process faults hold at one time stay a minority, unless one fault takes more by itself.
 5. A fault lasts as long in a short run as in a long one, because a fault that is shorter than an election
-   tests other things than a longer one. A short run has fewer faults, and at least one.
+   tests other things than a longer one. A short run has fewer faults, and at least one. The length counts
+   from when the fault is in force, so that a slow machine does not shorten it.
 6. A plan may begin with the decisive faults (first_faults.py), each in a phase of its own. Other faults join
    those phases if they neither prolong nor weaken them. The second power loss is drawn separately, stays
    alone and gets the last ID, so it changes nothing else in a seed's plan.

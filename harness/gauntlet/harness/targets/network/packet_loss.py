@@ -3,6 +3,9 @@
 A filter on the socket itself does that (socket(7)), so no firewall is changed, and nothing outlives the
 connection. The sockets belong to our own processes, and are borrowed briefly with pidfd_getfd(2).
 
+The packet loss toxic of Toxiproxy 2.13 is not used. It removes bytes from a TCP stream, which could alter
+unencrypted requests and cause false violations.
+
 Rules:
 1. A borrowed socket is closed at once: while it is held, its owner cannot close the connection.
 2. Listening sockets are left alone. Connections that they accept would inherit the filter, and could be
