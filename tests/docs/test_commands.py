@@ -35,7 +35,14 @@ from support.needs import need
 from support.tiers import retried
 
 TOP = Path(__file__).resolve().parents[2]
-GUIDES = "test/*-*", "extend/*", "start/read-a-report", "search/soak-a-cluster", "node/run-the-node"
+GUIDES = (
+    "test/*-*",
+    "extend/*",
+    "start/read-a-report",
+    "search/soak-a-cluster",
+    "node/run-the-node",
+    "reference/benchmarks",
+)
 HOW_TO = sorted(str(path.relative_to(TOP)) for each in GUIDES for path in TOP.glob(f"docs/{each}.md"))
 DOCUMENTS = ["README.md", "CONTRIBUTING.md", "docs/start/tutorial.md", *HOW_TO]
 AFTER_README = [
