@@ -166,7 +166,11 @@ class _Checking:
 
     @property
     def only_searches(self) -> bool:
-        """Whether every part needs a plain search, because there is no witness and no shortcut to try."""
+        """Whether a linearizability search is the only way to check the history's partitions.
+
+        That is so if the caller suggested no order (witness) and the model has no faster algorithm of its
+        own.
+        """
         return not self.witnesses and not as_meant(self.model).has_shortcut
 
     def model_of(self, key: Hashable, operations: Sequence[Operation]) -> Model[Any]:
@@ -176,7 +180,9 @@ class _Checking:
         return self._part_models[key]
 
     def budget_left(self) -> Budget:
-        """Returns the budget less the configurations of the finished parts and the time since the start."""
+        """Returns how much search effort (configurations explored) and time is left for the remaining
+        partitions.
+        """
         left = self.budget
         if left.configurations is not None:
             spent = self.result.stats.configurations
@@ -256,7 +262,11 @@ def _check_in_parallel(checking: _Checking, parts: _Parts, executor: Executor | 
 
 
 def _check_in_turn(checking: _Checking, parts: _Parts) -> None:
-    """Checks one part after the other, each by its witness, the model's shortcut, or else a full search."""
+    """Checks the partitions of a history for linearizability, one after the other.
+
+    For each it tries the order that the caller suggested, then the model's own faster algorithm, then a full
+    search.
+    """
     result = checking.result
     for key, operations in parts.items():
         budget = checking.budget_left() if result.parts else checking.budget
@@ -287,9 +297,11 @@ def _by_witness(
 
 
 def _by_shortcut(checking: _Checking, operations: Sequence[Operation], budget: Budget) -> SearchResult | None:
-    """Tries a brief search, and then the model's shortcut. Returns None if only the full search can decide.
+    """Tries to decide linearizability cheaply: by a brief search, then by the model's own algorithm (its
+    shortcut).
 
-    The shortcut is not trusted: its order is verified, and the operations that it suspects are searched.
+    Returns None if only the full search can decide. The shortcut is not trusted: an order that it finds is
+    verified, and the operations that it blames are searched.
     """
     model, kernel, reductions, clock = checking.model, checking.kernel, checking.reductions, checking.clock
     brief = replace(budget, configurations=min(BRIEF, budget.configurations or BRIEF))
@@ -326,9 +338,11 @@ def _shrink_and_explain(checking: _Checking, part: Part) -> None:
 
 
 def _name_enough(explanation: Explanation, model: Model[Any]) -> None:
-    """Adds to the operations that an explanation names, until they have no valid order by themselves.
+    """Extends the operations that a failure's explanation cites, until they are not linearizable by
+    themselves.
 
-    The model of a part may have learned facts from operations that the explanation does not name.
+    They may be too few at first, because the model may have learned facts from other operations of the
+    partition.
     """
     named, small = explanation.operations, explanation.shrunk
     if small and named != small and has_order(named, model.for_part(named)):

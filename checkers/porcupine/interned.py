@@ -101,9 +101,10 @@ class Interned:
         return row
 
     def step(self, state: int, kind: int) -> Step:
-        """Applies an operation of this kind to a state, using the cache.
+        """Applies an operation to a state of the model, using the cache. Both are given by their integer IDs.
 
-        Returns the ID of the next state, a tuple of IDs for `OneOf`, or REJECTED.
+        Returns the ID of the next state, a tuple of IDs if several may follow, or REJECTED if the model
+        forbids the step.
         """
         row = self.row(state)
         known = row.get(kind)
@@ -114,7 +115,11 @@ class Interned:
         return known
 
     def ask(self, row: dict[int, Step], state: int, kind: int) -> Step:
-        """Calls the model for a step that is not cached yet, stores the result in `row` and returns it."""
+        """Asks the model what an operation of `kind` does to `state`, on a cache miss, and returns the
+        result.
+
+        The result is stored in `row`, that state's cache.
+        """
         self.steps += 1
         answer = self._model.step(self.states[state], self.kinds[kind])
         following: Step | None

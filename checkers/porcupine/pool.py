@@ -1,16 +1,18 @@
-"""The pool of indeterminate operations, which the search applies only where they make a difference.
+"""Decides where the linearizability search tries operations of unknown outcome: only where they make a
+difference.
 
-Those of equal call and response form a group. A group of m has m bits, and using one sets its lowest free
-bit, for the one that was called first: so "used no more than" is a subset test.
+Those of equal call and response form a group. A bit mask records which are used. A group of m has m bits, and
+using one sets its lowest free bit, for the one that was called first: so "used no more than" is a subset
+test.
 
 An unknown operation is used only where some operation that may come next is accepted only after it, or leads
 somewhere else than without it, or than before it. Take a shortest order with its unknown operations as late
 as possible: an unknown operation that the next one ignores could be left out or moved behind it.
 
-So unknown operations form chains, each of which ends just before a required operation that observes
-the change. Where the state is what the last write left (`LastWriter`), that one reads what the last of the
-chain wrote, which reads what the one before it wrote, and so on: the chain is found backwards, from the
-tokens that the required operations wait for.
+So unknown operations form chains, each of which ends just before a required (completed) operation that
+observes the change. Where the state is what the last write left (`LastWriter`), that one reads what the last
+of the chain wrote, which reads what the one before it wrote, and so on: the chain is found backwards, from
+the values that the required operations read.
 """
 
 from __future__ import annotations
@@ -36,15 +38,20 @@ class Group:
     needs: Hashable  # the token it reads: NOTHING when it is accepted everywhere, whatever was there before
 
     def free(self, used: int, end: float) -> bool:
-        """Returns whether the group has an operation that was called by the time `end` and is not yet
-        `used`.
+        """Returns whether the search can still apply one of these interchangeable operations of unknown
+        outcome.
+
+        That takes one that was called by the time `end`, and is not in `used`, the bit mask of those already
+        applied.
         """
         member = (used >> self.shift & self.full).bit_length()
         return member < len(self.calls) and self.calls[member] <= end
 
 
 class _Waits(dict[int, Hashable]):
-    """A lazily filled map from a kind of operation to the token (value) that it reads."""
+    """A cache of the value that each kind of operation must read, by the kind's ID. It asks the model on
+    first use.
+    """
 
     def __init__(self, model: LastWriter[Any], interned: Interned) -> None:
         self.model = model
@@ -56,10 +63,10 @@ class _Waits(dict[int, Hashable]):
 
 
 class Pool:
-    """The indeterminate operations that the search may apply, in groups of interchangeable ones.
+    """The operations of unknown outcome, which the linearizability search may apply or leave out.
 
-    They are numbered by their index in `operations`. If `reduced` is False, each is a group of its own and is
-    tried everywhere.
+    Interchangeable ones are grouped, so that only one of them is tried at each point. They are numbered by
+    their index in `operations`. If `reduced` is False, each is a group of its own and is tried everywhere.
     """
 
     def __init__(
@@ -116,12 +123,14 @@ class Pool:
             shift += len(group.members)
 
     def branches(self, state: int, used: int, pending: Sequence[int], end: float) -> list[tuple[int, int]]:
-        """Returns (-1 - group, next state) for each group of indeterminate operations worth applying in
+        """Returns the operations of unknown outcome that the linearizability search should try next in
         `state`.
 
-        `pending` are the kinds of the required operations that may come next, the first of which returns at
-        `end`. The most promising groups come first: those that a required operation needs, before those that
-        only another indeterminate one needs; and among them, those that can be used in fewer places.
+        Each item is (-1 - group, next state), for a group of interchangeable ones. `used` is the bit mask of
+        those already applied. `pending` are the kinds of the completed operations that may come next, the
+        first of which returns at `end`. The most promising groups come first: those that a completed
+        operation needs, before those that only another of unknown outcome needs; and among them, those that
+        can be used in fewer places.
         """
         if self._waits is not None:
             # A set's order varies between processes, and so would the order that is found.
@@ -153,7 +162,13 @@ class Pool:
     def _chains(
         self, model: LastWriter[Any], state: int, used: int, waited: dict[Hashable, None], end: float
     ) -> list[tuple[int, int]]:
-        """Returns the branches that start a chain of indeterminate writes leading to a value in `waited`."""
+        """Returns the writes of unknown outcome to try next, so that a read can get one of the values in
+        `waited`.
+
+        A write counts if it produces such a value, or starts a chain that does, such as `write 1`, `cas 1 2`
+        for a read of 2. It must be called by the time `end` and not be in the bit mask `used`. Each is
+        returned as (-1 - its group's number, next state).
+        """
         now = model.token(self._interned.states[state])
         waited.pop(now, None)
         work = list(waited)
@@ -182,19 +197,21 @@ class Pool:
         return [(-1 - number, after) for _, _, number, after in found]
 
     def ignored(self, kind: int) -> bool:
-        """Returns whether indeterminate operations can be ignored before an accepted required one of this
-        kind.
+        """Returns whether the search need not try operations of unknown outcome before a completed one of
+        this kind.
 
-        That is so if it could not observe any change that they make.
+        That is so if the completed one, which the model already accepts, could not observe any change that
+        they make.
         """
         return not self.groups or (self._waits is not None and self._waits[kind] is not ANYTHING)
 
     def _matters(self, state: int, kind: int, after: int, pending: Sequence[int], end: float) -> int:
-        """Ranks an indeterminate step from `state` to `after` by which next operation would notice the
-        change.
+        """Returns whether an operation of unknown outcome is worth trying, because a next one would notice
+        its effect.
 
-        Returns 1 if a required operation would, 2 if only another indeterminate one would, and 0 if none
-        would.
+        The operation is of `kind`, and leads from `state` to `after`. The result is 1 if one of the completed
+        operations that may come next (`pending`) would notice, 2 if only another of unknown outcome, called
+        by the time `end`, would, and 0 if none would.
         """
         step_of = self._interned.step
         row, row_after = self._interned.row(state), self._interned.row(after)
@@ -224,8 +241,11 @@ class Pool:
         return 0
 
     def use(self, branch: int, used: int) -> tuple[int, int]:
-        """Takes the next unused operation of the branch's group. Returns its index and the updated `used`
-        mask.
+        """Takes the next unused operation of unknown outcome from a group of interchangeable ones, to apply
+        it.
+
+        `branch` is -1 minus the group's number, and `used` is the bit mask of the operations already applied.
+        Returns the operation's index and the updated mask.
         """
         group = self.groups[-1 - branch]
         member = (used >> group.shift & group.full).bit_length()
@@ -239,8 +259,11 @@ class Pool:
         return known
 
     def _choosy_at(self, state: int) -> list[int]:
-        """Returns the numbers of the groups that may be accepted in `state`, but are not accepted in all
+        """Returns which indeterminate operations the model may accept in `state` but rejects in some other
         states.
+
+        An example is a compare-and-swap that expects the current value. The result has the numbers of their
+        groups (sets of interchangeable operations).
         """
         known = self._choosy.get(state)
         if known is None:

@@ -75,7 +75,11 @@ class Checker:
 def checker(
     name: str, about: str, quote: str = "", /, **guarantees: str | Guarantee
 ) -> Callable[[Judge], Checker]:
-    """Declares a check with its guarantees, in the order to show them. The manual lists them."""
+    """Returns a decorator that turns a function which judges a run's history into a named check.
+
+    `about` says what a valid verdict means, and `quote` gives etcd's own words for that. `guarantees` are the
+    properties that it checks, in the order to show them. The manual lists them.
+    """
     named = {key: Guarantee(each) if isinstance(each, str) else each for key, each in guarantees.items()}
     return lambda body: Checker(name, about, named, body, quote)
 

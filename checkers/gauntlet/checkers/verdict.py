@@ -144,7 +144,11 @@ def first_explanation(results: Iterable[CheckResult]) -> Explanation | None:
 
 
 def expectations_of(explanation: OfASearch) -> list[dict[str, Any]]:
-    """Converts the operations that a search could not linearize to the `expectations` of an `Explanation`."""
+    """Returns a JSON entry for each operation that a linearizability search could not place, for
+    results.json.
+
+    Each has the operation's ID and description, the reason, and the expected and actual response.
+    """
     told = ("description", "reason", "expected", "got")
     return [
         {"operation": each.operation.id} | {name: getattr(each, name) for name in told}

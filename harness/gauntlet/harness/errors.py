@@ -41,7 +41,9 @@ class RunFailed(AssertionError):
     """Raised for an invalid or unknown verdict, with the reason first and then how to repeat the run."""
 
     why = ""
-    """The message without the run's target, report and command, if it has those."""
+    """Only the reason for the failure: the error's message without the run's target, report and command to
+    repeat it, if the message has those.
+    """
 
 
 def is_of_this_machine(error: BaseException) -> bool:
@@ -52,8 +54,10 @@ def is_of_this_machine(error: BaseException) -> bool:
 def unknown(
     what: str, name: str, known: Iterable[str], listed_by: str = "", meant: Mapping[str, str] | None = None
 ) -> str:
-    """Returns the error message for an unknown name, from `porcupine.names.unknown`, which is imported
-    lazily.
+    """Returns the error message for an unknown name: `unknown model 'regster': did you mean register?`
+
+    `what` is the kind of thing, `listed_by` a command that lists the `known` names, and `meant` maps other
+    tools' terms to the names to suggest. It imports `porcupine.names` lazily to do the work.
     """
     from porcupine import names
 

@@ -491,7 +491,10 @@ def open_scenario(cluster: ClusterUnderTest) -> RunDirectory | None:
 
 
 def has_forgotten_scenario(cluster: ClusterUnderTest) -> bool:
-    """Returns whether a scenario was made and never entered, since this was last asked."""
+    """Returns whether a test called `cluster.scenario()` without entering the result in a `with` block.
+
+    Each such mistake is reported only once.
+    """
     unentered, cluster._unentered = cluster._unentered, set()
     return bool(unentered)
 

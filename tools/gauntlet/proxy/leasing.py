@@ -107,8 +107,10 @@ class Leasing:
         self._writing: list[list[Span]] = []
 
     async def unary(self, path: str, request: Message, metadata: Metadata) -> Any:
-        """Serves a unary call like `Forwarder.unary`, but applies the leasing protocol to reads and
-        writes.
+        """Serves a unary gRPC call in the proxy, and returns the response.
+
+        Reads may be answered from the cache of the keys that this proxy owns. Writes first make a key's owner
+        drop it from its cache. Other calls are forwarded.
         """
         self._forwarder.admit(request)
         if isinstance(request, pb.RangeRequest):

@@ -73,7 +73,9 @@ class Probing:
     administers: bool = False
     """Whether the probes also compact and change permissions during sharp phases (when workloads pause)."""
     sharp: asyncio.Event = field(default_factory=asyncio.Event)
-    """An event that is set during a sharp phase, in which the workloads pause and the probes go faster."""
+    """An event that is set while the workloads pause and the clients that probe for stale responses go faster
+    (a "sharp phase").
+    """
     slow_member: str = ""
     """The name of the member that was slowed down in the latest sharp phase (a burst of probing)."""
     is_changing_permissions: bool = False
@@ -82,7 +84,10 @@ class Probing:
     Only one such test runs at a time, because etcd refuses a request that overlaps any such change.
     """
     plain_writes: list[str] = field(default_factory=list)
-    """The write RPCs that `PlainChaser` probes may use. They use the first, and drop it if unimplemented."""
+    """The write RPCs, such as "KV/Txn", that the simple write-then-read probes for stale responses may use.
+
+    They use the first, and drop it if the store does not implement it.
+    """
 
 
 class Chaser(Workload):
@@ -125,7 +130,8 @@ class Chaser(Workload):
 
     @beside
     async def keep_reading(self, _etcd: Client) -> None:
-        """Sends reads at random times to this probe's member while a sharp phase is slowing that member down.
+        """Sends reads at random times to this client's member while it is slowed down to provoke stale
+        responses.
 
         A race window may open only just after an event that no client sees, such as the end of another read.
         """

@@ -60,9 +60,10 @@ _WHY_LATE: Final = {
 
 
 class UnnamedClients:
-    """The evidence type for changes that a watch of a test's unnamed clients skipped.
+    """Marks a finding that a watch skipped changes as uncertain, because the test did not name its clients.
 
-    Those clients cannot be told apart, and the gap is a violation only if they are all the same client.
+    Such clients cannot be told apart. One watch ending and a later one starting further on is a violation
+    only if both belong to the same client.
     """
 
 
@@ -170,10 +171,12 @@ class _View:
         return self.knowledge.first_read(change, self._keeps_values(change.key))
 
     def _forced_from_ns(self, watch: Watch) -> int:
-        """Returns the start time of the first `hold-watch` fault after `watch` was established, or NEVER.
+        """Returns the time from which the application's reads no longer make up for changes that `watch`
+        skipped.
 
-        That fault forces the process to list again, so reads from then on do not excuse changes that `watch`
-        skipped (rule 3). For a process that polls, the result is always NEVER.
+        That is when the first `hold-watch` fault after the watch's creation began, since that fault forces
+        the process to read its keys again. The result is NEVER if there is no such fault, or if the process
+        polls anyway.
         """
         if self._polls:
             return NEVER
@@ -221,7 +224,8 @@ class _View:
         )
 
     def _is_own(self, change: Change) -> bool:
-        """Returns whether the process itself is responsible for `change`.
+        """Returns whether the application process needs no watch event for `change`, being responsible for
+        it.
 
         That is so if it made the change, overwrote it before watching, or wrote the leased key that the
         change deletes.
@@ -234,7 +238,7 @@ class _View:
 
     @cached_property
     def _end_ns(self) -> int:
-        """The time at which the view's last watch, or the run, ended.
+        """The time at which the application process stopped watching this key range, or else the run ended.
 
         Whether the process watches again after that is left to the check of its recovery.
         """
@@ -248,8 +252,10 @@ class _View:
 
     @cached_property
     def _excused(self) -> Windows:
-        """The time windows in which the process could not reach a quorum, or had no watch by its own
-        choice.
+        """The time windows that do not count when measuring how late an application process learned of a
+        change.
+
+        In them it could not reach a quorum, or had no watch by its own choice.
         """
         broken = {watch.ended_ns for watch in self.attempts if watch.is_broken}
         pauses = map(Span, self._open.ends, self._open.starts[1:])
@@ -302,7 +308,11 @@ class _View:
         }
 
     def gaps(self, tally: Tally) -> Iterator[Finding]:
-        """Yields a violation for each watch that skipped changes, unless it only deserves a note."""
+        """Yields a violation for each watch that the application restarted at too late a revision, missing
+        changes.
+
+        A gap that a correct application could also have is only noted in `tally`.
+        """
         tally.saw(GUARANTEE, sum(watch.call_ns >= self.traffic.run.begin_ns for watch in self.watches))
         noted = set()
         for place, skipped in self._skipped.items():

@@ -34,8 +34,9 @@ _HARMLESS: Final = (Effect.REQUESTS, Effect.CLIENTS)
 
 
 def may_lack_started_voters(run: Run, attempt: Attempt) -> bool:
-    """Returns whether etcd may have refused the membership change with "not enough started members" (rule 1
-    in the module's docstring).
+    """Returns whether etcd may rightly have refused the membership change with "not enough started members".
+
+    It does so if the voters that have started would be no quorum after the change.
     """
     if attempt.rpc not in (ADD, REMOVE, PROMOTE) or attempt.request.get("isLearner"):
         return False
@@ -57,8 +58,10 @@ def may_lack_started_voters(run: Run, attempt: Attempt) -> bool:
 
 
 def may_lack_connections(run: Run, attempt: Attempt) -> bool:
-    """Returns whether etcd may have refused the membership change with "unhealthy cluster", because too few
-    voters were connected (rule 2 in the module's docstring).
+    """Returns whether etcd may rightly have refused the membership change with "unhealthy cluster".
+
+    It does so if too few voters for a quorum after the change were connected to the member that got the
+    request.
     """
     if attempt.rpc not in (ADD, REMOVE):
         return False

@@ -61,7 +61,8 @@ def same_changes(one: Sequence[Change], other: Sequence[Change]) -> bool:
 def differences(call: Any, expected: Any, got: Any, pieces: Sequence[int] = ()) -> list[Difference]:
     """Returns the differences between the expected and the recorded response to `call`.
 
-    Neither response may be an error. One kind of difference does not hide another.
+    Neither response may be an error. One kind of difference does not hide another. For a streamed range,
+    `pieces` is the number of key-value pairs in each message.
     """
     if expected == got:
         return []
@@ -132,7 +133,8 @@ def _by_numbers(code: Code, evidence: WrongRange) -> Difference:
 def wrong_pairs(evidence: WrongRange) -> list[Difference]:
     """Returns the differences between the expected and the recorded key-value pairs of a range response.
 
-    `differences` omits these if the response's `count` or `more` is wrong.
+    The comparison of whole responses (`differences`) omits these if the response's `count` or `more` is
+    wrong.
     """
     call, found, got = evidence[:3]
     if got.kvs is None or call.count_only:

@@ -156,8 +156,9 @@ def _settle(each: _Element) -> None:
 
 
 def _taken(report: Report, history: _History, element: Hashable, each: _Element) -> None:
-    """Reports a dequeued element that had not been enqueued, or was dequeued more often than enqueued (rules
-    1 and 2).
+    """Reports a dequeued element that had not been enqueued, or was dequeued more often than enqueued.
+
+    `each` has the enqueues and dequeues of `element`.
     """
     if not each.taken:
         return
@@ -216,7 +217,12 @@ def _never_taken(history: _History) -> list[Op]:
 
 
 def _lost(report: Report, history: _History, lost: Sequence[Op]) -> None:
-    """Reports lost elements (rule 3), each with the first later dequeue that found the queue empty."""
+    """Reports elements that the queue lost: they were enqueued and never dequeued, yet it was later found
+    empty.
+
+    `lost` are the enqueues of never-dequeued elements. Each report cites the first dequeue that shows the
+    loss.
+    """
     ends = [op.end for op in lost]
     told = 0
     for empty in history.empty:
@@ -248,7 +254,10 @@ def _lose(report: Report, add: Op, empty: Op, excused: int) -> None:
 
 
 def _order(report: Report, single: Sequence[_Element], sure: bool) -> None:
-    """Reports elements that were dequeued ahead of an element that was certainly enqueued earlier (rule 4).
+    """Reports FIFO violations: elements that were dequeued ahead of one that was certainly enqueued earlier.
+
+    `single` are the elements enqueued once and dequeued at most once. `sure` says that no dequeue has an
+    unknown outcome, so that elements which were never dequeued count too.
 
     Goes through the enqueues by call time, and tracks the latest dequeue call among the enqueues that had
     already returned.
@@ -271,8 +280,10 @@ def _order(report: Report, single: Sequence[_Element], sure: bool) -> None:
 
 
 def _passed_over(report: Report, history: _History, single: Sequence[_Element], lost: Sequence[Op]) -> None:
-    """Reports the first element that overtook more never-dequeued elements than the dequeues of unknown
-    outcome can explain (rule 4).
+    """Reports a FIFO violation: the first element that was dequeued while earlier ones (`lost`) never were.
+
+    There must be more of those than dequeues of unknown outcome could have taken. `single` are the elements
+    enqueued once and dequeued at most once.
     """
     ends = [op.end for op in lost]
     for each in sorted((each for each in single if each.taken), key=_taken_at):
@@ -303,10 +314,11 @@ def _overtaken(report: Report, first: _Element, second: _Element, but: str = "")
 
 
 def _empty(report: Report, history: _History, single: Sequence[_Element], sure: bool) -> None:
-    """Reports dequeues that found the queue empty although it certainly held an element the whole time (rule
-    5).
+    """Reports dequeues that found the queue empty although it certainly held an element the whole time.
 
-    The intervals in which each element was certainly in the queue are merged wherever they overlap.
+    `single` are the elements enqueued once and dequeued at most once. `sure` says that no dequeue has an
+    unknown outcome, so that elements which were never dequeued count too. The intervals in which each element
+    was certainly in the queue are merged wherever they overlap.
     """
     spans = sorted(
         (

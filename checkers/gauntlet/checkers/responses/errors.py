@@ -249,8 +249,9 @@ def _explain(conditions: Conditions, failure: Failure) -> _Explained:
 
 
 def _transient(conditions: Conditions, failure: Failure, text: str) -> _Explained:
-    """Classifies an error that may occur at any time, such as a timeout, a lost leader or an unsupported call
-    (rule 2).
+    """Judges an error that may occur at any time, such as a timeout, a lost leader or an unsupported call.
+
+    Such an error is normally no violation. `text` is its message.
     """
     if messages.is_a_lack(failure):
         of_kubernetes = conditions.run.load is not None and conditions.run.load.name == "kubernetes"
@@ -274,10 +275,11 @@ def _ruled_out(cause: Cause, conditions: Conditions, failure: Failure) -> str:
 
 
 def _in_other_words(conditions: Conditions, failure: Failure) -> _Explained:
-    """Looks for the cause of an error whose message is not one of etcd's (rule 3).
+    """Judges whether an error is legitimate, when its message is not one that etcd uses.
 
-    Calls through the JSON gateway and calls that were cancelled at once are excused, because they have errors
-    of their own.
+    A refusal needs an invalid request or another of etcd's reasons to refuse, and an internal error needs a
+    fault. Calls through the JSON gateway and calls that were cancelled at once are excused, because they have
+    errors of their own.
     """
     if failure.tags.get("gateway") or failure.tags.get("hurried"):
         return _Explained(

@@ -44,8 +44,11 @@ _Shown = Iterator[tuple[int, bytes, c.KV | None]]
 
 
 def _shown(call: Any, answer: Any, revision: int, took: bool, names: Sequence[bytes]) -> _Shown:
-    """Yields (revision, key, pair) for each key whose state the response to `call` reveals. The pair is None
-    if the key was absent.
+    """Yields (revision, key, key-value pair) for each key whose state the response `answer` to `call`
+    reveals.
+
+    The pair is None if the key was absent. `revision` is the response's, and `took` is whether the call
+    created it by a write. `names` are the sorted keys of interest.
     """
     if isinstance(call, c.Range):
         yield from _ranged(call, answer, call.revision if call.revision > 0 else revision, names)

@@ -169,7 +169,9 @@ class Store:
         return [kv for each in keys if (kv := self.get(each, revision)) is not None]
 
     def covers(self, key: bytes, end: bytes) -> bool:
-        """Returns whether the key range lies entirely within the store's `scope`."""
+        """Returns whether the range from `key` to `end` lies entirely within the keys whose history this
+        store knows.
+        """
         start, stop = self.scope
         if key < start:
             return False
@@ -179,5 +181,5 @@ class Store:
 
 
 def covered(store: Store, call: c.Call) -> bool:
-    """Returns whether all keys that the call touches lie within the store's `scope`."""
+    """Returns whether all keys that the call touches lie within the key range whose history `store` knows."""
     return store.scope == EVERYTHING or all(store.covers(*span) for span in spans(call))

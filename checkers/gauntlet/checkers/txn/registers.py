@@ -102,8 +102,10 @@ class Registers(Analysis):
             self.findings.add(Anomaly(G1B, text, [writer, txn]))
 
     def _seen_versions(self, key: Key) -> dict[Value, Txn]:
-        """Returns the key's values that were certainly installed, each with its writer: those that were read,
-        and the final writes of transactions that took effect (rule 4).
+        """Returns the values that the key certainly had, each with the transaction that wrote it.
+
+        They are the values that were read, and the final writes of transactions that are known to have taken
+        effect.
         """
         readers = self._readers.get(key, {})
         intermediate = self.writers.intermediate.get(key, ())
@@ -179,10 +181,10 @@ class Registers(Analysis):
                 graph.add(reader.index, node, RW)
 
     def _by_time(self, graph: Graph, key: Key, versions: dict[Value, Txn]) -> None:
-        """Adds the edges that real time implies between a key's versions (rule 3).
+        """Adds to the transactions' dependency graph the edges that real time implies between a key's values.
 
-        One version precedes another if a transaction that wrote or read it returned before one that wrote or
-        read the other was called.
+        One value precedes another if a transaction that wrote or read it returned before one that wrote or
+        read the other was called. `versions` maps each value to its writer.
         """
         first: dict[Value, float] = {}
         last: dict[Value, int] = {}

@@ -291,9 +291,12 @@ class _Search:
     # ---- guesses and their consequences ----
 
     def _exclude(self, pairs: Sequence[_Before], facts: Collection[_Before], txns: Sequence[int]) -> None:
-        """Records that, given `facts`, the version `pairs` cannot all stay in their current order.
+        """Resolves a conflict in the search for an order of each key's writes that satisfies the isolation
+        level.
 
-        Reverses one undecided pair, or retracts a guess if all pairs are already decided.
+        Each of `pairs` says that one write precedes another, and given `facts` and the transactions `txns`,
+        they cannot all hold. Reverses one undecided pair, or retracts a guess if all pairs are already
+        decided.
         """
         if not all(self._is_before(each.first, each.second) for each in pairs):
             return
@@ -339,9 +342,12 @@ class _Search:
                 self._facts[fact.key, fact.first, fact.second] = fact
 
     def _retract(self, premises: Sequence[_Before], txns: Sequence[int]) -> list[_Before]:
-        """Withdraws the latest guess behind the contradictory `premises`, and returns its opposite.
+        """Backtracks in the search for an order of writes: withdraws the latest guess behind the
+        contradictory `premises`.
 
-        The list is empty for a guess about real time. Raises `_Refuted` if the premises depend on no guess.
+        Returns a list with the guess's opposite, which `txns` help to prove, or [] if the guess was that a
+        transaction began after its call. Raises `_Refuted` if the premises depend on no guess, so that no
+        valid order exists.
         """
         latest = max(
             (guess for each in premises for guess in each.guesses), key=attrgetter("number"), default=None

@@ -1,5 +1,8 @@
 """Divides a history into small parts in which to check that operations on several keys are atomic.
 
+An *action* is an operation's atomic reads and writes. It is *optional* if it may never have happened, as
+after a timeout.
+
 1. An optional action whose value a read observed, and nothing else wrote, did happen, and before that read
    returned. The other optional actions are taken key by key, and link nothing.
 2. The actions of a key are cut into *stretches*, at moments when none of them is under way and the value is
@@ -36,7 +39,8 @@ class _Stretch:
 
 
 def linked_parts(actions: Sequence[Action], first: Value) -> Iterator[Part]:
-    """Yields the parts of the history in which multi-key actions link several keys.
+    """Yields the pieces of a history whose keys must be checked for linearizability together, because
+    operations such as txns touch several of them at once.
 
     `first` is the initial value of every key.
     """
@@ -66,7 +70,11 @@ def linked_parts(actions: Sequence[Action], first: Value) -> Iterator[Part]:
 
 
 def stretches_of_key(key: bytes, actions: Sequence[Action], first: Value) -> Iterator[Part]:
-    """Cuts the actions on a single key into consecutive stretches, and yields each as a part to search."""
+    """Cuts one key's history into consecutive time slices, and yields each for its own linearizability
+    search.
+
+    `first` is the key's initial value.
+    """
     actions = _with_observed_required(actions)
     optional = _Optional(key, actions, first)
     for stretch in _stretches(key, actions):
@@ -161,9 +169,10 @@ class _Optional:
                 self._needing[own.reads.get(key, PRESENT)].setdefault(kind, []).append(own)
 
     def around(self, stretch: _Stretch) -> list[Action]:
-        """Returns the stretch's initial write, and the indeterminate writes that can take effect within it.
+        """Returns the extra writes needed to check `stretch`, a time slice of one key's history, on its own.
 
-        Equivalent writes are limited to the number of the stretch's actions that observe the key, since no
+        They are a write of its initial value, and the indeterminate writes that can take effect within it.
+        Equivalent writes are limited to the number of the slice's operations that observe the key, since no
         more can matter.
         """
         key = self._key

@@ -30,9 +30,9 @@ _UNWRITTEN: Final = "a token that nothing writes"
 
 
 class _KeyStep(NamedTuple):
-    """An action on a single key, as an input of the register model.
+    """An operation on a single key, as the linearizability search's register model takes it.
 
-    `token` is the value that the action must read, as `LastWriter.reads` returns it. If it is ANYTHING, the
+    `token` is the value that the operation must read. If that is the wildcard ANYTHING, the conditions in
     `clauses` decide which values are accepted.
     """
 
@@ -185,7 +185,11 @@ class Searcher:
 
 
 def _operations(actions: Sequence[Action], steps: Sequence[Hashable]) -> list[Operation]:
-    """Returns the actions as porcupine's operations. The client of each is its position."""
+    """Converts `actions` to operations for the linearizability checker, with `steps` as their inputs to the
+    model.
+
+    Each gets its index as its client ID, so that the order found can be mapped back to the actions.
+    """
     return [
         Operation(
             number,

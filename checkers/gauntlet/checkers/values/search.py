@@ -175,7 +175,11 @@ def _translate(run: Run, scope: Scope, distrusted: Collection[int]) -> _Translat
 
 
 def _why_irrelevant(operation: Operation, run: Run, is_distrusted: bool) -> str:
-    """Returns why the operation neither changed nor showed a value in this history, or "" if it may have."""
+    """Returns why the linearizability check can leave the operation out, such as "serializable reads", or "".
+
+    It can if the operation neither changed nor showed a value in this history. With `is_distrusted`, its
+    outcome counts as unknown, whatever its response says.
+    """
     call = operation.call
     if not isinstance(call, c.REQUESTS):
         return "calls that neither read nor write keys"

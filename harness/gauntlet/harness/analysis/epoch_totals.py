@@ -25,9 +25,10 @@ by field name. It also applies to the numbers nested in that field.
 
 
 def added_up(details: Sequence[Mapping[str, Any]], numbers: _Combine | None = None) -> dict[str, Any]:
-    """Merges a check's details from several epochs into one dictionary.
+    """Merges a check's statistics from the parts (epochs) of a long run into one dictionary.
 
     Counts are added, lists are concatenated, and booleans must all be true. For other values, the last wins.
+    `numbers` is a function, such as `max`, that combines numbers instead of the sum.
     """
     if all(each.get("state") in _STATES for each in details):  # of a guarantee
         details = sorted(details, key=lambda each: -_STATES.index(each["state"]))

@@ -66,7 +66,9 @@ class Activity(Described, ABC):
     """
 
     sizes: ClassVar[tuple[str, ...]] = ("keys", "value_size")
-    """The names of the fields of `Sizes` that affect this activity."""
+    """The names of the benchmark's size parameters, such as the number of keys, that affect this background
+    activity.
+    """
     repeats: ClassVar[bool] = False
     """Whether the activity is repeated until the planned time is over."""
     is_timed: ClassVar[bool] = True

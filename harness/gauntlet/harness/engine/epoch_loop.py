@@ -1,4 +1,5 @@
-"""Drives a run through its epochs. Each is checked while the next one runs, so memory use stays constant.
+"""Drives a long run as consecutive parts (epochs). Each is checked while the next one runs, so memory use
+stays constant.
 
 The same cluster serves all epochs. It is replaced only if a workload's checks need a new one, or if a known
 bug has corrupted it. The first violation ends the run, unless the cluster serves a user's application.

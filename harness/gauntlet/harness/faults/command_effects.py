@@ -49,9 +49,10 @@ class Symptoms:
                 await self._start_times.has_changed(name)
 
     async def look(self, is_alone: Callable[[], bool]) -> None:
-        """Examines the members and records their symptoms in `seen`.
+        """Probes the members for effects of a user's fault command, such as a restart, and records them in
+        `seen`.
 
-        `is_alone` returns whether no other fault has affected members since `begin`.
+        `is_alone` returns whether no other fault has affected members since the observation began.
         """
         sightings = await self._look_at_all()
         self._note(sightings, is_alone())

@@ -230,11 +230,11 @@ def _for_a_command(seed: int, target: str, given: Mapping[str, Any]) -> Plan:
 
 
 def with_outages(plan: Plan, given: Mapping[str, Any], seconds: float) -> Plan:
-    """Returns the plan with the long outage faults added, for every fourth seed of a hunt on a user's
-    service.
+    """Adds the long outage faults to every fourth seed's plan, when a user's service is tested with many
+    seeds.
 
-    That requires a hunt of at least OUTAGES_FROM `seconds`, in which the user has set neither the faults nor
-    the duration.
+    The plan is returned unchanged if the whole search lasts less than OUTAGES_FROM `seconds`, or if the
+    user's options (`given`) set the faults or the duration.
     """
     if plan.seed % 4 != 1 or seconds < OUTAGES_FROM or given.keys() & {"faults", "duration"}:
         return plan
@@ -259,8 +259,8 @@ def has_episodes(seed: int, target: str, given: Mapping[str, Any]) -> bool:
 
 
 def commanded(faults: str, shell: str = "") -> bool:
-    """Returns whether the user's commands or shell inject any of the faults. If so, all runs share one
-    cluster.
+    """Returns whether any of the comma-separated `faults` is injected by the user's own commands, or through
+    `shell`, the value of `--shell`. If so, all runs of a multi-seed search share one cluster.
     """
     return any(
         declaration_of(kind).runs_commands or (shell and kind in BY_SHELL) for kind in parse_faults(faults)
@@ -268,10 +268,11 @@ def commanded(faults: str, shell: str = "") -> bool:
 
 
 def for_episodes(seed: int, target: str, given: Mapping[str, Any], settings: Sequence[Sequence[str]]) -> Plan:
-    """Returns this seed's plan for a run of episodes (short aimed experiments). The parameters are as in
-    `drawn`.
+    """Returns the run options that this seed yields for a run of short, targeted fault experiments
+    (episodes).
 
-    The episodes themselves are chosen later, unless they are given.
+    `given` has the options that the user has fixed, and `settings` the member flags to choose from. The
+    episodes themselves are chosen later, unless they are given.
     """
     spec, random = TargetSpec.parse(target), Random(f"{seed}:hunt")
     workload = _dealt(seed, "episodes", workload_cards(target, given, episodic=True))
@@ -507,7 +508,11 @@ def _suits(flag: str, spec: TargetSpec) -> bool:
 
 
 def settings_of(help: str) -> list[list[str]]:
-    """Returns the entries of `SETTINGS` and `GATES` that a program supports, according to its help text."""
+    """Returns the etcd settings and feature gates that can be varied at random for a program, given its
+    `--help`.
+
+    Each is a list of alternative flags, such as `--snapshot-count=10` and `--snapshot-count=100`.
+    """
     said = re.findall(r"--([a-z][\w-]+)(.*?)(?=--[a-z]|\Z)", help, re.DOTALL)
     known = {name for name, _ in said} - {name for name, about in said if FIXED in about}
 

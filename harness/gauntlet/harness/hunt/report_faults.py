@@ -71,7 +71,10 @@ def _stack(trap: Line) -> list[str]:
 
 
 def source_line(trap: Line) -> str:
-    """Returns the `FILE:LINE` in etcd's source at which the trap held its goroutine."""
+    """Returns the `FILE:LINE` in etcd's source at which a breakpoint held a goroutine.
+
+    `trap` is the run's record of that breakpoint.
+    """
     function = re.split("[:+]", trap["params"]["site"])[1]
     frames = [frame.partition(" ") for frame in _stack(trap)]
     return next((place for name, _, place in frames if name == function), frames[0][2])
@@ -86,7 +89,11 @@ def _linked(frame: str, version: str) -> str:
 
 
 def _log(run: RunDirectory, diagnosis: Diagnosis, since_ns: int, at_ns: int) -> Iterator[str]:
-    """Yields a Markdown excerpt of the member's log: its rarest messages before the crash and after it."""
+    """Yields a Markdown excerpt of the affected member's log, for a bug report.
+
+    It has the rarest messages from `since_ns` up to the crash, and after it. `at_ns` is the time of the
+    failure.
+    """
     logs = read_logs(run.path, members_of(run))
     own = [line for line in logs.lines if line.member == diagnosis.member]
     times = Counter(_message(line.raw) for line in own)

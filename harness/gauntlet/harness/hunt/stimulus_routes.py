@@ -1,5 +1,6 @@
-"""Estimates from a hunt's statistics which sites in etcd's code each of a run's stimuli reaches, and how
-surely.
+"""Estimates from earlier runs which workload steps and faults make etcd execute which places in its code.
+
+Such a step or fault is a *stimulus*, and such a place a *site*. Each estimate comes with its chance.
 
 Rules:
 1. A site may have been reached during a stimulus by chance, as a timer's site is. So the first sighting
@@ -44,10 +45,10 @@ class Place(NamedTuple):
 
 
 class Route(NamedTuple):
-    """A way to reach a site in etcd's code, with its chance of success and its cost.
+    """A way to make etcd execute a certain place in its code, with its chance of success and its cost.
 
-    The member with the role `at` gets the stimulus, and the one with the role `on` reaches the site `visits`
-    times.
+    The workload step or fault `stimulus` is aimed at the member with the role `at`, such as the leader. The
+    member with the role `on` then reaches the place `visits` times.
     """
 
     stimulus: str
@@ -103,7 +104,9 @@ class Routes:
         return Effect.RESTART in self.faults.get(name, ())
 
     def only_hinders(self, name: str) -> bool:
-        """Returns whether the stimulus is a fault under which members keep running."""
+        """Returns whether `name` is a fault under which members keep running, not a workload step or a
+        restart.
+        """
         return name in self.faults and not self.restarts(name)
 
     def price(self, name: str) -> float:
@@ -131,7 +134,11 @@ class Routes:
 
 
 def affordable(price: float) -> float:
-    """Returns a weight factor of at most 1 that makes an expensive stimulus less likely to be chosen."""
+    """Returns a weight factor of at most 1 that makes a costly workload step or fault less likely to be
+    chosen.
+
+    `price` is the relative cost of an experiment that uses it.
+    """
     return min(1.0, DEAR / price)
 
 
@@ -145,7 +152,9 @@ def _reserved_by_workloads(plan: Plan) -> set[str]:
 
 
 def _repeats(table: Table) -> dict[str, float]:
-    """Returns for each site the chance that a stimulus which has reached it once does so again."""
+    """Returns, for each place in etcd's code, the chance that a workload step or fault which has made etcd
+    execute it once does so again. `table` has the statistics of earlier runs.
+    """
     pairs: Counter[str] = Counter()  # of complete episodes with one stimulus, the first of which reached it
     repeated: Counter[str] = Counter()
     for known in table.stimuli.values():

@@ -1,4 +1,7 @@
-"""One write budget for all runs of a hunt on an external cluster, those that shrink a finding included."""
+"""Limits how much data a multi-seed bug search (hunt) writes to an external cluster.
+
+All its runs share one budget, including the reruns that shrink a failure.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
-"""Limits the known bugs of an old release to the time in which a member ran it.
+"""Lets an old etcd release's known bugs excuse a violation only for the time in which a member ran that
+release.
 
-Each record of a fault has the versions that the members ran at its end, if the target has several. Only a
-fault changes a member's version. So a release is absent from the end of a record that lacks it, until a fault
-begins whose record has it.
+Only a fault, such as an upgrade, changes a member's version. If the target has several versions, each fault's
+record lists those that the members ran at its end. So a release is absent from the end of a fault whose
+record lacks it, until a fault begins whose record has it.
 """
 
 from __future__ import annotations

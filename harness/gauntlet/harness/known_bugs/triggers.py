@@ -152,8 +152,9 @@ def txn_without_operations(operation: Operation) -> bool:
 
 
 def _overlooked(operation: Operation) -> Iterator[Collision]:
-    """Yields each way in which the txn can change a key twice, but only if etcd's validation misses all of
-    them.
+    """Yields the double writes of a key in a txn that etcd should reject, but accepts because of a known bug.
+
+    Yields nothing if etcd's validation catches any of them, since it then rejects the whole txn.
     """
     found = list(collisions(operation.call)) if isinstance(operation.call, c.Txn) else []
     if all(map(txns.overlooked, found)):

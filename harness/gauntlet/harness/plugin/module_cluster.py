@@ -28,8 +28,10 @@ class ModuleCluster:
         self._scratch = Path()
 
     def next_attempt(self, item: pytest.Item) -> Attempt:
-        """Creates and returns the `Attempt` of the next test. It owns the cluster's further runs, including
-        those of fixtures.
+        """Returns a new record (`Attempt`) of one execution of the pytest test `item`, the next to use the
+        shared cluster.
+
+        The cluster's further runs belong to that test, including those of fixtures.
         """
         earlier, self._attempt = self._attempt, Attempt(item, replace(self._seeds))
         if self._cluster is not None and earlier is not None:
@@ -37,7 +39,9 @@ class ModuleCluster:
         return self._attempt
 
     def hand_over(self) -> None:
-        """Assigns the cluster, if it is already running, to the current test's `Attempt`."""
+        """Makes the cluster that a module's tests share, if it is already running, belong to the current
+        test.
+        """
         attempt, cluster = self._attempt, self._cluster
         if attempt is not None and cluster is not None:
             attempt.parent(self._scratch)

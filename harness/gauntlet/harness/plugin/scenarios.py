@@ -27,7 +27,12 @@ _NO_FAILURES: Final = (  # they end a test that has not failed, so the debugger 
 
 
 def last_steps(directory: RunDirectory, is_for_verdict: bool) -> list[Step]:
-    """Returns a scenario's steps before the failure, or [] if the run is not a scenario or cannot be read."""
+    """Returns what a scripted test (scenario) did before it failed, or [] if the run is none or cannot be
+    read.
+
+    `is_for_verdict` says that the test failed because of the run's verdict. The steps then end at the
+    violation.
+    """
     try:
         if members_of(directory).scenario is None:
             return []

@@ -42,7 +42,9 @@ def in_a_line(problems: Iterable[object]) -> str:
 
 
 class State(StrEnum):
-    """The kinds of replicated state."""
+    """The kinds of replicated state, such as keys, leases and alarms, on which a cluster's members must
+    agree.
+    """
 
     KEYS = "keys"
     REVISION = "revision"
@@ -272,7 +274,7 @@ class Examination(Struct):
 
     @property
     def given(self) -> set[int]:
-        """The IDs of the members that have an endpoint of their own."""
+        """The IDs of the members for which the user gave an address that leads to that member alone."""
         return {endpoint.member_id for endpoint in self.endpoints} - {0}
 
     @property

@@ -177,10 +177,11 @@ class Target(ABC):
 
     @property
     def wire(self) -> Dial:
-        """A function that opens channels like `dial`, but with Gauntlet's own gRPC transport at every
-        address.
+        """A function that opens a channel to a member, always with Gauntlet's own gRPC transport instead of
+        grpcio.
 
-        That holds wherever the members speak gRPC. For a subclass that overrides `dial`, this is its `dial`.
+        That holds wherever the members speak gRPC. If a subclass overrides `dial`, the usual way to open a
+        channel, this is its `dial`.
         """
         return self._dial_by(wire=True) if type(self).dial is Target.dial else self.dial
 
@@ -377,7 +378,9 @@ class Target(ABC):
         return nullcontext()
 
     def delay_locks(self, on: bool) -> None:
-        """Turns the lock delays of instrumented members on or off."""
+        """Turns on or off the pauses that instrumented etcd builds make where they take a mutex, to provoke
+        races.
+        """
         self._delaying = on
 
     def dump_goroutines_after(self, seconds: float) -> None:
@@ -387,8 +390,9 @@ class Target(ABC):
         raise TargetError(f"{self.name} has no simulated etcd")
 
     async def members_changed(self) -> None:
-        """Notifies the target that a member's process has changed, because the switchboard proxy needs the
-        PIDs.
+        """Notifies the target that a member's process has changed.
+
+        The proxy for peer traffic needs the current PIDs, to tell which member opened a connection.
         """
         return
 

@@ -27,8 +27,9 @@ _HIGH_WATER = 256 * 1024
 
 @dataclass(slots=True)
 class ActiveToxic:
-    """The current settings of a toxic on a proxy, which the stages of live connections are kept in step
-    with.
+    """The current settings of one toxic (a Toxiproxy fault, such as latency) on a proxy.
+
+    Changes to them also apply to the connections that are already open.
     """
 
     name: str

@@ -46,7 +46,11 @@ class TokenProvider(Protocol):
     def disable(self) -> None: ...
 
     def assign(self, username: str, revision: int, prefix: str, index: int, now: float) -> str:
-        """Returns a new token for the user. Raises RpcError if this member cannot issue tokens."""
+        """Returns a new auth token for the user. Raises RpcError if this member cannot issue tokens.
+
+        `revision` is the auth store's. A simple token is the random `prefix`, a dot, and the Raft log
+        `index`.
+        """
 
     def needs_index(self, token: str) -> int | None:
         """Returns the log index that must be applied before the token can be validated; None if malformed."""

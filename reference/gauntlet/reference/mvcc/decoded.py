@@ -41,8 +41,10 @@ class Compare(NamedTuple):
 
     @classmethod
     def of(cls, compare: pb.Compare) -> Compare:
-        """Converts a protobuf compare. As in etcd, `wanted` is zero if the operand sent is for another
-        target.
+        """Converts a txn's protobuf compare to a plain tuple.
+
+        As in etcd, the operand (`wanted`) is zero if the one sent is for another target, such as a version in
+        a compare of the mod revision.
         """
         field = _WANTED.get(target := compare.target)
         wanted = 0 if field is None else getattr(compare, field)

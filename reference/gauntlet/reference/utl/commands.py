@@ -68,7 +68,10 @@ def _fail(error: object, code: int) -> int:
 
 
 def status(path: Path, write_out: str, patience: float) -> None:
-    """Prints the hash, revision, key count, size and storage version of a snapshot or database file."""
+    """Prints the hash, revision, key count, size and storage version of a snapshot or database file.
+
+    `write_out` is the output format, and `patience` the seconds to wait for the file's lock.
+    """
     _check_format(write_out)
     total, newest, size, version = 0, 0, 0, ""
     keys: set[bytes] = set()
@@ -97,8 +100,9 @@ def status(path: Path, write_out: str, patience: float) -> None:
 
 
 def hash_kv(path: Path, at: int, write_out: str, patience: float) -> None:
-    """Prints the KV hash of a database file up to the revision `at`, which is the hash that members
-    compare.
+    """Prints the KV hash of a database file up to the revision `at`, which is the hash that members compare.
+
+    `write_out` is the output format, and `patience` the seconds to wait for the file's lock.
     """
     _check_format(write_out)
     with open_database(path, patience) as file:
@@ -120,7 +124,10 @@ def hash_kv(path: Path, at: int, write_out: str, patience: float) -> None:
 
 
 def defragment(data_dir: Path, patience: float) -> None:
-    """Writes the database anew, without its free pages."""
+    """Rewrites a data directory's database without its free pages.
+
+    `patience` is the seconds to wait for the file's lock; 0 waits forever.
+    """
     path = database_of(data_dir)
     if unmigrated_directory(path, patience) or file_format(path) == 1:
         print(f"{data_dir}: format 1 has no free pages, so it stays as it is", file=sys.stderr)
@@ -141,7 +148,10 @@ def defragment(data_dir: Path, patience: float) -> None:
 
 
 def migrate(data_dir: Path, target: str, force: bool, patience: float) -> None:
-    """Converts a data directory so that the etcd minor version `target` can start on it."""
+    """Converts a data directory so that the etcd minor version `target` can start on it.
+
+    `force` overrides the compatibility checks. `patience` is the seconds to wait for the database's lock.
+    """
     wanted = _minor_version(target)
     path = database_of(data_dir)
     if (directory := unmigrated_directory(path, patience)) is not None:
@@ -246,8 +256,9 @@ def _show(
 
 
 def rewrite(path: Path, page_bytes: int, contents: Mapping[str, Iterable[Pair]], patience: float) -> None:
-    """Writes a new database file at `path` with the buckets in `contents`. Raises UtlError if `path`
-    exists.
+    """Writes a new database file at `path` with the buckets in `contents`. Raises UtlError if `path` exists.
+
+    `patience` is the seconds to wait for the file's lock.
     """
     if path.exists():
         raise UtlError(f"{path} exists")

@@ -60,7 +60,11 @@ class Access:
     def __init__(
         self, machine: StateMachine, passwords: PasswordQueue, certificates: bool, cost: int
     ) -> None:
-        """Sets up v2's access control. `cost` is the bcrypt cost with which this member hashes passwords."""
+        """Sets up access control for etcd's v2 API.
+
+        `certificates` is --client-cert-auth, and `cost` is the bcrypt cost with which this member hashes
+        passwords.
+        """
         self._max_cost = max(cost, _AFFORDABLE_COST)
         self._machine = machine
         self._passwords = passwords

@@ -109,9 +109,10 @@ class Writer:
         return {pair.key: pair.create_revision for key in keys for pair in store.range(key, b"").kvs}
 
     async def _wait_for_turn(self) -> list[bytes]:
-        """Waits, for up to half an election timeout, until the members that have waited longer have written.
+        """Lets members that have waited longer commit their v2 writes first, for up to half an election
+        timeout.
 
-        Returns the `waiting/` keys of those that have not.
+        Each waiting member has a marker key below `waiting/`. Returns the keys of those that are still ahead.
         """
         machine = self._node.machine
         own = self._tickets().get(self._ticket, machine.store.current_revision + 1)

@@ -120,7 +120,8 @@ def _load(ctl: Invocation) -> Load:
 async def _scratch_space(ctl: Invocation, remedy: str) -> AsyncIterator[None]:
     """Checks that --prefix has no keys, and deletes its keys after the block, even on SIGINT or SIGTERM.
 
-    It then compacts and defragments if the flags ask for that.
+    It then compacts and defragments if the flags ask for that. If there are keys at the start, the error
+    suggests `remedy`, a command to delete them.
     """
     prefix, client = ctl.line["prefix"], ctl.client
     key, end = kv.key_range([prefix], prefix=True)

@@ -55,7 +55,8 @@ async def watch(ctl: Invocation) -> None:
 def _asked_for(ctl: Invocation, line: Line, preset: list[str]) -> tuple[Watch, list[str]]:
     """Returns the watch that a command line requests, and the program to run for each event.
 
-    Raises ValueError for a mistake that does not end an interactive session (`watch -i`).
+    `preset` has the key and range end from environment variables, if set. Raises ValueError for a mistake
+    that does not end an interactive session (`watch -i`).
     """
     words = line.words[: line.dash]
     program = line.words[len(words) :]

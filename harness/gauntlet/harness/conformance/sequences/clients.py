@@ -1,4 +1,4 @@
-"""The clients through which a sequence sends its requests: one for each member and user."""
+"""The clients that send the requests of a generated conformance test (sequence): one per member and user."""
 
 from __future__ import annotations
 

@@ -34,8 +34,11 @@ class Pairs:
         return self._random.choices(among, [self._weight(name) for name in among])[0]
 
     def changes(self, faults: Sequence[str]) -> list[Changes]:
-        """Returns state changes of every kind for one round with these faults, and counts the resulting
-        pairs.
+        """Chooses the changes of each kind of etcd state, such as alarms or members, to test together with
+        `faults`.
+
+        It favours the (change, fault) pairs chosen least so far, and counts the new ones. The result is for
+        one round of a generated conformance test.
         """
         chosen: list[Changes] = []
         adds_learners = any(known_faults()[fault].spares for fault in faults)

@@ -1,4 +1,7 @@
-"""Executes the steps of a sequence in a scripted run, whose history the usual checks judge afterwards."""
+"""Executes a generated conformance test (a sequence of requests and faults) against a cluster, step by step.
+
+The usual checks judge the recorded history afterwards.
+"""
 
 from __future__ import annotations
 

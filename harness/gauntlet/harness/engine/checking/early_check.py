@@ -27,10 +27,9 @@ LOWEST_PRIORITY = 19  # so that it slows no trial
 
 
 def _copy(run: RunDirectory, folder: Path) -> RunDirectory:
-    """Returns a view of the unfinished run in `folder`, with its growing files linked and its checkpoint
-    copied.
+    """Sets up `folder` as a run directory in which an unfinished run can be checked, and returns it.
 
-    The checkpoint says how much of the growing files counts.
+    The files that still grow are linked. The checkpoint, a file that says how much of them counts, is copied.
     """
     for path in (run.plan_file, run.checkpoint_file):
         shutil.copy(path, folder)
@@ -49,10 +48,10 @@ def _may_be_upgraded(run: RunDirectory) -> bool:
 
 
 async def check_early(run: RunDirectory, say: Callable[[str], None]) -> None:
-    """After a delay, checks the run up to its checkpoint in a subprocess, and announces a violation with
-    `say`.
+    """Reports a violation early: after a delay, checks the completely saved part of an unfinished run's
+    history.
 
-    Cancel it when the run is over.
+    The check runs in a subprocess, and `say` prints the violation. Cancel it when the run is over.
     """
     await asyncio.sleep(USUAL_SECONDS)
     if names_a_class(run) or temporary_folder() is None:

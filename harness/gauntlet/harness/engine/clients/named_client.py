@@ -19,8 +19,10 @@ _CUT_OFF: Final = "the client is cut off"
 
 
 class NamedHistory:
-    """A wrapper of a history that adds `name` to each record, in the field where the relay names a
-    process.
+    """A wrapper of the history writer that tags each record with the process name `name`.
+
+    The requests of one of Gauntlet's clients then look like those recorded from a process of the user's
+    service.
     """
 
     def __init__(self, history: History, name: str) -> None:

@@ -77,8 +77,10 @@ class ClientPool:
         return client
 
     def lend(self, member: str) -> Client:
-        """Returns a new client for a fault. It stays open until the first epoch boundary after the fault's
-        phase.
+        """Returns a new client of `member` for a fault that sends requests of its own.
+
+        It stays open until the end of the epoch (separately checked part of a run) in which the fault's phase
+        ends.
         """
         self.lent_in_phase.append(client := self.connect(member))
         return client

@@ -144,10 +144,11 @@ class StoreWatch:
             await self._advanced.wait()
 
     async def mark_end(self, key: str) -> None:
-        """Creates `key` to mark the end of the watched events.
+        """Writes the marker `key` at the end of a run, so that the watches that record all changes get a last
+        event.
 
-        Only its event shows that the revisions before it, at which the final reads were made, changed none of
-        the watched keys.
+        Only that event proves that they missed nothing: that the revisions before it, at which the final
+        reads were made, changed none of the watched keys.
         """
         for client in self._clients.values():
             with contextlib.suppress(RpcError, Avoided):

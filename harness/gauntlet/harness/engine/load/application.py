@@ -94,7 +94,8 @@ class Application:
     async def listen(
         self, recorder: Recorder, numbers: Iterator[int], usage: Usage, store: StoreWatch
     ) -> None:
-        """Starts the relay in front of each member, and prepares the application's processes for `start`.
+        """Starts the proxy in front of each member that records the application's traffic, and prepares the
+        application's processes without starting them.
 
         `numbers` yields unused client numbers.
         """
@@ -149,8 +150,10 @@ class Application:
         self.recovery = Recovery(plan, self._run.target, debts, self._copies, self._ready, self._say)
 
     async def listen_for(self, client: str, addresses: Mapping[str, Address], gate: Gate) -> None:
-        """Opens another relay address for each member. All connections to it count as the client of this
-        name.
+        """Opens the recording proxy at `addresses`, one per member, whose traffic is all attributed to
+        `client`.
+
+        Faults can cut those connections off through `gate`.
         """
         self._relay.gates[client] = gate
         for member, where in addresses.items():
@@ -158,10 +161,11 @@ class Application:
             await self._relay.listen(member, where, route, self._access.tls, self._members[member].tls)
 
     async def _route_as(self, client: str, member: str, ours: Address, peer: Address) -> Route:
-        """Returns the route for a connection that counts as the named client.
+        """Returns where the recording proxy forwards a new connection to `member`, and attributes it to
+        `client`.
 
-        If it comes from a process other than the test's, that process also gets this name when it connects to
-        the addresses that members advertise.
+        The connection goes from `peer` to `ours`. If it comes from a process other than the test's, that
+        process also gets the name `client` when it connects to the addresses that members advertise.
         """
         if (process := await self._dialers.name(peer, ours)) != process_name(os.getpid()):
             self._given_names[process] = client
@@ -228,9 +232,11 @@ class Application:
         return replace(context, copies=list(self._copies), copy_links=self._links, moments=self._moments)
 
     def extend(self, reached: float) -> float:
-        """Returns the total seconds that the load should last, given that it has lasted for `reached`.
+        """Decides whether the user's command gets more time, once it has run for its limit of `reached`
+        seconds.
 
-        Only the default limit is extended, and only for a command that does not act as a service.
+        Returns the new total, or `reached` to stop it. Only the default limit is extended, and only for a
+        command that does not act as a long-running service, by holding a watch, lease or lock.
         """
         longest = self._plan.awaited_seconds
         if not longest:
@@ -247,8 +253,9 @@ class Application:
         return longest
 
     async def after_faults(self) -> None:
-        """Judges and prints the recovery of a command that has no time limit and still runs after the
-        faults.
+        """Checks and prints whether the user's application has recovered, once the last fault is over.
+
+        It does so only if the application has no time limit and is still running.
         """
         if not (self.recovery and self._plan.unlimited) or self._plan.until or self.over.is_set():
             return

@@ -188,9 +188,10 @@ def requested_faults(plan: Plan, faults: FaultPlan) -> list[RequestedFault]:
 
 
 def overtime_notice(plan: Plan, faults: FaultPlan, new_clusters: bool) -> str:
-    """Returns a notice if injecting each named fault once takes longer than the duration, and otherwise "".
+    """Returns a notice that the run will exceed its duration to inject each fault that the user named, or "".
 
-    With `new_clusters`, the schedule is that of one epoch, and each further epoch gets its own.
+    `new_clusters` says that each part (epoch) of a long run gets a new cluster and its own schedule, so the
+    notice is about one epoch.
     """
     if plan.phases or plan.until or plan.unlimited:
         return ""
@@ -226,9 +227,10 @@ def owed_faults(plan: Plan, faults: FaultPlan) -> list[str]:
 
 
 def _in_vain(plan: Plan) -> dict[str, str]:
-    """Returns the reason, by fault name, for each fault of the plan's groups that could have no effect.
+    """Returns the faults that are not worth injecting because they could have no effect, as name -> reason.
 
-    It uses only what the plan itself shows.
+    It covers the faults that the user selected by a group, such as `network`, and judges only by the run's
+    options.
     """
     return faults_in_vain(plan, lacks_by_plan(plan))
 

@@ -44,7 +44,11 @@ class OpenStream:
 
 
 class Renewals(OpenStream):
-    """An open keep-alive stream. It keeps the requests without a response; `Carry` removes answered ones."""
+    """The unanswered requests of an open lease keep-alive stream, kept for checking a long run's next part
+    (epoch).
+
+    Its owner, `Carry`, removes the requests that get a response.
+    """
 
     def take(self, line: Line) -> None:
         if "request" in line:
@@ -52,7 +56,9 @@ class Renewals(OpenStream):
 
 
 class _Observer(OpenStream):
-    """An open Election/Observe stream, of which the request and the last response are kept."""
+    """The request and the last response of an open Election/Observe stream, kept for checking the next part
+    (epoch) of a long run.
+    """
 
     def take(self, line: Line) -> None:
         if len(self.kept) > 1:
@@ -61,7 +67,11 @@ class _Observer(OpenStream):
 
 
 class _Snapshot(OpenStream):
-    """An open snapshot stream, which is too large to keep. It is checked only if it ends with the epoch."""
+    """An open snapshot download, of which nothing is carried into a long run's next part (epoch): it is too
+    large.
+
+    So it is checked only if it ends in the epoch in which it began.
+    """
 
     def take(self, line: Line) -> None:
         pass
@@ -109,7 +119,11 @@ class _Watcher:
 
 
 class _Watches(OpenStream):
-    """An open watch stream and its watchers. `kept` holds the create requests that have no response yet."""
+    """The history lines of an open watch stream that are needed to check it in the next part (epoch) of a
+    long run.
+
+    It tracks the stream's watchers. `kept` holds the create requests that have no response yet.
+    """
 
     def __init__(self, first: Line) -> None:
         super().__init__(first)

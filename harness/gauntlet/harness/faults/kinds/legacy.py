@@ -53,9 +53,10 @@ SMALL: dict[type[Fault], type[Fault]] = {network.Cut: Cut, network.Split: Split,
 
 
 def for_cluster_of(size: int, kind: type[Fault]) -> type[Fault]:
-    """Returns the fault class, or its legacy variant if the cluster is too small for the regular one.
+    """Returns the fault class to use on a cluster of `size` members, normally `kind` itself.
 
-    On such a small cluster, the variant does the same as another fault.
+    If the cluster is too small for `kind`, returns its backward-compatible variant for fewer members, if one
+    fits. On such a small cluster, the variant does the same as another fault.
     """
     small = SMALL.get(kind, kind)
     return small if small.least_members <= size < kind.least_members else kind

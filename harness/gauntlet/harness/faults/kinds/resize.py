@@ -67,10 +67,11 @@ class PromoteMember(Resize):
 
 
 def _newcomer(fault: Resize, *refusals: RpcError) -> Newcomer:
-    """Marks the fault as active, and returns the Newcomer that adds, promotes or removes its member.
+    """Marks a membership-change fault as active, and returns the helper that adds, promotes or removes its
+    member.
 
-    While another fault holds a member or a peer link, some errors will not go away, so the change gives up on
-    them. `refusals` are further errors of that kind.
+    While another fault keeps a member down or a peer link broken, errors such as "unhealthy cluster" will not
+    go away, so the helper gives up on them. `refusals` are further errors of that kind.
     """
     came_into_force(fault)
     newcomer = Newcomer(fault.target.spares[fault.members[0]], fault.context)

@@ -166,7 +166,9 @@ class FaultPlan:
     duration: float = field(default=0.0, compare=False)
     """The run length in seconds for which the plan was generated; 0 for a plan from a file."""
     decisive: tuple[str, ...] = field(default=(), compare=False)
-    """The names of the standard opening faults (first_faults.py) with which the first phases begin."""
+    """The names of the most important faults, which are put at the start of the schedule (see
+    first_faults.py).
+    """
     named: tuple[str, ...] = field(default=(), compare=False)
     """The names of the faults that were requested by name, not by group. Such a fault is retried once if it
     misses its turn.

@@ -1,4 +1,7 @@
-"""A shell at a member's machine, which gets scripts on its input and replies in marked lines."""
+"""A shell on a member's machine, through which faults are injected there.
+
+Scripts are sent to its input. Their reply lines begin with `@gauntlet`, to tell them from other output.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,10 @@ class ShellLost(TargetError):
 
 
 class Reply(NamedTuple):
-    """A marked reply line of the shell: its first word, the rest of the line, and the output before it."""
+    """A script's reply from the shell on a member's machine, parsed from a line `@gauntlet WORD TEXT`.
+
+    `output` has the other lines that came before it.
+    """
 
     word: str
     text: str

@@ -34,7 +34,11 @@ _XARGS_MARKER: Final = re.compile(r"\bxargs\b.*(?:-[IJ] ?|-i|--replace=)['\"]?\{
 
 
 def values_of(member: str, address: str, name: str) -> dict[str, str]:
-    """Returns the value of each placeholder. `address` is HOST:PORT."""
+    """Returns the values for `{member}`, `{name}`, `{host}` and `{port}` in a user's shell command.
+
+    `member` is Gauntlet's name for the member, such as m1, and `name` is the cluster's. `address` is
+    HOST:PORT.
+    """
     host, _, port = address.rpartition(":")
     return {"member": member, "name": name, "host": host.strip("[]"), "port": port}
 

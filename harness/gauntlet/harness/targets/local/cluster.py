@@ -278,8 +278,8 @@ class LocalCluster(Target):
             await self._switchboard.set_pids({name: pid for name, pid in pids.items() if pid is not None})
 
     async def switchboard_lookups(self) -> dict[str, int]:
-        """Returns how often, and for how many microseconds, the switchboard proxy looked up who had dialed
-        it.
+        """Returns how often, and for how many microseconds, the proxy for peer traffic (the switchboard)
+        looked up which member had opened a connection.
         """
         return await self._switchboard.lookups() if self._switchboard is not None else {}
 
@@ -347,10 +347,10 @@ class LocalCluster(Target):
             self._local[name].start()
 
     def _backends_of(self, member: str) -> tuple[tuple[str, str], ...]:
-        """Returns pairs of a backend's address and the address at which the member dials that backend.
+        """Returns (real address, address that `member` dials) for each external database of the store, such
+        as kine's PostgreSQL.
 
-        The second is the address of the member's link to the backend if it has one, or else the same as the
-        first.
+        The member dials a proxy that faults can break if it has one, and otherwise the real address.
         """
         linked = [address for link, address in self._to_backends.items() if link.dialer == member]
         return tuple(zip(self.spec.backends, linked or self.spec.backends, strict=True))
@@ -451,7 +451,11 @@ class LocalCluster(Target):
                 raise
 
     def _blame_a_listener(self, error: SwitchboardError) -> None:
-        """Raises TargetError if a member has taken the address that the switchboard could not get."""
+        """Raises a clearer TargetError if the proxy for peer traffic could not bind a port because a member
+        took it.
+
+        That happens if a member listens at its advertised peer address, which is meant for the proxy.
+        """
         for member in self._local.values():
             if self._has_tried_its_advertised_address(member, str(error)):
                 raise TargetError(f"{member.name} {_LISTENS_WHERE_IT_ADVERTISES}") from error

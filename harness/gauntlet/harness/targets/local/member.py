@@ -313,10 +313,11 @@ class LocalProcess(
         return self._child
 
     def note_end(self) -> None:
-        """Sets `died` if the process has exited unexpectedly. Each process is examined only once.
+        """Records in `died` that the member's process has exited unexpectedly, if so. Each process is
+        examined once.
 
-        `pid` can show the exit before the event loop reports it, and a fault may then restart the member or
-        stop excusing its exit.
+        The exit can be visible through the `pid` property before the event loop reports it. A fault may then
+        restart the member, or stop treating the exit as expected.
         """
         child = self._child
         if child is None or child is self._noted or (code := child.returncode) is None:

@@ -264,7 +264,8 @@ class _Stream:
     def _watch_sent(self, response: Any, rest: Rest | None, took: float) -> None:
         """Records the metrics of a watch response that took `took` seconds to send.
 
-        `response` is a message; it may be encoded bytes only if `rest` has events.
+        `rest` has its events if they were encoded separately. Only then may `response` be bytes instead of a
+        message.
         """
         tally = self._tally
         if events := len(response.events if rest is None else rest):
