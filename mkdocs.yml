@@ -72,7 +72,7 @@ nav:
       - Overview: index.md
       - Tutorial: start/tutorial.md
       - start/installation.md
-      - start/read-a-report.md
+      - start/read-a-result.md
       - What a verdict means: start/verdicts.md
       - Troubleshooting: start/troubleshooting.md
 
@@ -88,7 +88,7 @@ nav:
       - Check a saved history: test/histories.md
       - test/benchmark-two-versions.md
 
-  - Search:
+  - Hunt:
       - Hunt for bugs: search/hunt.md
       - Episodes: search/episodes.md
       - Use the simulated cluster: search/simulation.md
@@ -106,9 +106,11 @@ nav:
       - Settings: reference/settings.md
       - Runs: reference/runs.md
       - Targets: reference/targets.md
+      - reference/external-clusters.md
       - Member settings: reference/member-settings.md
       - Workloads: reference/workloads.md
       - Faults: reference/faults.md
+      - reference/judging.md
       - Properties: reference/properties.md
       - Guarantees: reference/guarantees.md
       - The search by values: reference/values.md
@@ -118,6 +120,7 @@ nav:
       - Applications: reference/applications.md
       - Recording an application: reference/recording.md
       - Conformance: reference/conformance.md
+      - reference/benchmarks.md
       - pytest plugin: reference/pytest.md
       - reference/suites.md
       - Glossary: reference/glossary.md
@@ -136,7 +139,6 @@ nav:
       - evidence/reproducers.md
       - evidence/detection.md
       - evidence/speed.md
-      - API coverage: evidence/coverage.md
       - Stores compared: evidence/matrix.md
 
   - The node:

@@ -30,7 +30,7 @@ from gauntlet.workloads.workload import Place, Settings, Swarm, Workload
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-PAGE = Path(__file__).resolve().parent.parent / "docs" / "evidence" / "coverage.md"
+PAGE = Path(__file__).resolve().parent.parent / "CONTRIBUTING.md"
 BEGIN, END = "<!-- Written by scripts/document_coverage.py -->\n", "<!-- End of it -->\n"
 SEEDS, STEPS, CLIENTS = 8, 60, 2
 DRAWS = 10 * SEEDS, 5  # seeds, and requests of each RPC with each, of the workload that draws them by itself
@@ -313,7 +313,7 @@ def _responses(gaps: list[str]) -> Iterator[str]:
             excused[UNCHECKED[name]].append(name)
         else:
             gaps.append(name)
-    yield from ("## Fields of responses", "", "| not checked | why |", "|---|---|")
+    yield from ("#### Fields of responses", "", "| not checked | why |", "|---|---|")
     yield from (f"| {_quoted(names)} | {reason} |" for reason, names in excused.items())
     yield ""
 
@@ -324,7 +324,7 @@ def tables() -> tuple[str, list[str]]:
     for kind in (*BUILT_IN, Maintenance):
         for rpc, fields in asked(kind).items():
             set_fields[rpc] |= fields
-    lines = ["## Requests", "", "| not called | why |", "|---|---|"]
+    lines = ["#### Requests", "", "| not called | why |", "|---|---|"]
     gaps: list[str] = []
     for info in services.values():
         rpc = _name(info.path)

@@ -259,6 +259,19 @@ def kine_and_postgresql(newcomer: Newcomer) -> Iterator[None]:
         yield
 
 
+def start_three_members(newcomer: Newcomer) -> None:
+    """Starts the cluster of real etcd that the README takes for the reader's own."""
+    peers = {f"etcd-{number}": f"http://127.0.0.1:{number}2380" for number in (1, 2, 3)}
+    cluster = ",".join(f"{name}={url}" for name, url in peers.items())
+    for name, peer in peers.items():
+        client = peer.replace("2380", "2379")
+        newcomer.run(
+            f"{support.find_etcd()} --name {name} --initial-cluster {cluster}"
+            f" --listen-peer-urls {peer} --initial-advertise-peer-urls {peer}"
+            f" --listen-client-urls {client} --advertise-client-urls {client} 2> {name}.log &"
+        )
+
+
 def pages() -> Iterator[object]:
     for document in DOCUMENTS:
         name = Path(document).stem
@@ -279,6 +292,8 @@ def test_a_newcomer_can_follow(
     with closing(Newcomer(tmp_path, tmp_path / "output")) as newcomer, ExitStack() as stack:
         if slow and document == "docs/test/test-your-store.md":
             stack.enter_context(kine_and_postgresql(newcomer))
+        if slow and document == "README.md":
+            start_three_members(newcomer)
         if document != "CONTRIBUTING.md":  # which makes an environment of its own
             programs = request.getfixturevalue("environment") / "bin"
             newcomer.run(f". '{programs}/activate'")

@@ -1,4 +1,4 @@
-"""The bug counts in the README are those of the tables in docs/evidence/findings.md."""
+"""The count of bugs in the README is that of the tables in docs/evidence/findings.md."""
 
 from __future__ import annotations
 
@@ -15,6 +15,4 @@ def test_bug_counts_match_the_tables() -> None:
     total = f"{tracker + grove + unreported} bugs"
     assert total in introduction
 
-    readme = (TOP / "README.md").read_text(encoding="utf-8")
-    for claim in (total, f" {tracker} are in etcd's tracker", f" {grove} more", f"the other {unreported},"):
-        assert claim in readme
+    assert total in (TOP / "README.md").read_text(encoding="utf-8")
