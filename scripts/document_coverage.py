@@ -1,4 +1,4 @@
-"""Writes the tables of docs/evidence/coverage.md: the calls and fields that runs leave out, and why.
+"""Writes the tables of "API coverage" in CONTRIBUTING.md: the calls and fields that runs leave out, and why.
 
 python scripts/document_coverage.py            write them
 python scripts/document_coverage.py --check    write nothing; exit 1 if there is a gap, or the page has others
