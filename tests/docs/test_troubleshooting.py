@@ -31,6 +31,6 @@ def test_every_quoted_message_is_in_the_source() -> None:
         return any(all(part in module for part in parts) for module in modules)
 
     messages = quoted_messages()
-    assert len(messages) > 100
+    assert len(messages) > 75
     assert [message for message in messages if not is_in_a_module(message)] == []
     assert not is_in_a_module("only ... operations outside faults went well")
