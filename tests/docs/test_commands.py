@@ -38,7 +38,7 @@ TOP = Path(__file__).resolve().parents[2]
 GUIDES = (
     "test/*-*",
     "extend/*",
-    "start/read-a-report",
+    "start/read-a-result",
     "search/soak-a-cluster",
     "node/run-the-node",
     "reference/benchmarks",
