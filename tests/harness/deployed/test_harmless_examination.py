@@ -30,7 +30,7 @@ from support.released_etcd import Member, built
 
 # Before you add a request here, read how each release from 3.4 on handles it: whether it enters the Raft log,
 # whether every older member can apply it, and whether it moves the consistent index, also when it is denied.
-# Then add it to "What it sends" in docs/test/validate-a-running-cluster.md.
+# Then add it to "What it sends" in docs/reference/external-clusters.md.
 OUTSIDE_THE_LOG = {"Status", "Range", "MemberList", "LeaseLeases", "HashKV", "GET /metrics", "GET /version"}
 RIGHTS = {"UserList", "UserGet", "RoleList", "RoleGet"}
 IN_THE_LOG = {"Authenticate", "AuthStatus", *RIGHTS}
