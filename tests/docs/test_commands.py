@@ -43,6 +43,8 @@ GUIDES = (
     "node/run-the-node",
     "reference/benchmarks",
 )
+# This page shows the unedited output of real etcd. What follows these labels depends on timing.
+UNEDITED, TIMED_ROWS = "docs/start/read-a-result.md", ("survived ", "downtime ", "held ")
 HOW_TO = sorted(str(path.relative_to(TOP)) for each in GUIDES for path in TOP.glob(f"docs/{each}.md"))
 DOCUMENTS = ["README.md", "CONTRIBUTING.md", "docs/start/tutorial.md", *HOW_TO]
 AFTER_README = [
@@ -214,7 +216,9 @@ class Newcomer:
                 self.save(piece.title, piece.text)
             elif piece.kind == "text":
                 for line in filter(str.strip, piece.text.splitlines()):
-                    assert is_printed(line, printed, seeded=document != "README.md"), f"not printed: {line}"
+                    is_timed = document == UNEDITED and line.startswith(TIMED_ROWS)
+                    seeded = document != "README.md" and not is_timed
+                    assert is_printed(line, printed, seeded), f"not printed: {line}"
                 printed = ""
             elif piece.kind == "python":
                 self.save(SAMPLE, piece.text)
