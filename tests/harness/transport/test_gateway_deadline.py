@@ -33,3 +33,22 @@ def test_a_store_that_never_responds_does_not_hang_the_caller():
     with pytest.raises(RpcError) as refused:
         asyncio.run(ask())
     assert refused.value.code is Code.DEADLINE_EXCEEDED
+
+
+@pytest.mark.integration
+def test_a_handshake_that_times_out_closes_its_connection():
+    async def ask():
+        closed = asyncio.Event()
+
+        async def never_accept(reader, writer):
+            with closing(writer):
+                await reader.read()
+                closed.set()
+
+        async with await asyncio.start_server(never_accept, "127.0.0.1", 0) as server:
+            channel = GatewayChannel(f"127.0.0.1:{server.sockets[0].getsockname()[1]}")
+            with pytest.raises(RpcError, match="no stream") as _keeps_the_stream_alive:
+                await channel.stream("/etcdserverpb.KV/RangeStream", 1.0, ())
+            await asyncio.wait_for(closed.wait(), 30)
+
+    asyncio.run(ask())

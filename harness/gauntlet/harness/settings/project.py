@@ -1,8 +1,8 @@
 """Reads a project's settings from its files and environment, as the layers that resolve.py combines.
 
 In [tool.gauntlet], `store` and `profile` apply at every entry point, and the limits apply along with the
-store. A table inherits these from the tables in parent directories. Its other keys apply to `run`, `up` and
-`cleanup`.
+store. A table inherits these from the tables in parent directories. Its other keys apply to `run`, `up`,
+`examine` and `cleanup`.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _NAMES: Final = {option.key: name for name, option in OPTIONS.items() if option.
 KEYS: Final = (STORE, FAIL_UNSEEN, STRICT_TESTS, *OUTPUT_KEYS, *_NAMES)
 SUITE: Final = "chaos"  # the folder that `gauntlet init` writes
 USE_STORE: Final = f"`{STORE}` in [tool.{TABLE}] of {FILE} names the store for every command and for pytest"
-ONLY_RUNS: Final = "only run, up and cleanup read that"
+ONLY_RUNS: Final = "only run, up, examine and cleanup read that"
 _PYTEST_FILES: Final = {  # in pytest's order, with the places of its settings
     "pytest.toml": ["pytest"],
     ".pytest.toml": ["pytest"],

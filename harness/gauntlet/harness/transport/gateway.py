@@ -132,11 +132,14 @@ class _WebSocket:
         host, _, port = address.rpartition(":")
         stream = cls(*await asyncio.open_connection(host, int(port)), path)
         extra = [(name.lower().encode(), value.encode()) for name, value in headers.items()]
-        stream._write(Request(host=address, target=gateway_path(path), extra_headers=extra))
-        while not stream._accepted:
-            if not await stream._read():
-                stream.cancel()
-                raise ConnectionError("the connection ended before it became a WebSocket")
+        try:
+            stream._write(Request(host=address, target=gateway_path(path), extra_headers=extra))
+            while not stream._accepted:
+                if not await stream._read():
+                    raise ConnectionError("the connection ended before it became a WebSocket")
+        except BaseException:  # also a refusal, a timeout or a cancellation
+            stream.cancel()
+            raise
         return stream
 
     async def send(self, message: bytes) -> None:
