@@ -50,15 +50,17 @@ class Reductions:
     """
 
     window: int = 32
-    """How far the search backtracks for alternatives before it applies an indeterminate operation.
+    """How far the linearizability search backtracks for another order, before it assumes that an
+    indeterminate operation took effect.
 
-    It is counted in required operations before the furthest point reached, and is at least 1.
+    It is counted in operations that certainly happened, back from the furthest point reached, and is at least
+    1.
     """
 
     @property
     def as_recorded(self) -> bool:
-        """Whether `porcupine.quick` may be used for a short history: all reductions that it assumes are
-        on.
+        """Whether a short history may be checked by the fast path, `porcupine.quick`. That requires the
+        search optimizations that the fast path assumes to be switched on.
         """
         return self.no_effect and self.pool and self.tighten
 
@@ -66,17 +68,21 @@ class Reductions:
 ALL = Reductions()
 
 Entry = tuple[int, int, int, bool]
-"""An operation that the search may place next: (its number, its bit, its kind, whether it is read-only)."""
+"""An operation that the linearizability search may put next in its order.
+
+The fields are its index, its bit in the mask of operations already ordered, a number that it shares with
+equivalent operations, and whether it is read-only.
+"""
 
 _BY_CALL = attrgetter("call_time_ns")
 _BY_RETURN = attrgetter("return_time_ns")
 
 
 class Problem:
-    """One partition of a history, prepared for the search: its operations numbered, with their intervals.
+    """One independent part of a history, such as one key, prepared for the linearizability search.
 
-    `required[i]` are the operations that must be placed, and `pool.operations[j]` the optional ones. The
-    module's docstring explains frontiers and layers.
+    Its operations are numbered, each with its time interval. `required[i]` are those that every linearization
+    must contain, and `pool.operations[j]` the indeterminate ones, which it may leave out.
     """
 
     def __init__(
@@ -146,9 +152,10 @@ class Problem:
         return min(culprits, default=-1)
 
     def _order_of_effects(self) -> list[int]:
-        """Returns, for each required operation, the index of its predecessor by sequence number, or -1.
+        """Returns the order in which the tested system says that operations took effect, to guide the search.
 
-        The list is empty if the system reports no sequence numbers.
+        Item i is the index of the operation whose sequence number precedes that of operation i in `required`,
+        or -1. The list is empty if the system reports no sequence numbers.
         """
         places = [(self.model.sequence(operation), index) for index, operation in enumerate(self.required)]
         numbered = sorted((place, index) for place, index in places if place is not None)
@@ -161,10 +168,12 @@ class Problem:
         return before
 
     def layer(self, frontier: int) -> tuple[Entry, ...]:
-        """Returns the operations that may come next while `frontier` is the first unplaced one, by number.
+        """Returns the operations that the linearizability search may put next in its order, sorted by index.
 
-        Such layers are built when the search reaches them. An operation gets a bit when it first enters a
-        layer. Bits are reused, but differ within a layer.
+        `frontier` is the index of the first operation not yet ordered. The candidates are that one and the
+        later ones that began before it ended. Each such list (a layer) is built when the search first needs
+        it. An operation gets a bit, for the mask of those already ordered, when it first enters a layer. Bits
+        are reused, but differ within a layer.
         """
         layers, pending, free = self.layers, self._pending, self._free
         low, by_call, arrived, no_effect = self.low, self._by_call, self._arrived, self.reductions.no_effect
@@ -195,6 +204,10 @@ class Problem:
         return layers[frontier]
 
     def optional_before(self, frontier: int) -> list[Operation]:
-        """Returns the indeterminate operations called by the time that required operation `frontier` ends."""
+        """Returns the indeterminate operations that may have taken effect before a given completed operation.
+
+        `frontier` is that operation's index in `required`. They are those that were called by the time it
+        ends.
+        """
         end = self.high[frontier]
         return [operation for operation in self.pool.operations if operation.call_time_ns <= end]

@@ -75,9 +75,10 @@ def history_of(exchanges: Sequence[Exchange], model: str) -> History:
 
 
 def keyed_history(exchanges: Sequence[Exchange], call: Call, end: End) -> History:
-    """Builds a history, translating invocations with `call` and completions with `end`.
+    """Converts paired Jepsen events into a history that the linearizability checker can take.
 
-    A call on a key is wrapped in `On`, unless the call names its key itself.
+    `call` translates each invocation, and `end` each completion. A call on one of several independent keys is
+    tagged with that key, as `On(key, call)`, unless the call names its key itself.
     """
     _translate(exchanges, call, end)
     if call not in (map_call, _txn_call):

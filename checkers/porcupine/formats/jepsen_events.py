@@ -73,8 +73,10 @@ def logged(lines: Iterable[str]) -> Iterator[Event]:
 
 
 def _columns(text: str) -> tuple[str, str, str, Any, None, str | None]:
-    """Parses a logged event into the fields of an `Event` after `line`. Raises ValueError if it is
-    malformed.
+    """Parses the text of an event in a Jepsen log, such as ``0 :invoke :write 3``.
+
+    Returns (process, type, function, value, key, error), where the key is always None. Raises ValueError if
+    the text is malformed.
     """
     columns = _COLUMNS.match(text)
     if columns is None:

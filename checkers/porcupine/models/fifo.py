@@ -90,9 +90,10 @@ def _hand_out(elements: dict[Hashable, _Element], dequeues: Sequence[Operation])
 
 
 def _order(elements: Sequence[_Element], empty: Sequence[Operation]) -> list[Operation]:
-    """Returns a linearization of the elements' enqueues and dequeues and of the `empty` dequeues.
+    """Returns a linearization of a FIFO queue's history. Raises `_NoOrderError` if there is none.
 
-    `elements` must be sorted by `in_by`. Raises `_NoOrderError` if there is no linearization.
+    It has the enqueues and dequeues of `elements`, and the dequeues in `empty`, which found nothing.
+    `elements` must be sorted by the latest time at which each can have been enqueued (`in_by`).
     """
     cuts = sorted(_empty_moments(elements, empty), key=itemgetter(0))
     stretches: list[list[_Element]] = [[] for _ in range(len(cuts) + 1)]
@@ -139,9 +140,10 @@ def _later_out(one: _Element, other: _Element) -> _Element:
 
 
 def _timed(stretch: Sequence[_Element]) -> list[Operation]:
-    """Returns the elements' enqueues and dequeues in order, each placed as early as possible.
+    """Returns a linearization of the enqueues and dequeues of the queue elements in `stretch`.
 
-    Elements behind one that is never dequeued are not dequeued either.
+    A stretch is the part of a history between two dequeues that found the queue empty. Each operation is
+    placed as early as possible. Elements behind one that is never dequeued are not dequeued either.
     """
     goes_in: list[tuple[float, Operation]] = []
     comes_out: list[tuple[float, Operation]] = []

@@ -142,8 +142,10 @@ class KvSeen(LastWriter[str]):
         return NOTHING
 
     def _named(self, state: Hashable) -> Hashable:
-        """Returns the token for a state: the state itself, or ANYTHING if it ends in a value written
-        repeatedly.
+        """Returns the label by which the linearizability search matches a read of `state` with its writer.
+
+        The label is the state itself. If the state ends in a value that several operations wrote, its writer
+        is ambiguous, and the label is the wildcard ANYTHING.
         """
         return ANYTHING if state in self._blurred else state
 
@@ -168,10 +170,12 @@ def _take_apart(
     known: set[str],
     room: int,
 ) -> int:
-    """Splits a value that was read into the written `values`, and records what preceded each piece.
+    """Splits the read value `text` into the written `values` that form it, to learn the order of appends.
 
-    It stops at a piece that cannot be at its position. Returns the remaining memory budget (`room`), in
-    characters.
+    For example, reading "ab" shows that "b" was appended to "a". `writers` lists "put" or "append" for each
+    write of a value. `places` gets the text before each piece that was written only once, and `known` gets
+    the prefixes that are split up. It stops at a piece that cannot be at its position. Returns what is left
+    of the memory budget `room`, in characters.
     """
     position = _known_length(text, known)
     while position < len(text) and room >= 0:

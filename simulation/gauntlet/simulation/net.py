@@ -62,7 +62,10 @@ class Conditions:
 
 
 LOOPBACK = Conditions(latency=(50_000, 250_000))
-"""Network conditions with low latency and no loss, in which arrival times are not rounded to a grid."""
+"""Conditions for a simulated network with low latency and no loss, like a loopback interface.
+
+Arrival times are not rounded to multiples of a fixed interval, as other conditions can request.
+"""
 
 
 class ListeningSocket:

@@ -297,7 +297,10 @@ class HttpServerProtocol(asyncio.Protocol):
         self._update_reading()
 
     def _advance_later(self, begun: bool) -> None:
-        """Schedules `_advance` for a later turn of the event loop, unless it is already scheduled."""
+        """Schedules parsing and serving the buffered input for a later turn of the event loop, unless it is
+        already scheduled. `begun` means that this work has already had a time slice, and so waits in a
+        separate queue.
+        """
         if not self._queued:
             self._queued = True
             self._turns.later(self._advance_queued, begun=begun)

@@ -165,7 +165,10 @@ class Http2Protocol(asyncio.Protocol):
             self.transport.resume_reading()
 
     def _go_on_later(self, begun: bool) -> None:
-        """Schedules more parsing for a later turn of the event loop, unless it is already scheduled."""
+        """Schedules more parsing for a later turn of the event loop, unless it is already scheduled.
+
+        `begun` means that this work has already had a time slice, and so waits in a separate queue.
+        """
         if not self._queued:
             self._queued = True
             self._turns.later(self._go_on_queued, begun=begun)

@@ -117,7 +117,11 @@ class Tokens:
 
     @cached_property
     def _numbering(self) -> tuple[list[int], list[int]]:
-        """The sorted IDs of the history's unary calls, and for each the latest call time up to that ID."""
+        """A table that dates auth tokens, whose numbers come from the same counter as the IDs of calls.
+
+        It is two parallel lists: the sorted IDs of the history's unary calls, and for each the latest time at
+        which a call up to that ID began.
+        """
         calls = sorted((call.id, call.call_time_ns) for call in self._run.history if _is_unary(call))
         return [number for number, _ in calls], list(accumulate((time for _, time in calls), max))
 

@@ -1,4 +1,6 @@
-"""A run with its history in format 1, as programs for release 00ec67c pass it to checks."""
+"""A run with its history in the old file format (format 1), as programs that were written for Gauntlet's
+early release 00ec67c pass it to checks.
+"""
 
 from __future__ import annotations
 

@@ -100,8 +100,10 @@ def _integer(op: Op, value: object) -> None:
 
 
 def _within(report: Report, reading: Op, ended: _Sums, called: _Sums, failed: Sequence[Op]) -> int:
-    """Reports a read that is outside the smallest and largest possible sums (rule 1). Returns the distance
-    between those bounds.
+    """Reports a violation if a read of a counter is outside the smallest and largest sums possible then.
+
+    Returns the distance between those bounds. `ended` and `called` are the running totals of the adds, by
+    return time and by call time. If one of the `failed` adds would explain the read, the message names it.
     """
     certain = bisect_left(ended.times, reading.call)
     possible = bisect_right(called.times, reading.end)
@@ -147,8 +149,8 @@ def _to_blame(reading: Op, adds: Sequence[Op], small: bool) -> list[Op]:
 
 
 def _forward(report: Report, readings: Sequence[Op], sign: int) -> None:
-    """Reports reads that show an older sum than a read that returned before they were called (rule 2). `sign`
-    is 1 if the counter only grows, and -1 if it only shrinks.
+    """Reports a violation for each read of a counter that shows an older sum than a read that returned before
+    it was called. `sign` is 1 if the counter only grows, and -1 if it only shrinks.
     """
     ends = sorted(readings, key=by_end)
     position = 0
@@ -174,7 +176,10 @@ def _went_back(report: Report, earlier: Op, later: Op) -> None:
 
 
 def _distinct(report: Report, readings: Sequence[Op]) -> None:
-    """Reports adds that returned the same new sum (rule 3)."""
+    """Reports a violation if two adds to a counter returned the same new sum.
+
+    That is impossible if all amounts are positive, or all are negative.
+    """
     told: dict[int, Op] = {}
     for reading in readings:
         if reading.name == "add":

@@ -279,8 +279,8 @@ def _unserved(
 def _no_write(load: Load, history: Sequence[Operation], seen: Collection[int]) -> str | None:
     """Returns a message if the workload attempted writes and none succeeded, otherwise None.
 
-    Rejections count as served, so reads and rejections alone could otherwise reach the required share of
-    successes.
+    A run needs a minimum share of served requests, which reads and rejected writes alone could otherwise
+    reach. `seen` has the IDs of unanswered writes whose effect a watch saw; they count as successes.
     """
     writes = [each for each in history if each.client in load.clients and _puts(each.call)]
     done = (each.id in seen or (each.is_ok and not isinstance(each.response, Refused)) for each in writes)
@@ -288,8 +288,9 @@ def _no_write(load: Load, history: Sequence[Operation], seen: Collection[int]) -
 
 
 def _missing(load: Load, run: Run, seen: Collection[int]) -> str | None:
-    """Returns a message naming the RPCs that a workload requires but that never succeeded, or None if there
-    are none. A put that timed out counts as successful if it took effect.
+    """Returns a message naming the RPCs that a workload requires but that never succeeded, or None.
+
+    A put that timed out counts as successful if its ID is in `seen`, the writes whose effect a watch saw.
     """
     late = any(each.id in seen and each.client in load.clients and _puts(each.call) for each in run.history)
     needs: dict[str, list[str]] = defaultdict(list)
@@ -308,8 +309,9 @@ def _never(outside: Sequence[Operation], inside: Sequence[Operation], seen: Coll
     """Returns a message if a member that served writes kept failing one kind of KV or lease call and never
     served it, otherwise None.
 
-    Requiring served writes excludes learners. Errors that say that the call is unsupported, or that an alarm
-    forbids it, do not count.
+    `outside` are the operations that overlapped no fault, and `inside` the others. `seen` has the IDs of
+    unanswered writes whose effect a watch saw; they count as served. Requiring served writes excludes
+    learners. Errors that say that the call is unsupported, or that an alarm forbids it, do not count.
     """
     good = [each for each in (*outside, *inside) if _served(each) or each.id in seen]
     served = {(each.tags.get("member"), _name(each)) for each in good}

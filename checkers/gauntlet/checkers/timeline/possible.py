@@ -93,11 +93,14 @@ class Possible:
                     states = anything(self.key)
 
     def _after_gap(self, state: State, gap: int, unseen: tuple[bool, bool]) -> Iterator[State]:
-        """Yields the states that the key may have if an indeterminate write or a lease's end changed it from
-        `state` at revision `gap`.
+        """Yields the states that the key may have after the revision `gap`, whose cause is not known.
 
-        `unseen` says whether no observed pair has `gap` as its mod_revision, and as its create_revision. Such
-        fields are blanked, because only the version matters then.
+        An indeterminate write or the end of a lease may have created that revision, and so changed the key
+        from `state`. Tracking every such outcome keeps a correct response from being reported as impossible.
+
+        `unseen` is (no response showed the key with `gap` as its mod_revision, none showed it with `gap` as
+        its create_revision). Details that no response showed are blanked, because only the version matters
+        then.
         """
         if self.leases and state is not None and state.lease != 0:
             yield None

@@ -121,7 +121,11 @@ def _available(alike: _Alike, revision: int) -> int:
 
 
 def _matched(candidates: Mapping[int, Sequence[_Alike]]) -> dict[int, Operation]:
-    """A maximum matching of revisions and writes, by a breadth-first search for augmenting paths."""
+    """Maps as many unexplained revisions as possible to an indeterminate write that may have created each.
+
+    `candidates` has, for each revision, the groups of identical writes that fit it. No write is used twice.
+    This is a maximum matching, found by a breadth-first search for augmenting paths.
+    """
     visited: dict[_Alike, int] = defaultdict(int)  # what a failed search has visited stays a dead end
 
     def steps(revision: int) -> Iterator[tuple[_Alike, int]]:

@@ -1,4 +1,6 @@
-"""Spells out which keys a list shows to be absent, and drops the reads that only repeat an earlier one.
+"""Shrinks a history for the linearizability search, by dropping reads that only repeat an earlier one.
+
+It also turns each list (a range read) into reads of the single keys that the list shows to be absent.
 
 A key is *settled* by a read that began after every write of it so far, and every read of another value, had
 returned. It stays settled until the next write of it is called. A read that returns the same meanwhile can be
@@ -38,9 +40,11 @@ class _Key:
 
 
 def drop_repeats(actions: Sequence[Action], scope: Scope) -> None:
-    """Turns the actions' absent key ranges into reads of single keys, and removes redundant reads in place.
+    """Removes redundant reads from `actions` in place, so that the linearizability search has less to order.
 
-    A read is redundant if an earlier read has settled the key at the same value.
+    A read is redundant if an earlier one saw the same value, and nothing can have changed the key since. A
+    key range that a read found empty is first turned into reads of single absent keys. `scope` lists the
+    keys, and says whether the store began empty.
     """
     sweep = _Sweep(actions, scope)
     changes = sorted((action for action in actions if action.writes or action.clauses), key=_CALLED)
@@ -60,7 +64,9 @@ _CALLED: Final = attrgetter("called")
 
 
 class _Sweep:
-    """A pass that drops redundant reads. It is given the calls of writes and the returns of reads by time."""
+    """A pass over a history that drops reads which only repeat an earlier one, to speed up the
+    linearizability search. It is fed the start of each write and the end of each read, in time order.
+    """
 
     def __init__(self, actions: Sequence[Action], scope: Scope) -> None:
         first = ABSENT if scope.began_empty else INHERITED

@@ -154,7 +154,11 @@ def _further_checks(saved: SavedRun) -> tuple[str, ...]:
 
 
 def _usual_checks(saved: SavedRun) -> tuple[str, ...]:
-    """Returns `stats`, and the checks of the members for which this run has recorded something."""
+    """Returns the names of the checks that run whatever the workload is.
+
+    They are `stats`, and those checks of the members, such as `logs` and `hashes`, for which this run has
+    recorded something.
+    """
     members = saved.members
     has_trials = members.trials or members.quorums or members.border or saved.plan.max_outage > 0
     is_absent = {

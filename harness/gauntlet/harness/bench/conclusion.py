@@ -119,14 +119,14 @@ def undecided(results: Results) -> set[Cell]:
 
 
 def _reach(its: Sequence[Ratio]) -> int:
-    """Returns how many doublings the chart's axis extends to either side of 1. Confidence intervals may
-    extend further.
+    """Returns the smallest n, plus a margin, for which a chart axis from 2**-n to 2**n holds all the speed
+    ratios in `its`. Their confidence intervals may extend further.
     """
     return max(1, math.ceil(max(abs(math.log2(ratio.speed.middle)) for ratio in its) + 0.2))
 
 
 def _place(value: float, reach: int) -> float:
-    """Returns the position of a ratio on the chart's logarithmic axis, from 0 to 1."""
+    """Returns the position, from 0 to 1, of a ratio on a logarithmic axis from 2**-reach to 2**reach."""
     return (math.log2(min(max(value, 2.0**-reach), 2.0**reach)) / reach + 1) / 2
 
 

@@ -120,8 +120,11 @@ class Generators:
         return await self._collect(0.0)
 
     def begin_turns(self, seconds: float) -> Window:
-        """Prepares a measurement in short turns: pauses the measurement clock, and returns the time window
-        that the turns must fill.
+        """Prepares a benchmark measurement of `seconds` that is taken in short turns, so that targets can
+        alternate.
+
+        It pauses the measurement clock, which runs only during this target's turns. Returns the time window
+        on that clock that the turns must fill.
         """
         self.clock.pause()
         self._window = self._tell_window(0.0, WARM_UP * seconds, seconds)
@@ -203,8 +206,10 @@ def shares(jobs: Sequence[Job], processes: int) -> list[list[Job]]:
     guards = guard.split(total, jobs[0].budget) if guard else []
 
     def share(job: Job, count: int, number: int, part: int) -> Job:
-        """Returns share `number` of the job's `count` shares. `part` is its index among the shares of all
-        jobs.
+        """Returns the portion of a benchmark load (`job`) that process `number` of `count` generates.
+
+        Its connections, callers and rate are divided among those processes. `part` is the portion's index
+        among those of all jobs.
         """
 
         def of(whole: int, number: int = number) -> int:

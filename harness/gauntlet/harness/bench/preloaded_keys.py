@@ -15,7 +15,10 @@ from gauntlet.workloads.registry import find
 
 
 def fill_mib(plan: BenchPlan, part: Part) -> float:
-    """Returns how many MiB of the write budget it takes to preload the part's keys."""
+    """Estimates how many MiB it takes to write the keys that one part of a benchmark needs beforehand.
+
+    They count against the limit on what may be written to an external cluster.
+    """
     prefix, sizes = new_run_prefix(plan.prefix), part.sizes
     sets = key_sets(plan, part, replace(sizes, prefix=keys_below(prefix)), prefix)
     return sum(sizes.keys * put_cost(len(key(sizes.keys)), sizes.value_size) for key in sets) / MIB

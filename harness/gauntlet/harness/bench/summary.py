@@ -47,9 +47,9 @@ _COSTS: Final = {
 
 
 class _Finding(NamedTuple):
-    """The comparison of one figure in one benchmark cell, with its conclusion in `word`.
+    """The comparison of one metric between two targets, in one benchmark configuration (`cell`).
 
-    `ratio` is the target's figure divided by the first target's.
+    `ratio` is the target's value divided by the first target's. `word` is the conclusion, such as "faster".
     """
 
     cell: Cell
@@ -138,15 +138,17 @@ def _contrary_costs(results: Results, target: str, its: Sequence[Ratio]) -> list
 
 
 def _where(results: Results, findings: Sequence[_Finding], word: str) -> str:
-    """Returns a phrase that lists the cells whose conclusion is `word`, with their ratios.
+    """Returns a phrase for a benchmark's summary that says in which configurations the comparison came out as
+    `word`, such as "faster", and by what ratios.
 
-    A few cells are named. Of more, it gives the number and the range of the ratios.
+    A few configurations are named. Of more, it gives the number and the range of the ratios.
     """
     chosen = [finding for finding in findings if finding.word == word]
 
     def of(figure: str) -> str:
-        """Returns the figure's name to put after a ratio, or "" in a "higher" or "lower" clause, which has
-        named it already.
+        """Returns the words that name a benchmark metric after its ratio, as in "1.20x the throughput".
+
+        Returns "" if the sentence says "higher" or "lower", because it has then named the metric already.
         """
         return "" if word in (HIGHER, LOWER) else f" the {_NOUNS[figure]}"
 
@@ -198,7 +200,9 @@ def _alone(results: Results) -> list[str]:
 
 
 def _short_name(results: Results, cell: Cell) -> str:
-    """Returns a cell's name for use in a sentence, without the settings that all cells have in common."""
+    """Returns the name of a benchmark configuration (`cell`) for use in a sentence, without the settings that
+    all configurations have in common.
+    """
     name = replace(cell, callers=0).words(results.varied)
     if cell.callers and len({other.callers for other in results.compared} - {0}) > 1:
         name += f" with {cell.callers:,} in flight"

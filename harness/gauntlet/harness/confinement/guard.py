@@ -273,9 +273,11 @@ class Guard:
         return 0
 
     def _contend(self, request: Any) -> int:
-        """Checks a Lock or Campaign request, and returns its cost in bytes.
+        """Checks that a Lock or Campaign request is allowed on a shared cluster, and returns the estimated
+        bytes that it writes.
 
-        It must name a lease of the run, because the server would otherwise grant one outside the run's range.
+        It must name one of the run's leases, because the server would otherwise grant one with an ID outside
+        those reserved for the run.
         """
         self._own_lease(request.lease)
         return self._written(b"%s/%x" % (request.name, request.lease), len(getattr(request, "value", b"")))

@@ -165,7 +165,9 @@ class Command(Fault):
         return f"{self.name()} on {self.who}"
 
     async def __look_up_names(self) -> None:
-        """Asks the cluster for the values of {name}. Raises Refused if one is unknown or unsafe."""
+        """Asks the cluster for the members' etcd names, which fill the placeholder {name} in the user's shell
+        commands. Raises Refused if a name is unknown or unsafe.
+        """
         from gauntlet.harness.faults.quorum_guard import call_roll  # late, as in `__init__`
 
         lines = {which: str(self.params.get(which, "")) for which in _COMMANDS}

@@ -1,4 +1,7 @@
-"""Chooses at which place in etcd's code an episode interrupts a member, and with which action.
+"""Chooses where in etcd's code to interrupt a member, and with which action, such as a kill or a pause.
+
+The choice is for an episode: a short experiment in which a stimulus (a workload step or fault) makes a member
+do something, a trap (a breakpoint) holds one goroutine, and the action hits at that point.
 
 Rules:
 1. Every pair of a place and an action is counted, and the pairs that were tried least are chosen most often.
@@ -49,8 +52,9 @@ class Actions:
             self.count(Place(role, site), action, tries)
 
     def count(self, place: Place, action: str, tries: float = 1.0) -> None:
-        """Adds `tries` to the count for this action at this place, mirroring what the hunt's table has
-        recorded.
+        """Records that `action`, such as a kill, was tried `tries` more times at this place in etcd's code.
+
+        Rarely tried pairs are drawn more often. These counts mirror the bug search's saved statistics.
         """
         if action in KINDS:
             self._tried[self._counted_as(place, action), action] += tries
@@ -58,8 +62,10 @@ class Actions:
             self._tried[place, STIMULUS] += tries / STIMULI_FOR_A_TRY
 
     def least_tried(self, weights: Mapping[Place, float]) -> tuple[Place, str]:
-        """Draws one of the weighted places and a kind of action, preferring the pairs that were tried
-        least.
+        """Draws a place in etcd's code at which to interrupt a member, and the kind of interruption, such as
+        a kill.
+
+        It prefers places with a high weight, and the pairs that were tried least.
         """
         due = {
             (place, kind): (weight * share / (1 + self._tried[self._counted_as(place, kind), kind])) ** 2
@@ -69,8 +75,12 @@ class Actions:
         return self._random.choices(list(due), list(due.values()))[0]
 
     def of_kind(self, kind: str, place: Place, stimulus: str) -> tuple[str, ...]:
-        """Draws the names of an episode's actions, given their kind, the place of the trap and the
-        stimulus.
+        """Draws the names of the actions with which to interrupt a member that is held at `place` in etcd's
+        code.
+
+        `stimulus` is the workload step or fault that brings the member there. A `kind` such as "kill" is
+        itself the action. The kind "stimulus" gives a few steps or faults, likely ones that take the same
+        locks, and sometimes a final kill. A "pause" may be followed by one such step or fault.
         """
         random = self._random
         if kind == STIMULUS:
@@ -85,8 +95,11 @@ class Actions:
         return self.kinds | {FAIL: KINDS[FAIL]} if may_fail else self.kinds
 
     def _counted_as(self, place: Place, kind: str) -> object:
-        """Returns the key under which tries are counted. Places at which this action has the same effect
-        share a key.
+        """Returns the key for counting how often an action of this kind, such as a kill, was tried at this
+        place in etcd's code.
+
+        Places at which a crash would leave the same state share a key, so that equivalent crashes are not
+        repeated.
         """
         route, last_trace = self._routes.best.get(place), self._table.after.get(place.site)
         if kind not in CRASHES or route is None or last_trace is None:
@@ -115,7 +128,11 @@ class Actions:
 
 
 def _shares_by_object(routes: Routes) -> dict[str, dict[str, float]]:
-    """Returns, for each object in etcd's code, the share of its sites that is attributed to each stimulus."""
+    """Returns how much each workload step or fault uses each Go type in etcd's code, such as `mvcc.store`.
+
+    The result is {type: {step or fault: its share of the code locations in the type's methods}}. Steps that
+    use the same type take the same locks, and so are worth running against each other.
+    """
     objects: defaultdict[str, dict[str, float]] = defaultdict(lambda: defaultdict(float))
     for stimulus, places in routes.owned.items():
         for place, share in places.items():

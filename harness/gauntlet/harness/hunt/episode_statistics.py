@@ -1,8 +1,8 @@
-"""Statistics on the code sites that a hunt's episodes have reached and the actions tried there
-(episodes.json).
+"""Statistics on where in etcd's code a bug search has interrupted members, and how (episodes.json).
 
-A try is counted when it is drawn, so that concurrent runs make different tries. It is subtracted again if the
-action did not take place.
+Each experiment (an episode) tries an action, such as a kill, at a code location (a site). The statistics also
+say which sites were reached. A try is counted when it is drawn, so that concurrent runs make different tries.
+It is subtracted again if the action did not take place.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ class Stimulus(Struct):
 
     @property
     def price(self) -> float:
-        """The cost of an episode with this stimulus, where the episode's other parts cost 1."""
+        """The relative CPU cost of one short experiment (an episode) that runs this workload step or fault.
+
+        The rest of the experiment counts as 1, and the average cost of the step or fault is added to that.
+        """
         return 1 + self.cost / max(self.complete, 1)
 
 
@@ -105,9 +108,10 @@ class Table(Struct):
                     reach.early += 1
 
     def _learn_order(self, sites: list[str]) -> None:
-        """Records, for each new site, the last file operation or send to a peer that preceded it.
+        """Records, for each new location in etcd's code, the last file operation or send to a peer before it.
 
-        `sites` are in the order of their first visits.
+        Only those outlast a crash, so this shows at which locations crashes are equivalent. `sites` are the
+        locations, in the order of their first visits.
         """
         last_trace = ""
         for site in sites:
@@ -117,8 +121,9 @@ class Table(Struct):
 
 
 def role_in(plan: Plan, role: str) -> str:
-    """Returns the role under which statistics are kept: ALONE for a single member, FOLLOWER for any
-    follower.
+    """Returns the name under which a member's role, such as leader, is counted in a bug search's statistics.
+
+    All followers share the name `FOLLOWER`, and the only member of a cluster is `ALONE`.
     """
     if plan.nodes == 1:
         return ALONE

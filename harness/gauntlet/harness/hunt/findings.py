@@ -160,7 +160,9 @@ class Findings(Watched):
 
     @property
     def hopeless(self) -> bool:
-        """Whether there have been at least FAILING runs, and the harness could carry out none of them."""
+        """Whether the search should give up: the harness has tried several runs (at least `FAILING`), and
+        could carry out none of them.
+        """
         return self.runs == self.failed.total() >= FAILING
 
     @property
@@ -170,11 +172,12 @@ class Findings(Watched):
 
     @property
     def spoilers(self) -> tuple[str, ...]:
-        """The references of the known bugs that were already found, and whose triggering requests later runs
+        """The references of the known etcd bugs that the search has already hit, and that later runs should
         avoid.
 
-        They would only keep those runs from finding other bugs. A bug is not listed while the same requests
-        may still show another known bug, unless it has been hit ENOUGH times.
+        Those runs omit the requests that trigger these bugs, which would only keep them from finding other
+        bugs. A bug is not listed while the same requests may still show another known bug, unless it has
+        already been hit often (`ENOUGH` times).
         """
         met = {each.symptom.label: each.times for each in self if each.symptom.known}
         wanted = {bug.asks for bug in KNOWN_BUGS if bug.reference not in met}
@@ -262,16 +265,23 @@ class Findings(Watched):
         return fresh
 
     def _widened(self, symptom: Symptom) -> Symptom:
-        """Returns a damage symptom without its activity if that more general finding exists (the module's
-        rule 6).
+        """Returns the symptom under which to file damage to a member's data, so that one bug is not counted
+        twice.
 
-        Any other symptom is returned unchanged.
+        Damage is normally filed by what the member was doing when it crashed, such as a compaction. If the
+        same damage is already a finding without that detail, the detail does not matter, and the symptom is
+        returned without it. Any other symptom is returned unchanged.
         """
         plain = replace(symptom, call="")
         return plain if symptom.check == DAMAGE and plain in self.found else symptom
 
     def _explaining(self, outcome: Outcome) -> list[Symptom]:
-        """Returns the symptoms that identify the findings to which this run is attributed."""
+        """Returns the symptoms (kinds of violation) that are taken for the distinct bugs behind a run's
+        failure.
+
+        Each identifies one finding under which the run is counted. Symptoms that look like consequences of
+        another are left out.
+        """
         known = [symptom for symptom in outcome.symptoms if symptom.known]
         if any(symptom.label in SPOILING for symptom in known):
             return known

@@ -1,9 +1,9 @@
-"""Decides which of the grave known bugs that a run's hints name is the cause of its findings.
+"""Decides which serious known etcd bug caused a run's violations, when several of them seem to match.
 
-A hint only says that the run had a bug's symptom and precondition somewhere, and a run with many faults has
-those of several bugs. So lasting damage to a member's data is attributed to a bug only by the kind of damage
-and by what happened to that member. That bug then explains all that follows. Any other finding, such as one
-from before the damage, is attributed to a bug if no second bug explains it.
+A match (a hint) only says that the run had a bug's symptom and precondition somewhere, and a run with many
+faults has those of several bugs. So lasting damage to a member's data is attributed to a bug only by the kind
+of damage and by what happened to that member. That bug then explains all that follows. Any other violation,
+such as one from before the damage, is attributed to a bug if no second bug explains it.
 """
 
 from __future__ import annotations

@@ -21,11 +21,15 @@ from porcupine.history import Operation
 
 
 class Lookalikes:
-    """A wrapper for `Run.known` that also notes which known bugs match the findings that are not suppressed.
+    """A callback that decides whether a known etcd bug excuses a violation, and collects hints about the
+    rest.
 
-    It suppresses the same findings as the callback `known`. It notes those that `by_version` would suppress,
-    which has such a callback for each version reported by a store that may not be etcd. It also notes which
-    grave bugs of `versions` explain a finding, given the run and its members' logs.
+    It serves as `Run.known`, and excuses exactly what the wrapped callback `known` does. For any other
+    violation, it notes the bugs that look like the cause, so that the report can name them:
+    - those recognized by `by_version`, which has such a callback for each version reported by a store that
+      may not be etcd;
+    - the bugs of the etcd `versions` that are too serious to excuse, judging by the run and its members'
+      logs.
     """
 
     def __init__(
@@ -63,8 +67,10 @@ class Lookalikes:
         return [*self._on_grave_bugs(codes), *self._on_versions(codes)]
 
     def fitting(self, findings: Iterable[Explanation], diagnosis: Diagnosis) -> dict[str, str]:
-        """Maps the kind of each reported finding that a grave known bug has caused to the reference of that
-        bug.
+        """Returns which serious known etcd bug caused each kind of reported violation, where exactly one
+        fits.
+
+        The keys are the violations' codes, or the messages of crashes. The values are the bugs' references.
         """
         reported = {kind_of(finding.get("code", ""), finding.get("label", "")) for finding in findings}
         hinted = {

@@ -42,19 +42,21 @@ _WAITING: Final = ("Lock/Lock", "Election/Campaign")
 
 
 def in_code(_occasion: Occasion) -> bool:
-    """Returns True. This is the precondition of a bug whose circumstances the finding's code already implies.
+    """Returns True. This is the precondition for known bugs that the violation's code alone identifies.
 
-    The checks use such a code only where they have found those circumstances, and otherwise report the same
-    symptom under a plain code (`gauntlet.checkers.known_bugs`).
+    The checks use such a specific code only where they have found the bug's circumstances, so nothing is left
+    to verify. Otherwise they report the same symptom under a generic code (`gauntlet.checkers.known_bugs`).
     """
     return True
 
 
 def replayed_a_refused_update(occasion: Occasion) -> bool:
-    """Returns whether a member has restarted, and so applied a MemberUpdate that was logged but refused.
+    """Returns whether a violation fits etcd's known bug in which a restarted member applies a MemberUpdate
+    that was logged but refused.
 
-    The codes for wrong member lists already imply this. The history is searched only when a membership change
-    got a wrong error, or none, since that has a plain code.
+    A violation about a wrong member list is True at once, because its code already implies this. If a
+    membership change got a wrong error, or none, the code is generic, so the history is searched for a
+    refused update and a later restart.
     """
     if not occasion.finding.has(Code.ERROR_WITHOUT_CAUSE, Code.MISSING_ERROR):
         return True
@@ -270,8 +272,10 @@ def _may_have_added(addition: Operation, member_id: object) -> bool:
 
 
 def at_a_follower(occasion: Occasion) -> bool:
-    """Returns whether one of the finding's requests, or its liveness trial, went to a member that is not
-    known to have been the leader then.
+    """Returns whether a violation may have happened at a follower, which some known bugs require.
+
+    That is so if one of its requests, or the failed test of whether a member serves after the faults, went to
+    a member that is not known to have been the leader then.
     """
 
     def leader_at(moment: int) -> str:
@@ -581,10 +585,12 @@ def another_caller_came_first(occasion: Occasion) -> bool:
 
 
 def denied_watch(occasion: Occasion) -> bool:
-    """Returns whether authentication may have denied a watch of the member's embedded client.
+    """Returns whether authentication may have denied a watch of the client that etcd embeds for locks and
+    elections, which triggers a known bug in that member.
 
-    Only a denial since the member's last restart counts, because that replaces the client. In a later epoch
-    the denial may be older than the history, so any use of authentication is enough.
+    Only a denial since the member's last restart counts, because a restart replaces the client. If the
+    history is a later part of a long run, the denial may be older than the history, so any use of
+    authentication is enough.
     """
     run, member = occasion.run, occasion.finding.part or ""
     if run.continued and _used_authentication(run):

@@ -724,7 +724,10 @@ GRAVE: Final = (
     *(bug for bug in KNOWN_BUGS if bug.counts or bug.spoils or bug.reference.startswith(_ALSO_GRAVE)),
     *_ONLY_LISTED,
 )
-"""The bugs that `examine` lists. They lose or corrupt data, bypass permissions, or crash a member."""
+"""The serious known etcd bugs, which the command `gauntlet examine` lists for a cluster's release.
+
+They lose or corrupt data, bypass permissions, or crash a member.
+"""
 BY_REFERENCE: Final = {bug.reference: bug for bug in KNOWN_BUGS}
 SPOILING: Final = tuple(bug.reference for bug in KNOWN_BUGS if bug.asks is not None)
 """The references of the bugs that crash or corrupt a cluster through requests which a run can avoid."""

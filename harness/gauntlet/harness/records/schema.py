@@ -280,11 +280,13 @@ class WentThrough(Struct):
 
 
 class Resolution(Struct):
-    """Timings that show how short a race between a write and a read at another member the run could detect.
+    """Timings that show how briefly a member could serve stale reads after a write, and still be caught by
+    the run.
 
     `read_after_ms` is the median time from the response to one of the `writes` until the next linearizable
-    read began at another member, and a tenth of these times were at most `soonest_tenth_ms`. If the run had
-    `sharp_phases`, only the writes in those count.
+    read began at another member, and a tenth of these times were at most `soonest_tenth_ms`. `sharp_phases`
+    counts the periods in which the workloads paused and one member was slowed, to expose such races. If there
+    were any, only the writes in those count.
     """
 
     sharp_phases: int
@@ -388,9 +390,10 @@ class Border(Struct):
 class Played(Struct):
     """The record of one episode, an experiment in which an action such as a kill interrupts a member's work.
 
-    `member` is the member that the actions hit. `visits` counts, by role and code site, how often each site
-    was reached until the first action. `complete` is set if that action came after the stimulus had ended.
-    `cost` is the episode's CPU time, in seconds of an idle cluster.
+    `member` is the member that the actions hit. `visits` counts, by member role, how often each location in
+    etcd's code was reached until the first action. `complete` is set if that action came only after the
+    workload step or fault that it was to interrupt had ended. `cost` is the episode's CPU time, as the
+    seconds in which an idle cluster uses as much.
     """
 
     episode: str
@@ -614,7 +617,9 @@ class Results(Struct):
 
     @property
     def notes_by_code(self) -> dict[str, str]:
-        """The text of the first note about the user's application for each code."""
+        """The checks' remarks on questionable things that the user's application did: the text of the first
+        remark of each kind, by the code of that kind.
+        """
         first: dict[str, str] = {}
         for check in self.checks:
             for note in check.details.get("remarks", ()) if check.name == "application" else ():
@@ -661,8 +666,11 @@ class Results(Struct):
 
     @property
     def unjudged_gap(self) -> str:
-        """A warning that a test's own clients missed a change between two watches, which could not be judged
-        because the clients have no names; otherwise "".
+        """A warning that a test's own clients missed a change between the end of one watch and the start of
+        the next; otherwise "".
+
+        That is a bug only if both watches were the same client's, which is unknown if the test has not named
+        its clients.
         """
         details = next((check.details for check in self.checks if check.name == "application"), {})
         return printable(details.get("unjudged_gap", ""))

@@ -158,7 +158,10 @@ class Session:
             raise_errors(abandoned)
 
     def expect_await(self, name: str, pending: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
-        """Returns the coroutine of a step, and remembers it for `never_awaited`."""
+        """Remembers the coroutine of the test step `name`, so that a forgotten `await` can be reported later.
+
+        Returns `pending` unchanged.
+        """
         self._unstarted = {known: what for known, what in self._unstarted.items() if _is_new(known)}
         self._unstarted[pending] = name
         return pending

@@ -37,9 +37,9 @@ def delayed_sites(members: Path) -> list[str]:
 
 
 def named_in_vain(stored: Mapping[str, Any]) -> list[str]:
-    """Returns the source locations that a run's plan.json names for lock delays, if no delay ever happened.
+    """Returns the places in etcd's source at which the user asked to delay locks, if no delay ever happened.
 
-    Otherwise returns an empty list.
+    Otherwise returns an empty list. `stored` is the contents of the run's plan.json.
     """
     return re.findall(_SITE, stored.get("lock_delays", "")) if stored.get("delayed_at") == [] else []
 

@@ -179,7 +179,10 @@ def split_lists(texts: Sequence[str]) -> tuple[str, ...]:
 
 
 def join_lists(texts: Sequence[str]) -> str:
-    """Merges several lists with commas into one. `none` and `auto` start the list again."""
+    """Merges the comma-separated values of a repeated option into one list: "a,b" and "b,c" give "a,b,c".
+
+    The special values `none` and `auto` discard what came before them.
+    """
     words: list[str] = []
     for text in texts:
         before = [] if text in _ALONE else [word for word in words if word not in _ALONE]

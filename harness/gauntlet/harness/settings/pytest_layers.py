@@ -96,9 +96,10 @@ def for_campaign(item: pytest.Item, values: Mapping[str, Any]) -> Resolved:
 
 
 def for_conformance(config: pytest.Config) -> Resolved:
-    """Returns the settings of the conformance cases.
+    """Returns the settings with which pytest runs the conformance cases.
 
-    Their target is --gauntlet-target, the variable GAUNTLET_TARGET, the project's `store` or the node.
+    Their target is the first that is set of --gauntlet-target, the variable GAUNTLET_TARGET and `store` in
+    [tool.gauntlet], or else Gauntlet's own etcd-compatible node.
     """
     variable = target_variable(reads_it=True)
     default_target = typed_value(config, "target") or (variable[0].value if variable else _own_target(config))
@@ -189,7 +190,9 @@ def _texts(option: Option, given: object) -> list[str]:
 
 
 def _unread_files(item: Node) -> list[Setting]:
-    """Returns the settings in the files around a test that pytest did not read."""
+    """Returns Gauntlet's settings from configuration files near a test that pytest did not read, each marked
+    with the reason, so that the user can be told that they have no effect.
+    """
     config = item.config
     test_file = Path(os.path.relpath(file_of(item), config.rootpath))
     layer = unread_pytest_targets(config.rootpath, config.inipath)
@@ -211,7 +214,7 @@ def _unread_files(item: Node) -> list[Setting]:
 
 
 def _own_target(config: pytest.Config) -> str | None:
-    """Returns the target in pytest's settings, or else the project's store."""
+    """Returns the target to test from pytest's settings, or else from `store` in [tool.gauntlet], or None."""
     if target := ini_value(config, "target"):
         folder = config.inipath.parent if config.inipath else Path.cwd()
         return target_from(folder, ",".join(_texts(OPTIONS["target"], target)))
@@ -221,9 +224,11 @@ def _own_target(config: pytest.Config) -> str | None:
 def _given_for(
     config: pytest.Config, name: str, default_target: str | None, by_option: bool
 ) -> tuple[str, ...]:
-    """Returns the targets to which a permission such as `disposable` applies, for `Setting.given_for`.
+    """Returns the targets for which the user gave the option `name`, so that it is not applied to others.
 
-    A permission given without a target applies to `default_target`. Other options get an empty tuple.
+    This concerns only options that allow more on an external cluster, such as `disposable`; others get an
+    empty tuple. One given without a target applies to `default_target`. `by_option` is true for a
+    command-line flag, and false for one of pytest's ini settings.
     """
     if OPTIONS[name].scope is not Scope.PERMISSION:
         return ()
@@ -232,7 +237,10 @@ def _given_for(
 
 
 def _target_beside(config: pytest.Config, name: str, by_option: bool) -> str | None:
-    """Returns the target named in the same source as the permission `name` (such as `disposable`), or None.
+    """Returns the target that the user named in the same source as the option `name`, or None.
+
+    An option such as `disposable` must apply only to that target. `by_option` is true if it is a command-line
+    flag, and false if it is one of pytest's ini settings.
 
     pytest joins the file's `addopts`, PYTEST_ADDOPTS, the arguments and any @FILE among them into one command
     line, and lets `-o` replace single settings of the file. So the target that it ends up with may be from
@@ -286,7 +294,9 @@ def _target_among(config: pytest.Config, arguments: Sequence[str]) -> str | None
 
 
 def _target_of_the_file(config: pytest.Config) -> str | None:
-    """Returns the target in pytest's configuration file, ignoring any `-o`, or else the project's store."""
+    """Returns the target to test from pytest's configuration file, ignoring any `-o` override, or else from
+    `store` in [tool.gauntlet].
+    """
     if config.inipath and (target := pytest_settings(config.inipath).get("gauntlet_target")):
         return target_from(config.inipath.parent, str(target))
     return store_of(project_table(config))

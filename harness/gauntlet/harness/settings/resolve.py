@@ -116,8 +116,10 @@ class Resolved:
 
 
 def from_code(values: Mapping[str, Any], place: str = "", given_for: str | None = None) -> list[Setting]:
-    """Turns keyword arguments into a layer of settings. Its permissions apply only to the target
-    `given_for`.
+    """Converts options that were given as Python keyword arguments into a list of `Setting`s.
+
+    `place` says in messages where they were given. Options that allow more on an external cluster, such as
+    `disposable`, apply only to the target `given_for`, if there is one.
     """
     layer = []
     for name, value in values.items():
@@ -127,9 +129,11 @@ def from_code(values: Mapping[str, Any], place: str = "", given_for: str | None 
 
 
 def resolve(layers: Sequence[Sequence[Setting]], other_targets: Sequence[str] = ()) -> Resolved:
-    """Combines layers of settings into one value per option, by the module's rules. A later layer wins.
+    """Combines settings from several sources, such as files and the command line, into one value per option.
 
-    `other_targets` are further targets that get the same values, as in a comparison.
+    Each layer is one source, and a later layer wins. A setting that was given for another target is ignored,
+    with a reason for the user. `other_targets` are further targets that get the same values, as in a
+    comparison.
     """
     targets = [_target(layers), *other_targets]
     resolved = Resolved()
@@ -163,7 +167,11 @@ def _target(layers: Sequence[Sequence[Setting]]) -> str:
 
 
 def _why_not_for(setting: Setting, targets: Sequence[str]) -> str:
-    """Returns why a limit or a permission does not hold for these targets, or an empty text if it does."""
+    """Returns why the setting does not apply to these targets, or "" if it does.
+
+    A setting that limits or extends what Gauntlet may do to an external cluster, such as `disposable`, does
+    not carry over from the cluster for which it was given to another.
+    """
     external = [target for target in targets if TargetSpec.parse(target).external]
     if setting.only_external and not external:
         return ONLY_EXTERNAL
@@ -216,7 +224,9 @@ def _why_replaced(earlier: Setting, later: Setting) -> str:
 
 
 def _is_missed(setting: Setting, resolved: Resolved) -> bool:
-    """Returns whether applying this ignored setting would have given the user a different result."""
+    """Returns whether the user should be told that this setting was ignored, because applying it would have
+    given a different result.
+    """
     if setting.name == "target" and setting.value == resolved.target:
         return False
     winner = resolved.settings.get(setting.name)

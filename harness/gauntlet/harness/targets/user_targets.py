@@ -75,7 +75,11 @@ async def _stop(target: Target, stop: Callable[[], Coroutine[Any, Any, None]]) -
 
 
 def _check_declarations(target_class: Any) -> None:
-    """Raises TargetSpecError if `parts` or `accepts` is malformed, or if a part lacks a method."""
+    """Validates what a user's target class declares, and raises TargetSpecError for a mistake.
+
+    `parts` must list the classes that control a member's process, disk or clock, each with all its methods.
+    `accepts` must list only known options.
+    """
     name, parts, accepts = target_class.__name__, declared_parts(target_class), target_class.accepts
     if target_class.parts not in (parts, tuple(parts)):
         raise TargetSpecError(f"{name}.parts must be a tuple of subclasses of Process, Disk and Clock")
@@ -104,7 +108,10 @@ def _check_methods(own_class: Any, base: Any) -> None:
 
 
 def _check_members(target_class: type, members: Mapping[str, object], names: Sequence[str]) -> None:
-    """Raises TargetError unless the started target has the members and the parts that it has announced."""
+    """Raises TargetError unless a user's target has, once started, a valid member for each of `names`.
+
+    Each member must also have the controls for its process, disk or clock that the class declares in `parts`.
+    """
     start = f"{target_class.__name__}.start"
     if not isinstance(members, Mapping) or set(members) != set(names):
         raise TargetError(f"{start} must fill self.members for each of self.member_names: {', '.join(names)}")

@@ -311,9 +311,10 @@ def _whole_values(words: Sequence[str]) -> list[str]:
 
 @lru_cache(maxsize=1024)
 def _whole_value(before: str, word: str) -> str:
-    """Returns the secret that the argument `word` is or ends in, which may hold spaces and quotes, or "".
+    """Returns the secret in the command-line argument `word`, such as the value in `--password=a b`, or "".
 
-    `before` holds the preceding arguments, separated by NULs.
+    The secret reaches to the argument's end, and may hold spaces and quotes. `before` holds the preceding
+    arguments, separated by NULs, since they may mark all of `word` as a secret.
     """
     for form in _ARGUMENTS:
         for found in _pattern(rf"{form}([^\0]+)\Z").finditer(f"{before}\0{word}"):

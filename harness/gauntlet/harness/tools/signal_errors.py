@@ -90,7 +90,12 @@ class _AsyncBlock(_Block):
                 task.cancel()
 
     def _watch(self, number: int) -> None:
-        """Sends the signal again whenever the loop is stuck, since nothing else ends a blocking call."""
+        """Watches the event loop from another thread, after a signal such as a test's timeout has cancelled a
+        task.
+
+        Whenever the loop is stuck, it sends the signal `number` again, since nothing else ends a blocking
+        call.
+        """
         while self.loop.is_running():
             turned = threading.Event()
             self.loop.call_soon_threadsafe(turned.set)
@@ -135,7 +140,11 @@ class _Handler:
 
 
 def _is_interrupted(block: _Block, frame: FrameType | None) -> bool:
-    """Returns whether a signal that arrives in this frame interrupts the block, and not its caller's code."""
+    """Returns whether a signal that arrives in `frame` interrupts Gauntlet's work inside the `with` block.
+
+    False means that it hit the caller's own code, such as another task on the same event loop, which should
+    get the signal handler's exception as usual.
+    """
     if not isinstance(block, _AsyncBlock):
         return True
     if not block.loop.is_running():

@@ -99,7 +99,10 @@ class _Parts:
                     spans.where.setdefault(question.wanted, [])
 
     def add(self, start: bytes, pairs: list[bytes]) -> None:
-        """Summarizes the next key range, which begins at `start`. Its encoded `pairs` must not be empty."""
+        """Records the minimum and maximum of each compared field in the next key range, so that a txn's
+        compares need not read its keys again. The range begins at `start`. Its encoded `pairs` must not be
+        empty.
+        """
         columns = _columns().FromString(b"".join(pairs))
         for target, spans in self._spans.items():
             name, absent = _FIELDS[target]

@@ -89,7 +89,11 @@ class HashCache:
 
 
 def hash_changes(changes: Bucket, index: KeyIndex, compacted: int, hashed: int) -> Steps[KeyValueHash]:
-    """Hashes a view of the `key` bucket up to the revision `hashed`."""
+    """Computes etcd's HashKV checksum of the key history up to the revision `hashed`, in small steps.
+
+    `changes` is a view of the database's `key` bucket. `compacted` is the compaction revision, and `index`
+    says which changes up to it are kept, and so are hashed.
+    """
 
     def kept(rev: bytes, pair: bytes) -> bool:
         return index.kept_for_hash(key_in(pair), compacted if nothing_kept else hashed) == rev

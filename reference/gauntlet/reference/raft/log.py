@@ -87,7 +87,10 @@ class Log:
             return None
 
     def is_up_to_date(self, term: int, index: int) -> bool:
-        """Whether a log that ends in (term, index) is at least as new as this one (rule 3)."""
+        """Returns whether a Raft log that ends in (term, index) is at least as up to date as this one.
+
+        The log with the later last term is newer; with equal terms, the longer one is.
+        """
         return (term, index) >= (self.last_term, self.last_index)
 
     def entries(self, lo: int, hi: int, max_size: int = NO_LIMIT) -> list[Entry]:
@@ -238,10 +241,12 @@ class Log:
             self.committed = index
 
     def appliable_index(self) -> int:
-        """Returns the highest index that may be handed to the application now; `applying` if nothing new may.
+        """Returns the highest log index that may be handed to the state machine now.
 
-        See rules 6 and 7 of the module. With asynchronous storage, the apply thread does not wait for the
-        write thread, so it gets only entries that are on disk.
+        If nothing new may, that is the last index already handed over. This is so while a received snapshot
+        is not yet applied, while `max_applying_size` bytes are being applied, and, with synchronous storage,
+        until all earlier entries are applied. With asynchronous storage, the apply thread does not wait for
+        the write thread, so it gets only entries that are on disk.
         """
         if self.snapshot is not None or self.applying_size >= self.max_applying_size:
             return self.applying
@@ -250,7 +255,10 @@ class Log:
         return self.committed if self.applied == self.applying else self.applying
 
     def take_appliable(self) -> list[Entry]:
-        """Returns the next committed entries to apply. They count as being applied until `applied_to`."""
+        """Returns the next committed entries to apply.
+
+        They count as being applied until the caller reports them done by calling `applied_to`.
+        """
         last = self.appliable_index()
         if last <= self.applying:
             return []

@@ -86,8 +86,10 @@ class Decoder:
             self.close(UNREADABLE)
 
     def piece(self, data: bytes) -> int:
-        """Returns the length of a prefix of `data` from the member that normally completes at most one
-        message.
+        """Returns how many bytes of `data`, which came from the member, the proxy should handle next.
+
+        They normally complete at most one message, so that responses are recorded and forwarded one at a
+        time.
         """
         return self._protocol.piece(data) if self._protocol and not self._closed else len(data)
 

@@ -83,8 +83,8 @@ class Builder:
             self.add(steps)
 
     def changes(self, chosen: Sequence[Changes]) -> list[tuple[int, Change]]:
-        """Generates the chosen state changes for the current round. Returns each with a new part (group)
-        number.
+        """Calls the `chosen` generators, each of which makes up one change to the cluster's state for the
+        current round of a generated test. Returns each change with a new number, which groups its steps.
         """
         self.names.shuffle()
         self._changes[self.round] = [change.__name__ for change in chosen]
@@ -120,8 +120,9 @@ class Builder:
 
 
 def deal_changes(random: Random) -> list[list[Changes]]:
-    """Distributes all state changes over the rounds, with each kind spread evenly. Returns a list per
-    round.
+    """Randomly assigns every known change to the cluster's state to one of the rounds of a generated test.
+
+    Changes to the same kind of state, such as watches, are spread evenly. Returns a list per round.
     """
     rounds: list[list[Changes]] = [[] for _ in range(ROUNDS)]
     for changes in CHANGES.values():
@@ -131,8 +132,11 @@ def deal_changes(random: Random) -> list[list[Changes]]:
 
 
 def begin_rounds(builder: Builder, with_arbitrary: bool) -> Iterator[tuple[bool, bool]]:
-    """Starts each round of `builder`, and yields whether authentication is on before and after its
-    changes.
+    """Advances `builder` through the rounds of a generated test, so that the caller can add each round's
+    steps.
+
+    For each round, it yields whether authentication is on (before, after) the round's changes to the
+    cluster's state. With `with_arbitrary`, each round begins with some arbitrary requests.
     """
     arbitrary = Arbitrary(builder.names)
     switches = builder.random.sample([(True, True), (True, True), (False, True), (True, False)], ROUNDS)

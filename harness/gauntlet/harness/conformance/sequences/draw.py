@@ -1,7 +1,7 @@
-"""Generates whole sequences of requests and recoveries from a seed.
+"""Generates conformance tests (sequences) from a seed. They mix requests with recoveries, such as restarts.
 
-The rounds of a sequence from `states` together make every known state change, so each change is tested
-against the sequence's recovery.
+A test from `states` makes every known kind of change to the cluster's state, spread over its rounds, and so
+checks that each change survives the test's recovery.
 """
 
 from __future__ import annotations
@@ -60,7 +60,10 @@ _WRITE: Final = call("KV/Put", key=b"last")
 
 @dataclass(frozen=True, slots=True)
 class NamedRecovery:
-    """A kind of recovery, such as installing a snapshot, with its own case that tests every state change."""
+    """A way for a member to recover, such as installing a snapshot, that has a conformance case of its own.
+
+    The case checks that every known kind of change to the cluster's state survives this recovery.
+    """
 
     about: str
     draw: Callable[[Builder], Recovery]
@@ -130,7 +133,9 @@ NAMED: Final = {
 
 
 def states(name: str, seed: int, abilities: Abilities) -> Script:
-    """Returns a sequence that tests every state change against the recovery called `name`."""
+    """Returns a generated test that checks that every known kind of change to the cluster's state survives
+    one kind of recovery. `name` selects the recovery, such as "a_snapshot" for installing a snapshot.
+    """
     named = NAMED[name]
     builder = Builder(seed, name, abilities, named.nodes)
     for dealt, auth in zip(
@@ -141,9 +146,10 @@ def states(name: str, seed: int, abilities: Abilities) -> Script:
 
 
 def any_recoveries(seed: int, abilities: Abilities, pairs: Pairs, preferred: Sequence[str] = ()) -> Script:
-    """Returns a sequence on a random cluster that favours the least tested pairs of fault and state change.
+    """Returns a generated test that changes the state of a random cluster, and checks it after random faults.
 
-    If there are `preferred` faults, each round has one of them.
+    It favours the combinations of fault and state change that `pairs` has counted least. If there are
+    `preferred` faults, each round of the test has one of them.
     """
     random = Random(f"{seed}:cluster")
     sizes = [size for size, faults in abilities.faults.items() if faults]
@@ -268,7 +274,10 @@ def crashes_during_writes(seed: int, abilities: Abilities) -> Script:
 
 
 def requests_alone(seed: int, abilities: Abilities) -> Script:
-    """Returns a sequence that makes every state change among arbitrary requests, with no flags or faults."""
+    """Returns a generated test that only sends requests, and so needs no server flags and no faults.
+
+    It makes every known kind of change to the cluster's state, mixed with arbitrary requests.
+    """
     builder = Builder(seed, "requests", abilities)
     for dealt, auth in zip(
         deal_changes(builder.random), begin_rounds(builder, with_arbitrary=True), strict=True
@@ -278,7 +287,9 @@ def requests_alone(seed: int, abilities: Abilities) -> Script:
 
 
 def without_recoveries(seed: int, abilities: Abilities) -> Iterator[Script]:
-    """Yields sequences for a target that takes neither flags nor faults."""
+    """Yields generated tests without end that only send requests, for a target that takes neither
+    command-line flags nor faults.
+    """
     random = Random(seed)
     while True:
         yield requests_alone(random.randrange(2**31), abilities)
@@ -286,7 +297,10 @@ def without_recoveries(seed: int, abilities: Abilities) -> Iterator[Script]:
 
 
 def endless(seed: int, abilities: Abilities) -> Iterator[Script]:
-    """Yields sequences of every sort without end, each from its own seed. Most have random recoveries."""
+    """Yields generated conformance tests of every sort without end, each from its own seed.
+
+    Most of them put members through random faults, and check the state after the recovery.
+    """
     random = Random(seed)
     pairs = Pairs(random)
     for other in cycle(
@@ -298,9 +312,10 @@ def endless(seed: int, abilities: Abilities) -> Iterator[Script]:
 
 
 def beyond_the_simulator(seed: int, abilities: Abilities) -> Iterator[Script]:
-    """Yields sequences that use what only real processes support.
+    """Yields generated tests for real processes, which cover what a simulated cluster cannot.
 
-    They cycle through the transports that the simulator lacks, and each round has a fault that it lacks.
+    They cycle through the client transports that the simulator lacks, and each round of a test has a fault
+    that it lacks.
     """
     random, simulated = Random(seed), Abilities.of([_SIMULATED_ETCD])
     pairs = Pairs(random)

@@ -1,4 +1,7 @@
-"""Judges sequences on one target or two, and reports the first failure in its shortest form."""
+"""Runs generated conformance tests (sequences) on one target, or on two to compare their responses.
+
+The first failure is shrunk to its shortest form and reported.
+"""
 
 from __future__ import annotations
 

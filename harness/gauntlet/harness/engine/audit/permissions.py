@@ -1,4 +1,6 @@
-"""The audit's requests about users, roles and permissions. The check `auth` judges the responses."""
+"""Sends requests that read and exercise a member's users, roles and permissions, to expose damage that the
+workload would not touch. The check `auth` judges the responses.
+"""
 
 from __future__ import annotations
 
@@ -22,10 +24,12 @@ TRIED_RANGES: Final = 2  # by each of them
 
 
 async def list_rights(etcd: Client, numbers: Sequence[int]) -> None:
-    """Lists the users and roles, and reads each by name. One that was deleted meanwhile is no failure.
+    """Reads a member's users and roles into the history, so that the checks can verify them.
 
-    Each of these reads goes through Raft's log, so the reads for one list are sent together to share disk
-    syncs. The history records them under `numbers`, the `LISTED` client numbers set aside for this member.
+    It lists them, and then reads each by name. One that was deleted meanwhile is no failure. Each of these
+    reads goes through Raft's log, so the reads for one list are sent together to share disk syncs. `numbers`
+    are the client IDs under which the history records these concurrent reads, one each; names beyond that are
+    not read.
     """
 
     async def read(number: int, rpc: str, request: Message, refusal: RpcError) -> None:

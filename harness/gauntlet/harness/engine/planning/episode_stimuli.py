@@ -1,4 +1,7 @@
-"""Lists the workload steps and faults that a run's episodes can name, and validates the episodes."""
+"""Validates a run's episodes, and lists the workload steps and faults that they can name.
+
+An episode (--episode) is a short experiment that makes a member do something, and interrupts it.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,10 @@ from gauntlet.workloads.workload import Workload, steps_of
 
 
 def helpers(plan: Plan, target: Target) -> list[type[Workload]]:
-    """Returns the extra workloads whose steps episodes can use, in addition to the run's own."""
+    """Returns the workloads, besides the run's own, whose steps an episode can use.
+
+    An episode (--episode) is a short experiment that makes a member do something, and interrupts it.
+    """
     if plan.profile or not target.whole:
         return []
     if target.can(PROCESS) and not plan.unattended:
@@ -33,7 +39,10 @@ def steps(plan: Plan, target: Target) -> list[str]:
 
 
 def faults(plan: Plan) -> dict[str, type[Fault]]:
-    """Returns the fault classes that episodes can use, by name. A user's class must be named in --faults."""
+    """Returns the fault classes, by name, that an episode (a short experiment given by --episode) can use.
+
+    A user's class must be named in --faults.
+    """
     known = known_faults() | {kind.name(): kind for kind in parse_faults(plan.faults or "none")}
     is_external = not plan.spec.features.managed
     return {name: variant_of(kind, plan.nodes, is_external) for name, kind in known.items()}
@@ -47,8 +56,9 @@ def faults_named(plan: Plan) -> list[type[Fault]]:
 
 
 def check_episodes(plan: Plan, target: Target) -> None:
-    """Raises an error, such as PlanError, if the plan's episodes cannot run with its options or this
-    target.
+    """Raises an error, such as PlanError, if the plan's episodes cannot run with its options or this target.
+
+    An episode (--episode) is a short experiment that makes a member do something, and interrupts it.
     """
     for name in ("phases", "only", "until", "epoch"):
         if getattr(plan, name):
