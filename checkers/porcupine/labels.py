@@ -219,7 +219,8 @@ def _overwritten(
 ) -> Iterator[Finding]:
     """Yields a stale-read or lost-write finding for each read of a value that was certainly overwritten.
 
-    The finding names the last write that the reader should have seen.
+    The finding names the last write that the reader should have seen. `readers` are the reads to examine, and
+    `facts` indexes the whole history. `small`, the shrunk history, is not used.
     """
     for reader in readers:
         token = facts.model.reads(reader)

@@ -49,9 +49,11 @@ class Tokens:
 
     @staticmethod
     def of(problem: Problem) -> Tokens | None:
-        """Returns the token-based pruning rules for a search problem.
+        """Returns a helper that prunes the linearizability search by tracking which written values must still
+        be read, or None if that does not apply.
 
-        Returns None if the model is not a `LastWriter`, or if the reduction `tokens` or `tighten` is off.
+        It needs a model whose state is the last value written (`LastWriter`), and the search optimizations
+        `tokens` and `tighten` must both be on.
         """
         if (
             not problem.reductions.tokens
@@ -102,9 +104,11 @@ class Tokens:
     def prune(
         self, frontier: int, mask: int, state: int, branches: list[Branch]
     ) -> tuple[list[Branch], tuple[int, ...]]:
-        """Returns the search branches worth trying, and the indices of the writes that nobody reads.
+        """Narrows down the possible next steps (`branches`) of the linearizability search.
 
-        Those writes are placed together with the next unconditional write.
+        Returns those worth trying, and the indices of the writes that nobody reads, which are placed together
+        with the next unconditional write. All operations before index `frontier` are already placed in the
+        order, `mask` has a bit for each later one that is, and `state` is the model's state after them.
         """
         token = self._token(state)
         left = self.still_needed(state, frontier, mask)
@@ -130,10 +134,14 @@ class Tokens:
         return self.reads[index] is NOTHING and self.writes[index] is not NOTHING
 
     def still_needed(self, state: int, frontier: int, mask: int) -> int:
-        """Returns the index of the operation that must still read `state` before it is overwritten.
+        """Returns the index of the operation that must still read the current value before it is overwritten.
 
-        Returns -1 if the state may be overwritten, and the number of required operations if several readers
-        are not placed yet. This is rule 1 of the module.
+        The linearizability search uses this to avoid overwriting a value that no remaining write can restore.
+        Returns -1 if the value may be overwritten, and the number of required operations (an index of none)
+        if several readers remain.
+
+        `state` is the model's state. All operations before index `frontier` are already placed in the order,
+        and `mask` has a bit for each later one that is.
         """
         token = self._token(state)
         readers = self._readers.get(token)
@@ -148,7 +156,10 @@ class Tokens:
         return found[0] if len(found) == 1 else len(self.reads)
 
     def _open(self, indices: list[int], frontier: int, mask: int, most: int) -> list[int]:
-        """Returns up to `most` of `indices` whose operations are not placed in the linearization yet."""
+        """Returns up to `most` of `indices` whose operations are not placed in the linearization yet.
+
+        All operations before index `frontier` are placed, and `mask` has a bit for each later one that is.
+        """
         found: list[int] = []
         bit, low, end = self._bit, self._low, self._high[frontier]
         for position in range(len(indices) - 1, -1, -1):

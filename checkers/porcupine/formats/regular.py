@@ -128,5 +128,7 @@ def _printed_shape(names: tuple[str, ...]) -> re.Pattern[str]:
 
 
 def _absent(names: tuple[str, ...]) -> str:
-    """Returns a regular expression with an empty named group for each event field that is not in `names`."""
+    """Returns a piece of regular expression with an empty named group for each field of a Jepsen history
+    event that is not in `names`, so that a line's pattern has all groups even if the line lacks some fields.
+    """
     return "".join(f"(?P<{name}>)" for name in _FIELDS if name not in names)

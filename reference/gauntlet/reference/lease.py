@@ -245,8 +245,9 @@ class Lessor:
     def renew(self, lease_id: int, now: float) -> int:
         """Restarts the lease's timer and returns its TTL.
 
-        Raises NOT_LEADER, LEASE_NOT_FOUND, or RevokePendingError if the lease has expired (then wait with
-        `when_revoked`). If `needs_clearing` is true, the caller must first log a checkpoint of 0.
+        Raises NOT_LEADER, LEASE_NOT_FOUND, or RevokePendingError if the lease has expired (then wait for its
+        revocation with `when_revoked`). If the lease has a checkpointed remaining TTL (`needs_clearing`), the
+        caller must first clear that by committing a checkpoint of 0 to the Raft log.
         """
         if not self._primary:
             raise errors.NOT_LEADER.fresh()
@@ -310,9 +311,11 @@ class Lessor:
         return due
 
     def promote(self, now: float, extend: float) -> None:
-        """Makes this lessor the primary, and restarts every lease's timer with `extend` extra seconds.
+        """Makes this member, as the new Raft leader, responsible for expiring leases (the primary lessor).
 
-        `extend` is the election timeout. See rule 3 of the module.
+        It cannot know which renewals its predecessor acknowledged, so every lease's timer restarts, with
+        `extend` extra seconds (the election timeout). If too many leases would then expire in the same
+        second, they are spread out.
         """
         self._primary = True
         for lease in self._leases.values():
@@ -321,10 +324,11 @@ class Lessor:
             self._spread(now, extend)
 
     def _spread(self, now: float, extend: float) -> None:
-        """Postpones lease expiries so that at most three quarters of the revoke rate fall in any second.
+        """Staggers the expiry of leases, so that revoking them can keep up after a change of leader.
 
-        Leases are taken in expiry order, in windows of one second. A full window is stretched, and the leases
-        in it are delayed accordingly.
+        At most three quarters of the allowed revocations per second fall in any second. Leases are taken in
+        expiry order, in windows of one second. A full window is stretched, and the leases in it are delayed
+        accordingly. `extend` is the extra seconds that a new leader gives every lease.
         """
         leases = sorted(self._leases.values(), key=_by_expiry)
         per_second = 3 * self._revoke_rate // 4

@@ -376,8 +376,9 @@ class Process:
         self._end()
 
     def died(self) -> None:
-        """Completes a planned death in mid-operation: a kill if it happened at a send, and else a power
-        loss.
+        """Ends the simulated process once it has reached the point at which it was set to crash.
+
+        It is killed if that point was a network send, and otherwise its machine loses power.
         """
         if self.machine.silenced:
             self.kill()

@@ -268,9 +268,11 @@ class Api(Workload):
         return self.one_in(self.world.written[changes])
 
     async def examine(self, etcd: Client, revision: int) -> None:
-        """Compacts at `revision`, then hashes and reads the store at that revision.
+        """Compacts at `revision`, then hashes and reads the store at that revision, to expose compaction
+        bugs.
 
-        Of all retained revisions, the oldest is the one that a compaction has to take apart.
+        That revision becomes the oldest that is retained, and the only one whose data a compaction has to
+        partly delete and partly keep.
         """
         begin, end = self.world.begin, self.world.end
         with contextlib.suppress(RpcError):  # somebody else may have compacted

@@ -129,7 +129,7 @@ class Place:
     - `whole` is true if the store has all of etcd's API.
     - `new_lease` returns a lease ID, if the run may use only certain IDs.
     - `addresses` returns the given number of `HOST:PORT` that the run has reserved, if it can reserve any.
-    - `pace` waits until a `beside` method may begin again.
+    - `pace` waits until a background method (`@beside`) may begin again.
     """
 
     number: int
@@ -186,7 +186,9 @@ class Swarm:
         self._shares: dict[str, float] = {}
         self._begun: float | None = None
         self.round = 0
-        """The number of `ROUND`-second periods so far. Each has new probabilities for `Workload.often`."""
+        """The number of two-minute periods (`ROUND`) that have passed. In each, the probabilities of the
+        workload's optional behaviours (`Workload.often`) are drawn anew.
+        """
 
     def advance(self, now: float) -> None:
         self._begun = now if self._begun is None else self._begun
@@ -219,7 +221,9 @@ class Workload:
     It cannot if it touches keys that are not its own, or affects all users.
     """
     stress: ClassVar[bool] = False
-    """Whether the workload is too heavy or disruptive for `mixed`, or to be drawn for a simulated run."""
+    """Whether the workload is too heavy or disruptive to be part of the default workload (`mixed`), or to be
+    chosen at random for a simulated run.
+    """
 
     epoch_seconds: ClassVar[float] = 60.0
     """The length of the parts (epochs) in which a long run is checked. Longer ones need more memory."""
@@ -401,7 +405,7 @@ class Workload:
     # ---- what subclasses may add ----
 
     async def begin(self) -> None:
-        """Sets up the client before its first step and its `beside` methods start.
+        """Sets up the client, before it takes its first step and before its background methods start.
 
         It is retried until it succeeds.
         """
@@ -417,10 +421,10 @@ class Workload:
     # ---- a client's life ----
 
     async def live(self, turn: Callable[[], Awaitable[bool]]) -> None:
-        """Runs this client: calls `begin`, starts the `beside` methods, and takes steps until `turn` returns
-        False.
+        """Runs this client: sets it up, starts its background methods, and then takes one step after another.
 
-        `turn` is awaited before each step, and enforces the run's rate.
+        `turn` is awaited before each step. It enforces the run's rate, and returns False when the client is
+        to stop.
         """
         around: list[asyncio.Task[None]] = []
         try:
@@ -552,8 +556,10 @@ async def _attempt(workload: Workload, method: Callable[..., Awaitable[object]],
 
 
 async def _if_possible(method: Callable[..., Awaitable[object]], *arguments: object) -> None:
-    """Calls `method`, and turns NothingToDo and Avoided into TimeoutError so that it is retried after a
-    pause.
+    """Calls `method`, and raises TimeoutError if it cannot act yet, so that it is retried after a pause.
+
+    That is when it has nothing to work on (NothingToDo), or would send a request that this run must not send
+    (Avoided).
     """
     try:
         await method(*arguments)

@@ -67,7 +67,9 @@ class Route:
 
 
 def _never(work: Callable[[], None]) -> None:
-    """Ignores `work`. This replaces `Context.in_line` once a call has ended."""
+    """Discards `work`. Once a gRPC call has ended, this replaces the function that queues work for it on its
+    connection (`Context.in_line`).
+    """
 
 
 class Call(Stream):

@@ -57,7 +57,10 @@ class Turns:
         call_soon: Callable[[Work], object] = _nothing_later,
         report: Callable[[Exception], None] = _raise,
     ) -> None:
-        """Creates the budget. With the default clock no time passes, so all work runs at once."""
+        """Creates the limit on how long each iteration of the event loop works on clients' requests.
+
+        With the default clock no time passes, so all work runs at once.
+        """
         self._clock = clock
         self._call_soon = call_soon
         self._end: float | None = None  # of this turn's budget; None before anybody has asked
@@ -80,8 +83,8 @@ class Turns:
         return True
 
     def favor(self) -> None:
-        """Shortens the time slices for FAVOR seconds, because a client is waiting for a single small
-        request.
+        """Makes the event loop work in shorter time slices for the next FAVOR seconds, to lower the latency
+        of a client that is waiting for a single small request.
         """
         self._favor_until = self._clock() + FAVOR
 

@@ -123,8 +123,10 @@ def judge_service(run: Run, tally: Tally) -> None:
 
 
 def _between_restarts(run: Run, operations: list[Operation]) -> Iterator[list[Operation]]:
-    """Yields all of `operations`, which share one kind and one member. For calls on keys and leases, it then
-    yields each group that lies between two restarts of the member.
+    """Yields the groups of calls to examine for a member that never answers one kind of request.
+
+    `operations` share one kind and one member, and are the first group. For calls on keys and leases, those
+    between each two restarts of the member form a further group.
     """
     yield operations
     if isinstance(operations[0].call, (Other, Compact)):

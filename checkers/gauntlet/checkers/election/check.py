@@ -236,10 +236,11 @@ class _Election:
 
 
 def _leader(operation: Operation, known: Known, tally: Tally) -> None:
-    """Checks that a response of Leader or Observe shows the key and value that really led (rule 6).
+    """Checks that a response of the election RPC Leader or Observe names the key that really led, with the
+    value that it had. `known` is what the history shows of the store's contents.
 
-    An Observe message that comes from a watch event holds at its own mod_revision, and an observer's first
-    message at the header's revision.
+    An Observe message that comes from a watch event must be true at its own mod_revision, and an observer's
+    first message at the header's revision.
     """
     answer = operation.response
     if not isinstance(answer, Seen) or answer.revision is None:

@@ -67,10 +67,15 @@ def judge_terms(conditions: Conditions, tally: Tally) -> None:
 def _terms(
     log: list[Header], statuses: Mapping[int, int], writes: Mapping[int, list[Header]]
 ) -> Iterator[tuple[Code, Header, str]]:
-    """Yields violations for a term that went back too far, or a Status response whose two terms differ too
-    much (rules 3 and 4).
+    """Yields violations for impossible Raft terms in the response headers of one Raft log.
 
-    etcd responds to a write before it records the write's term, so only the next write must show that term.
+    Once a member has acknowledged writes, its term may be at most one below what it reported earlier, even
+    after a restart. (etcd responds to a write before it records the write's term, so only the next write must
+    show that term.) The terms in the header and the body of a Status response may differ by more than one
+    only if another response reaches the higher term too.
+
+    `statuses` has the term in each Status body, by the header's ID, and `writes` each member's acknowledged
+    writes.
     """
     lines = {each.id for each in log if each.raft_term}
     for member, acknowledged in writes.items():
@@ -90,8 +95,10 @@ def _terms(
 
 
 def indexes(conditions: Conditions) -> Wrong:
-    """Yields violations for Status responses whose commit or applied index went back or is impossible (rules
-    1 and 2).
+    """Yields violations for Status responses whose Raft commit or applied index went back or is impossible.
+
+    While a member runs, neither index may decrease, and what it has applied must be committed. A member that
+    shows a write's revision must have committed all that any member had before that write.
     """
     statuses = {each.id: (each, status) for each, _, status in conditions.run.answered(STATUS)}
     written = {each.id for some in conditions.restarts.writes.values() for each in some}

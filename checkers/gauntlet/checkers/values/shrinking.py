@@ -49,8 +49,11 @@ def shrink(part: Part, searcher: Searcher) -> Core:
     actions = on(keys)
 
     def trusting(observers: Sequence[Action]) -> list[Action]:
-        """Returns the actions that write, other than `observers`. Acknowledged ones are stripped of their
-        reads and comparisons, so that only their writes count.
+        """Returns the writes against which the reads of `observers` are tested while a counterexample is
+        shrunk.
+
+        These are all other operations that write. Acknowledged ones are stripped of their reads and
+        comparisons, so that only their writes count.
         """
         trusted = set(observers)
         return [
@@ -81,7 +84,11 @@ def shrink(part: Part, searcher: Searcher) -> Core:
 
 
 def sources(condition: Condition, observer: Action, writers: Sequence[Action]) -> list[Action]:
-    """Returns the last few writes that satisfy the condition and were called before `observer` returned."""
+    """Returns the writes that could explain what the operation `observer` saw of a key, for a counterexample.
+
+    These are the last few `writers` whose value satisfies `condition`, and that were called before `observer`
+    returned.
+    """
     meeting = [
         writer
         for writer in writers

@@ -93,7 +93,10 @@ def _write_results(directory: RunDirectory, results: Results) -> dict[str, Any]:
 
 
 def _write_certificate(saved: SavedRun, checked: Checked) -> None:
-    """Writes the evidence for the checks that the run asked for, but keeps a certificate of format 1."""
+    """Writes the run's certificate: a file of evidence with which others can verify the requested checks.
+
+    If the run was saved in the old format 1 and already has a certificate, that one is kept.
+    """
     directory = saved.directory
     if directory.is_format_1() and directory.certificate_file.exists():
         return

@@ -290,8 +290,10 @@ def _built_in_sizes(load: str, beside: str) -> list[str]:
 
 
 def size_names(load: str, beside: str = "", prefill: bool = False) -> tuple[str, ...]:
-    """Returns the names of the size settings, such as `keys`, that affect a load and whatever runs beside
-    it.
+    """Returns the names of the size settings, such as `keys`, that matter for a benchmark of `load`.
+
+    `beside` names what runs in the background meanwhile, whose settings count too. `prefill` says that keys
+    are written beforehand, which makes `value_size` matter for a workload class.
     """
     names = _built_in_sizes(load, beside)
     if any(":" in name for name in _loads_of(load, beside)):

@@ -148,7 +148,9 @@ class Failover(Timed):
 
 
 class _OneActivity(Timed):
-    """Times one execution of an activity, while a light background load reads from the member's memory."""
+    """Base class for benchmarks that time one execution of a task, such as fetching a snapshot or hashing the
+    store, while a light background load reads from the member's memory.
+    """
 
     activity: ClassVar[type[Activity]]
     processes = False

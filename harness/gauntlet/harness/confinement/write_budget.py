@@ -75,10 +75,11 @@ class Room:
 
 
 async def affordable(spec: str, terms: Terms) -> tuple[float, str]:
-    """Returns the MiB of the write budget that the cluster has room for, and any warning about the prefix.
+    """Returns how many MiB may be written to the external cluster `spec`, and any warning about the key
+    prefix.
 
-    It is for commands that make several runs. Raises TargetError if the cluster has no room, or the prefix is
-    refused.
+    That is the limit in the user's settings (`terms`), or less if the cluster lacks the room. It is for
+    commands that make several runs. Raises TargetError if the cluster has no room, or the prefix is refused.
     """
     target = attach(spec, terms)
     if fatal := (await examine(target)).problems_of(Severity.FATAL):

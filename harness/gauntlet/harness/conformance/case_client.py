@@ -133,18 +133,25 @@ class Talk:
     # ---- where ----
 
     def address(self, via: str = "") -> str:
-        """Returns the HOST:PORT of the member that the connection `via` goes to."""
+        """Returns the HOST:PORT of a member.
+
+        `via` names a connection to it, such as "m2" or "m2/b"; "" is the first member.
+        """
         member = via.split("/")[0] or next(iter(self.place.addresses))
         return self.place.addresses[member]
 
     def page_address(self, via: str = "") -> str:
-        """Returns the HOST:PORT at which the member of the connection `via` serves HTTP/1.1."""
+        """Returns the HOST:PORT at which a member serves HTTP/1.1.
+
+        `via` names a connection to it, such as "m2" or "m2/b"; "" is the first member.
+        """
         member = via.split("/")[0] or next(iter(self.place.addresses))
         return self.place.pages.get(member, self.place.addresses[member])
 
     def page_tls(self, via: str = "") -> Tls | None:
-        """Returns the TLS settings for HTTP/1.1 requests to the member of `via`, or None if they are
-        unencrypted.
+        """Returns the TLS settings for HTTP/1.1 requests to a member, or None if they are unencrypted.
+
+        `via` names a connection to it, such as "m2" or "m2/b"; "" is the first member.
         """
         return self.place.tls.get(via.split("/")[0] or next(iter(self.place.addresses)))
 
@@ -347,7 +354,11 @@ class Talk:
         return await HttpCall.send(address, "POST", path, sent, self._with_token(None), tls, verify=True)
 
     def admitted(self, method: str, path: str, body: bytes | None) -> bytes | None:
-        """Returns the body to send in an HTTP request. Raises Refused if a confined run's guard blocks it."""
+        """Checks that an HTTP request may be sent to the cluster, and returns the body to send.
+
+        Raises Refused if the test is limited to one key prefix and a write budget, and the request goes
+        beyond that.
+        """
         return body if self.place.guard is None else admit_http(self.place.guard, method, path, body)
 
     def _with_token(self, headers: Mapping[str, str] | None) -> Mapping[str, str] | None:

@@ -114,7 +114,10 @@ class FaultContext:
     down: set[str] = field(default_factory=set)
     """The members that a process fault currently keeps down or paused."""
     reserved: dict[str, str] = field(default_factory=dict)
-    """Maps `members` or `users` to who alone may change them at present: a fault's ID, or `the workload`."""
+    """Who currently has the exclusive right to change the cluster's membership, or its users.
+
+    The keys are "members" and "users". A value is a fault's ID, or "the workload".
+    """
     as_root: Callable[[bool], None] = _no_clients
     """Makes all clients of the run log in as root from their next call on (True), or be anonymous again
     (False).
@@ -187,19 +190,28 @@ class Fault(ABC):
     takes_down: ClassVar[bool] = False
     """Whether the affected members stop serving while the fault lasts."""
     causes: ClassVar[Causes] = None
-    """All effects that the fault can have on its `links`, or on its `members` if it has no links.
+    """Declares everything that the fault can do, such as restart a member, so that the checks know which
+    anomalies to blame on the fault and not on the store.
 
-    The checks excuse nothing else. With None, they excuse, at any member, whatever `only_holds`,
-    `keeps_leader` and `noticeable` do not rule out. A user's subclass does not inherit a built-in fault's
-    value.
+    The effects apply to the links that the fault hits or, if there are none, to its members. The checks
+    tolerate nothing else. With None, they tolerate any effect at any member, unless one of the flags
+    `only_holds`, `keeps_leader` and `noticeable` rules it out. A user's subclass does not inherit a built-in
+    fault's value.
     """
     only_holds: ClassVar[bool] = False
-    """Whether the fault leaves the members' processes and files intact. Then it excuses no loss of state."""
+    """Whether the fault leaves the members' processes and files intact, as a network partition does.
+
+    If so, the checks do not accept the fault as an explanation for lost state.
+    """
     keeps_leader: ClassVar[bool] = False
-    """Whether members stay connected during the fault. Then it excuses no response of a deposed leader."""
+    """Whether the members stay connected to each other during the fault.
+
+    If so, the checks do not accept the fault as an explanation for a response from a deposed leader.
+    """
     noticeable: ClassVar[bool] = False
-    """Whether a member can detect the fault's damage to its files. Then the fault excuses no corrupt
-    store.
+    """Whether a member can detect the damage that the fault does to its files.
+
+    If so, the checks do not accept the fault as an explanation for a corrupt store.
     """
     heals_after: ClassVar[tuple[str, ...]] = ()
     """The kinds of faults that must end first within a phase, because this fault cannot heal during them."""
@@ -208,7 +220,10 @@ class Fault(ABC):
     alone: ClassVar[bool] = False
     """Whether the fault must not overlap others, and so needs its own phase of the schedule."""
     in_groups: ClassVar[bool] = True
-    """Whether the fault groups of its kind include the fault. Otherwise it has to be named."""
+    """Whether selecting a group of faults, such as `all`, includes this fault if it is of the group's kind.
+
+    If not, the user has to ask for the fault by name.
+    """
     joins: ClassVar[bool] = False
     """Whether the fault is added to the phases of other faults instead of getting its own.
 
@@ -223,7 +238,9 @@ class Fault(ABC):
     five.
     """
     changes: ClassVar[str] = ""
-    """`members` or `users`, if nothing else may change those while the fault lasts."""
+    """What the fault needs exclusive control of: "members" (the cluster's membership), "users", or "" for
+    neither. Nothing else may change that while the fault lasts.
+    """
 
     spans: dict[str, tuple[float, float | None]]
     """For a fault that hits members in turn: the (start, end) of its effect on each, in event loop time.
@@ -397,7 +414,10 @@ def note_failure(fault: Fault, request: str, error: RpcError) -> None:
 
 @contextmanager
 def noting_failure(fault: Fault, request: str) -> Iterator[None]:
-    """Lets the fault go on after an RpcError in the block, which it notes as `note_failure` does."""
+    """Catches an RpcError in the block, so that the fault can go on, and adds it to the fault's evidence.
+
+    `request` names what was sent. Only the last error of each such request is kept.
+    """
     try:
         yield
     except RpcError as error:
@@ -416,7 +436,7 @@ async def observed_leader(
     """Waits for a leader other than `other_than`, and returns the member that claims to lead in the highest
     term.
 
-    After `seconds` it returns None or `other_than`, as `wait_for_leader` does.
+    If there is none after `seconds`, it returns the last observation instead: None or `other_than`.
     """
 
     async def claimant() -> str | None:
@@ -430,7 +450,10 @@ async def observed_leader(
 
 
 def ignored_causes(fault: Fault | type[Fault]) -> str:
-    """Returns a warning if the fault's `causes` declares nothing, as after a typo, and otherwise ""."""
+    """Returns a warning if a user's fault class declares its effects in an unusable form, and otherwise "".
+
+    The attribute `causes` must be a tuple of `Effect`. Anything else, as after a typo, is ignored.
+    """
     from porcupine.subclasses import is_users_own  # late, as in `as_meant`
 
     if is_users_own(fault, "causes") and (isinstance(fault, type) or as_meant(fault).declared() is None):

@@ -42,9 +42,11 @@ class LinkUse:
 
     @classmethod
     async def before_a_fault(cls, target: Target, holder: str, links: Iterable[Link]) -> Self:
-        """Returns a LinkUse with the traffic counts from before the fault.
+        """Counts the traffic on `links` before a network fault, to tell later whether members really used
+        them.
 
-        Waits up to PATIENCE_SECONDS for one of the links to be in use, unless none of them is usable.
+        `holder` is the fault's ID. Waits up to PATIENCE_SECONDS for one of the links to carry traffic, unless
+        all are already cut or have no running member at their ends.
         """
         use, now = cls(target, holder, links), asyncio.get_running_loop().time
         deadline = now() + PATIENCE_SECONDS

@@ -99,19 +99,22 @@ class Outcome:
         return (self.summary and self.summary.operations) or 0
 
     def shows(self, symptom: Symptom) -> bool:
-        """Returns whether this run has the symptom.
+        """Returns whether this run showed the given kind of violation (`symptom`).
 
-        Earlier releases stored damage symptoms without the activity that caused them. Such a symptom matches
-        the same damage from any activity.
+        A symptom of lasting damage to a member's data also says what the member was doing at its last fault.
+        Those saved by earlier releases lack that detail, and match the same damage whatever the member was
+        doing.
         """
         if symptom.check == DAMAGE and not symptom.call:
             return symptom in (replace(shown, call="") for shown in self.symptoms)
         return self.sign_of(symptom) in self.symptoms
 
     def sign_of(self, symptom: Symptom) -> Symptom:
-        """Maps a symptom that stands for a grave known bug to this run's first concrete symptom of that bug.
+        """Translates "this serious known bug occurred" into the first violation by which it showed in this
+        run.
 
-        Any other symptom is returned unchanged.
+        A symptom is a kind of violation, or just the reference of such a bug. Any other symptom than a
+        reference to a serious bug that this run hit is returned unchanged.
         """
         signs = (sign for sign, reference in self.grave_bugs if Symptom(GRAVE, reference) == symptom)
         return next(signs, symptom)
@@ -127,8 +130,9 @@ class Outcome:
 
 
 def tested_in(outcomes: Iterable[Outcome]) -> str:
-    """Describes the targets that the runs tested, as in `RunSummary.tested`; empty if none recorded
-    operations.
+    """Describes what the runs tested: each target with its version and any deliberate bug (mutant).
+
+    Returns "" if no run recorded any operations.
     """
     ran = (each.summary.tested for each in outcomes if each.summary and each.summary.operations)
     return "; ".join(sorted(set(filter(None, ran))))
@@ -265,7 +269,11 @@ def _has_raised(run: RunDirectory) -> bool:
 
 
 def _begun(run: RunDirectory) -> tuple[str, ...]:
-    """Returns the IDs of the faults and sharp phases that began, as `--only` takes them."""
+    """Returns the IDs of the planned disturbances that really began in the run, in the form that `--only`
+    takes.
+
+    These are the faults, and the pauses of the workloads for fast probing (sharp phases).
+    """
     records = sorted([*faults_of(run), *sharp_phases_of(run)], key=lambda record: record.end_ns or 0)
     begun = (fault for fault in records if not (fault.evidence.refused or fault.unplanned))
     return tuple(dict.fromkeys(fault.id.removesuffix(SECOND_TURN) for fault in begun))

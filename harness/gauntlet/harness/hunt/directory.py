@@ -117,10 +117,11 @@ def read_asked(path: Path) -> dict[str, Any]:
 
 
 def read_finding(folder: Path) -> tuple[Symptom, Outcome, bool]:
-    """Returns a saved finding's symptom, a run that shows it, and whether that run has been shrunk.
+    """Loads a failure that a bug search saved in `folder`. Returns its kind of violation (symptom), a run
+    that shows it, and whether that run has been shrunk.
 
-    It changes no file, so the hunt may still be running. For a grave known bug it returns the symptom that
-    the checks reported, which any release can show.
+    It changes no file, so the search may still be running. If the failure was saved under the name of a
+    serious known bug, it returns the violation that the checks reported instead, which any release can show.
     """
     with _reading(file := folder / FINDING):
         HUNT_FORMAT.check(value := read_document(file, json.loads), file)
@@ -512,7 +513,12 @@ def _limits(findings: Findings) -> str:
 
 
 def _aimed_at(table: Table) -> dict[str, int]:
-    """Returns counts by label of the stimuli, code sites and actions that the episodes reached and tried."""
+    """Returns counts, by label, of how much a bug search has explored with faults aimed at places in etcd's
+    code.
+
+    It counts the operations used to make etcd run some code ("stimuli"), the places in the code that were
+    reached and tried ("sites"), and the interruptions aimed at them ("actions").
+    """
     played = {name: known for name, known in table.stimuli.items() if known.complete or known.sites}
     reached = {site for known in played.values() for sites in known.sites.values() for site in sites}
     tried = {name.split()[1] for name, tries in table.tries.items() if tries >= 1}
@@ -535,9 +541,11 @@ def _unrecorded(outcome: Outcome, hunt: Path) -> RunSummary:
 
 
 def _counted(outcome: Outcome, summary: RunSummary) -> RunSummary:
-    """Returns the run's summary, marked invalid if the run is strict and hit a known bug.
+    """Returns the run's summary, marked invalid if the run hit a known bug and its plan counts those as
+    failures (`strict`).
 
-    A hunt checks every run with known bugs suppressed, in order to identify them by name.
+    This is needed because a bug search (hunt) checks every run with known bugs tolerated, in order to
+    identify them by name.
     """
     known = [str(each) for each in outcome.symptoms if each.known]
     if not (outcome.plan.strict and known) or outcome.verdict is Verdict.INVALID:

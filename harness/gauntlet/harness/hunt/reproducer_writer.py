@@ -165,9 +165,10 @@ def _literal(text: str) -> str:
 
 
 def _schema(requests: Iterable[Message], responses: Iterable[type[Message]]) -> Iterator[str]:
-    """Yields the schema lines for `reproducer_code.classes`.
+    """Yields a compact protobuf schema from which a standalone reproducer script builds its message classes.
 
-    They cover the fields that the requests use, and all fields of the responses.
+    Each line is one message, such as `Pair key=1:bytes`. The schema covers the fields that the requests use,
+    and all fields of the responses.
     """
     fields: dict[str, dict[str, FieldDescriptor]] = {}
     whole: set[str] = set()

@@ -71,7 +71,9 @@ class Search:
 
     @property
     def within_budget(self) -> bool:
-        """Whether the write budget allows the search to begin another run."""
+        """Whether the limit on the data written to an external cluster, if any, leaves room for another
+        run.
+        """
         return self.budget is None or self.budget.allows_search(bool(self.unexamined))
 
     async def _in_turn(self, plan: Plan, place: Path | None) -> Outcome:
@@ -131,8 +133,9 @@ class Search:
                 await self._write(finding)
 
     async def examine(self, left: Callable[[], float] = lambda: math.inf) -> None:
-        """Shrinks each finding that counts and has not been shrunk yet, while `left` reports seconds
-        remaining.
+        """Reduces each failure that the search has found, and not yet reduced, to a small reproduction.
+
+        Known bugs are skipped unless the search is strict. `left` returns the seconds that remain for this.
         """
         if any(each.first.plan.spec.features.controls_goroutines for each in self.unexamined):
             await self._examine_in_turn(left)

@@ -208,8 +208,10 @@ def _request_steps(
 
 
 def _moment(line: Line, faults: Sequence[FaultRecord]) -> int:
-    """Returns a time during the call at which its member was running. A response can arrive after it went
-    down.
+    """Returns the time at which a recorded call (`line`) is placed among the faults in a reproduction script.
+
+    That is a time during the call at which its member was running: normally that of the response, but a
+    response can arrive after the member went down.
     """
     at_ns: int = line.get("return_ns") or line["call_ns"]
     for fault in faults:

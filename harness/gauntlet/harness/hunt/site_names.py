@@ -14,7 +14,9 @@ _OF_METRICS: Final = re.compile(r"metric|^\w+\.(?:init|glob\.)\.func", re.IGNORE
 
 
 def functions_of(site: str) -> list[str]:
-    """Returns the site's function and, for a file operation, its caller in another package."""
+    """Returns the Go functions in the name of a site (a place in etcd's code): the function that contains it
+    and, for a file operation, its caller in another package.
+    """
     return function_of(site).split(":")[1:]
 
 

@@ -45,7 +45,11 @@ def avoided(plan: Plan, versions: Iterable[str]) -> list[KnownBug]:
 
 
 def avoided_by_disks(plan: Plan, versions: Iterable[str]) -> list[str]:
-    """Returns the references of the bugs that the run's faults must not trigger at a member's disk."""
+    """Returns the references of the known bugs in these versions that disk faults must avoid triggering.
+
+    These are the bugs that no request triggers, and after which the rest of a run would prove nothing. A
+    strict plan avoids none.
+    """
     if plan.strict:
         return []
     return [bug.reference for bug in affecting(versions) if bug.spoils and bug.asks is None]
@@ -63,10 +67,12 @@ def recognise(
     renames: Sequence[tuple[str, int]] = (),
     lives: Lives | None = None,
 ) -> Known:
-    """Returns a function for `Run.known` that names the bug which suppresses a finding, if any of `bugs`
-    does.
+    """Returns a function that tells whether a violation in `run` is due to one of the tolerated known `bugs`.
 
-    `cuts`, `renames` and `lives` are as in `Occasion`.
+    The function, which is meant for `Run.known`, returns the bug's reference or None. The other arguments are
+    evidence. `cuts` has (member, ns) for each bit flip after which a member truncated its write-ahead log,
+    and `renames` for each power loss after which it started on its database from before a snapshot. `lives`
+    summarizes the members' logs.
     """
     history, logged = run or Run(), lives or Lives()
     suppressing = [bug for bug in bugs if not bug.counts]

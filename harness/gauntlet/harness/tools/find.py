@@ -54,7 +54,10 @@ def architecture_variables() -> dict[str, str]:
 
 
 def on_this_architecture(etcd: Path) -> list[str]:
-    """Returns the command that starts this etcd with the `architecture_variables`."""
+    """Returns the command that starts this etcd binary on this machine's CPU.
+
+    On arm64 it sets ETCD_UNSUPPORTED_ARCH, without which etcd 3.4 exits at once.
+    """
     variables = [f"{name}={value}" for name, value in architecture_variables().items()]
     return ["/usr/bin/env", *variables, str(etcd)] if variables else [str(etcd)]
 

@@ -64,10 +64,11 @@ class Undo:
     """
 
     def __init__(self, note: Note, line: str, seconds: float) -> None:
-        """Writes the note to disk and registers the command with the watchdog.
+        """Makes sure that a user's command for repairing a fault is not forgotten if this process dies.
 
-        `line` is the command with its credentials, and one try may take `seconds`. Raises OSError if the note
-        cannot be written.
+        It writes `note`, the record of the pending repair, to disk, and registers the command with a watchdog
+        that runs it after this process exits. `line` is the command with its credentials, and one try may
+        take `seconds`. Raises OSError if the note cannot be written.
         """
         self.note, self.line = note, line
         self.directory, self.environment = Path.cwd(), dict(os.environ)
@@ -78,19 +79,23 @@ class Undo:
 
     @property
     def is_needed(self) -> bool:
-        """Whether the `undo` command still has to be run, which is so while its note exists on disk."""
+        """Whether the user's command for repairing the fault still has to be run, which is so while the file
+        that marks the repair as pending exists.
+        """
         return os.path.exists(self.note.path)
 
     def failed(self) -> None:
-        """Records that the `undo` failed, and unlocks its note so other processes see that the member needs
+        """Records that the user's command failed to repair the fault.
+
+        It unlocks the file that marks the repair as pending, so other processes see that the member needs
         repair.
         """
         self.has_failed = True
         self._file.close()
 
     def succeeded(self) -> None:
-        """Records that the `undo` succeeded: deletes its note, and unregisters the command from the
-        watchdog.
+        """Records that the user's command has repaired the fault: deletes the file that marks the repair as
+        pending, and cancels the watchdog's order to run the command after this process exits.
         """
         Path(self.note.path).unlink(missing_ok=True)
         self._unguard()
@@ -111,9 +116,10 @@ def new_path(folder: Path, member: str) -> str:
 
 
 def _write(note: Note, directory: Path) -> BinaryIO:
-    """Writes the note as a shell script, and returns the open file, which holds the lock on it.
+    """Saves the record of a pending fault repair as a shell script that runs the repair in `directory`.
 
-    The file is renamed into place once it is complete and locked.
+    Returns the open file, whose lock tells other processes that the fault is still meant to be in force. The
+    file is renamed into place once it is complete and locked.
     """
     import fcntl  # Windows lacks it, and must be able to import this module.
 
@@ -154,9 +160,10 @@ def needing_repair(addresses: Collection[str] | None = None) -> list[Note]:
 
 
 def _read_unlocked(path: Path) -> Note | None:
-    """Returns the note in this file, or None if the file is locked or gone.
+    """Reads the record (`Note`) of a fault that still has to be repaired from this file.
 
-    For an unreadable file, it returns a placeholder note that belongs to no cluster.
+    Returns None if the file is gone, or is locked because a run still wants the fault in force. For an
+    unreadable file, it returns a placeholder note that belongs to no cluster.
     """
     try:
         with path.open("rb") as file:

@@ -408,9 +408,10 @@ async def _started(proxy: Proxy) -> None:
 
 
 def _attributes(kind: str, given: Any, present: Mapping[str, int], wanted: str) -> dict[str, int]:
-    """Returns the toxic's `present` attributes, updated with those `given` in a request.
+    """Returns the `present` attributes of a toxic of type `kind`, updated with those `given` in a request.
 
-    Raises ApiError 400 for a wrong type, and for values that would crash the real server.
+    Raises ApiError 400 for a wrong type, and for values that would crash the real Toxiproxy. `wanted` only
+    supplies part of the message for a wrong type, which imitates Go's.
     """
     go_type = "int" if kind == "slicer" else "int64"
     fields = {attribute.name: Field(attribute.name, go_type) for attribute in TYPES[kind].attributes}

@@ -104,7 +104,8 @@ class AuthStore:
     def authenticate(self, username: str, prefix: str, index: int, now: float) -> str:
         """Returns a new token for a user whose password has been checked.
 
-        Raises AUTH_NOT_ENABLED or AUTH_FAILED.
+        A simple token is made of `prefix` and the Raft log `index`, as `prefix.index`. Raises
+        AUTH_NOT_ENABLED or AUTH_FAILED.
         """
         if not self.enabled:
             raise errors.AUTH_NOT_ENABLED.fresh()

@@ -321,9 +321,10 @@ class SegmentReader:
         return CorruptWalError(message)
 
     def _written_later(self) -> bool:
-        """Returns whether a CRC record follows `offset`, which proves that the data at `offset` was durable.
+        """Returns whether the WAL has a later write beyond the current read position.
 
-        See rule 6 of the module.
+        If so, the data at that position had been durable, so damage there is corruption and not a torn last
+        write. The sign is a CRC record, with which a write begins when everything before it is durable.
         """
         data, at = self._data, self.offset
         if is_zero(data, at, len(data)):

@@ -51,7 +51,11 @@ class KeyLog:
             self._keys, self._revisions = [], []
 
     def count(self, start: bytes, end: bytes | None, since: bytes) -> int:
-        """Returns the number of records in [start, end) at or after `since`. An end of None is no bound."""
+        """Returns how many records have a key in the range [start, end) and a revision of `since` or later.
+
+        `since` is a revision encoded as bytes that sort in revision order. An `end` of None is no upper
+        bound.
+        """
         recent = self._keys[bisect_left(self._revisions, since) :]
         count = len([key for key in recent if start <= key and (end is None or key < end)])
         for oldest, _, keys, revisions in self._chunks[self._chunks_before(since) :]:
@@ -64,7 +68,10 @@ class KeyLog:
         return count
 
     def trim(self, before: bytes) -> None:
-        """Drops the records before a revision, except those that share a chunk with a later one."""
+        """Drops the records older than `before`, a revision encoded as bytes.
+
+        Records are stored in chunks, and a full chunk stays whole if any of its records is still needed.
+        """
         del self._chunks[: self._chunks_before(before)]
         dropped = bisect_left(self._revisions, before)
         del self._keys[:dropped], self._revisions[:dropped]

@@ -20,9 +20,9 @@ They are reserved for the log, snapshots and peers.
 
 
 def secure_twin(url: str) -> str:
-    """Returns `url` with the TLS form of its scheme.
+    """Returns `url` with the TLS form of its scheme, such as `https://a:1` for `http://a:1`.
 
-    A member with both client URLs serves them on one socket.
+    A member that listens for clients on both forms of a URL serves them on one socket.
     """
     return url.replace("://", "s://", 1)
 

@@ -26,7 +26,11 @@ def list_buckets(path: Path, patience: float) -> None:
 
 
 def dump_bucket(path: Path, name: str, limit: int, decode: bool, patience: float) -> None:
-    """Prints the last `limit` key-value pairs of the bucket `name` (all for 0), in reverse order."""
+    """Prints the last `limit` key-value pairs of the database bucket `name` (all for 0), in reverse order.
+
+    With `decode`, the contents of known buckets are decoded. It waits up to `patience` seconds for the file's
+    lock; 0 waits forever.
+    """
     describe = _DECODERS.get(name, _plain) if decode else _plain
     with open_database(database_of(path), patience) as file:
         reader = Reader(file.read)
@@ -39,7 +43,10 @@ def dump_bucket(path: Path, name: str, limit: int, decode: bool, patience: float
 
 
 def scan_keys(path: Path, start: int, patience: float) -> None:
-    """Prints the changes in the database's key bucket from the revision `start` on, in order."""
+    """Prints the changes in the database's key bucket from the revision `start` on, in order.
+
+    It waits up to `patience` seconds for the file's lock; 0 waits forever.
+    """
     with open_database(database_of(path), patience) as file:
         reader = Reader(file.read)
         for pair in reader.pairs(buckets.KEY):
@@ -51,6 +58,8 @@ def scan_keys(path: Path, start: int, patience: float) -> None:
 def hash_database(path: Path, patience: float) -> None:
     """Prints a hash of all buckets of a database, leaving out data that may differ between consistent
     members.
+
+    It waits up to `patience` seconds for the file's lock; 0 waits forever.
     """
     with open_database(database_of(path), patience) as file:
         reader = Reader(file.read)

@@ -1,8 +1,8 @@
-"""The `etcd` check for histories of format 1.
+"""Checks key-value responses (the check `etcd`) in histories that were saved in the old file format 1.
 
-Such a history has no watch of the whole store, so the check's rules detect less than a search for a
-linearization does. The search decides the verdict where it can; the rules explain a failure if they find it
-too.
+The check's rules rely on a recorded watch of the whole store, which such a history lacks, so they detect less
+than a search for a linearization does. The search decides the verdict where it can; the rules explain a
+failure if they find it too.
 """
 
 from __future__ import annotations

@@ -64,8 +64,10 @@ def _revision_of_a_write(names: Names) -> int:
 
 
 def values_of(field: FieldDescriptor, names: Names) -> Sequence[Any]:
-    """Returns one non-default value for the request field from each class of values, the most ordinary
-    first.
+    """Returns a few non-default test values for a request field, one of each kind, the most ordinary first.
+
+    For `revision`, these are a past write's, a compacted and a future revision. `names` supplies random keys,
+    leases and values.
     """
     random = names.random
     if field.enum_type is not None:
@@ -93,9 +95,11 @@ def values_of(field: FieldDescriptor, names: Names) -> Sequence[Any]:
 
 
 def pairs(request: Any, names: Names, fixed: Sequence[str] = ("key",)) -> Iterator[Fields]:
-    """Yields the request's optional fields to set: none, each alone, each pair, and some random triples.
+    """Yields dicts of the request's optional fields to set, for pairwise testing: none, each alone, each
+    pair, and some random triples.
 
-    Singles and pairs come with every combination of their classes of values.
+    Singles and pairs come with every combination of their test values. `names` supplies random keys, leases
+    and values, and the fields in `fixed` are left out.
     """
     fields = [field for field in request.DESCRIPTOR.fields if field.name not in fixed]
     for size in range(3):

@@ -164,7 +164,10 @@ class AwaitExpiry:
 
 @dataclass(frozen=True, slots=True)
 class AwaitSpace:
-    """A step that waits until the database uses little space, if the store is compacted to a single key."""
+    """A step of a test sequence that waits until a compaction has freed the space of the deleted keys.
+
+    It waits only if the store holds a single key and is compacted up to its current revision.
+    """
 
     def __str__(self) -> str:
         return "wait until the compaction has freed the space of the deleted keys"
@@ -247,12 +250,12 @@ class Lead:
 
 @dataclass(frozen=True, slots=True)
 class Begin:
-    """A step that starts a registered fault with the given parameters. It lasts until its `End` or an
-    `Audit`.
+    """A step of a generated test sequence that starts the fault named `fault` with the given parameters.
 
-    Requests for a member that it takes down or cuts off go to another member meanwhile. With `under_load`, a
-    client writes from just before the fault until it ends. `prepares` marks a fault that comes before its
-    round's state changes, and so tests none of them.
+    The fault lasts until a step ends it (`End`) or inspects all members' data (`Audit`). Requests for a
+    member that it takes down or cuts off go to another member meanwhile. With `under_load`, a client writes
+    from just before the fault until it ends. `prepares` marks a fault that only sets the scene: it comes
+    before the state changes in its round of the sequence, and so tests none of them.
     """
 
     fault: str
@@ -378,8 +381,10 @@ class Script:
 
 @dataclass(frozen=True, slots=True)
 class Values:
-    """The current real values of the placeholders in requests. `addresses` is keyed by the entries of
-    `VACANT`.
+    """The real revisions, learner ID and addresses that replace the placeholders in a test sequence's
+    requests.
+
+    `addresses` maps each placeholder for an unused peer address (`VACANT`) to a real one.
     """
 
     revision: int

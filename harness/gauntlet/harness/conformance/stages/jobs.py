@@ -39,8 +39,8 @@ Job = tuple[Any, ...]
 class Setup:
     """The settings that all jobs of one `conformance --for` command share.
 
-    `since` is the git ref, if coverage is measured. Each value of `repetition` gives a sequence a different
-    order of events.
+    If `since` is a git ref, coverage of the code changed since then is measured. Changing `repetition` makes
+    the same generated test sequence run with a different order of events.
     """
 
     seed: int
@@ -175,9 +175,10 @@ def _given(script: Script, _seed: int, _abilities: Abilities) -> Script:
 
 
 def _symptom_in(check: str, result: Result) -> Symptom:
-    """Returns a symptom made from the first line of a failure that no history check found.
+    """Turns a failed conformance test into a `Symptom`, the key by which equal failures are recognized.
 
-    Symptoms that differ only in the numbers of that line count as the same.
+    It is for failures that no check of the history found, and uses the first line of the failure's text.
+    Lines that differ only in their numbers count as the same.
     """
     line = result.detail.partition("\n")[0]
     return Symptom(check, line, code=alike(line))

@@ -12,12 +12,15 @@ from porcupine.search import Verdict
 
 @dataclass(slots=True)
 class Stage:
-    """The result of one stage of `conformance --for`, such as the cases or the hunt.
+    """The result of one stage of the time-limited test `conformance --for`, such as its fixed cases or its
+    search for bugs.
 
-    `unit` names what `judged` counts. `is_cut_short` means that the time ran out during work that a pass
-    needs. `set_aside` counts the units whose only findings are in the patch's base commit too. `base` says
-    whether the base commit has the failure too, if that was tested, and `blame` states this with the
-    evidence.
+    `judged` counts what got a verdict, and `unit` names what that is. `is_cut_short` means that the time ran
+    out during work that a pass needs.
+
+    When a patch to the store is tested, failures are also tried on the commit that it is based on.
+    `set_aside` counts the units whose only failures occur there too. `base` says whether this stage's failure
+    occurs there, if that was tested, and `blame` states this with the evidence.
     """
 
     name: str

@@ -60,14 +60,19 @@ class Audit:
         return any(trial.has_failed for trial in self._recorded)
 
     async def look(self) -> None:
-        """Makes the audit's reads at every member of a healed, quiet cluster, and writes nothing."""
+        """Reads every member's replicated state into the history, so that the checks can see any damage.
+
+        It writes nothing, and expects a cluster without faults or load.
+        """
         services = self._connected()
         await self._take(services, self._steps.reads(services))
 
     async def use(self, member: str) -> None:
-        """Compares the members' hashes, then writes, watches and scans at each member. Call it after `look`.
+        """Exercises every member to expose damaged data: compares their hashes, then writes, watches and
+        scans.
 
-        `member` is the one that was under test. Its past events are watched again.
+        Call it after the read-only pass (`look`), because a write could hide a loss. `member` is the one that
+        was under test. Its past events are watched again.
         """
         services = self._connected()
         await self._take(services, await self._steps.compare(services))
@@ -77,8 +82,8 @@ class Audit:
         await self._take(services, await self._steps.compare(services))
 
     def after_phase(self, faults: Collection[Mapping[str, Any]]) -> None:
-        """Starts a background audit under load if the phase's faults restarted a member or sent it a
-        snapshot.
+        """Starts probing every member's data for damage if the `faults` that have just ended restarted a
+        member or sent it a snapshot. This audit runs in the background while the load continues.
         """
         restarts = [cause for fault in faults for cause in causes_of(fault) if cause.effect is Effect.RESTART]
         restarted = {name for name in self._run.target.members if any(cause.hits(name) for cause in restarts)}
@@ -97,15 +102,18 @@ class Audit:
             raise_errors([self._beside_the_load])
 
     async def glance(self, member: str) -> None:
-        """Makes the audit's reads at one member, without retries.
+        """Reads one member's replicated state into the history, without retries, so that checks can see
+        damage.
 
-        It is called before a scenario, and before the healing of a fault restarts the member.
+        It is called before a scripted test (scenario), and before the healing of a fault restarts the member.
         """
         await self.stop()  # a client makes one call at a time
         await self._try(self._steps.reads(self._connected()), [member], attempts=1)
 
     async def finish(self) -> None:
-        """Runs the final audit of a run, on new connections."""
+        """Reads and exercises every member's data at the end of a run, on new connections, to expose
+        damage.
+        """
         self._services = None  # a fault may have broken the connections without a word
         services = self._connected()
         for steps in (self._steps.reads, self._steps.uses, self._steps.scans, self._steps.repeats):
@@ -137,10 +145,10 @@ class Audit:
         return self._services
 
     async def _take(self, services: Services, steps: Iterable[Service], is_last: bool = False) -> None:
-        """Runs the audit steps as liveness trials, and records those that fail (with `is_last`, also those
-        served).
+        """Sends the audit's requests (`steps`) as liveness tests, which the members must serve, and records
+        the tests that fail. In the run's last audit (`is_last`) it also records those that pass.
 
-        Once any trial has failed, steps get only one quick attempt, because they are not worth waiting for.
+        Once any test has failed, steps get only one quick attempt, because they are not worth waiting for.
         """
         if self._has_failed:
             await self._try(steps, services.at, attempts=1)
@@ -149,8 +157,9 @@ class Audit:
         self._recorded.extend(trial for trial in trials if trial.has_failed or (is_last and trial.served))
 
     async def _try(self, steps: Iterable[Service], members: Iterable[str], attempts: int = ATTEMPTS) -> None:
-        """Runs the audit steps at all these members concurrently. A member that does not respond gets no more
-        steps.
+        """Sends the requests that probe for damaged data (`steps`) to all these members concurrently.
+
+        A member that does not respond to a step within `attempts` tries gets no more steps.
         """
         all_steps = list(steps)
 

@@ -1,4 +1,6 @@
-"""Connects the clients of the liveness trials and of the audit, and runs their trials."""
+"""Connects the clients that test whether each member still serves requests (liveness trials) and has
+undamaged data (the audit), and runs those tests.
+"""
 
 from __future__ import annotations
 
@@ -45,8 +47,8 @@ class Trials:
         return client
 
     def connect(self, area: str) -> Services:
-        """Connects to the current members and returns the `Services` that test them, with keys below
-        `area`.
+        """Connects to the current members, and returns the helper that tests whether they serve each kind of
+        request. It writes its keys below `area`, within the run's key prefix.
         """
         pairs = {
             member: (self.client_of(member, TRIAL_SECONDS), self.client_of(member, TRIAL_SECONDS))
@@ -56,9 +58,11 @@ class Trials:
         return Services(self.run, self.facts, self.load.usage, self.observed, pairs, store, area)
 
     async def make(self, services: Services, wanted: Iterable[Service]) -> list[Trial]:
-        """Runs the liveness trials of the `wanted` services and returns their records.
+        """Tests that the members still serve each `wanted` kind of request, and returns a record of each
+        test.
 
-        Returns an empty list if a member has died meanwhile, because that crash is then the finding.
+        `services` has the clients that send the requests. Returns an empty list if a member has died
+        meanwhile, because that crash is then the finding.
         """
         # A loss of power can leave a login without a response, and a trial would wait for it to end.
         await self.clients.wait_for_logins()

@@ -30,9 +30,11 @@ def epoch_prefix(prefix: str, number: int) -> str:
 
 
 async def make_room(client: Client, store: pb.RangeResponse, prefix: str, compact: bool) -> None:
-    """Deletes the keys of earlier epochs that exceed the budget, and compacts if `compact` is set.
+    """Keeps the store small in a long run, by deleting surplus keys from its earlier parts (epochs).
 
-    Errors are ignored, because the deletion is repeated after the next epoch.
+    `store` is a read of the keys, and `prefix` is the run's key prefix. Old keys are kept up to a fixed
+    number and size. With `compact`, the store is then compacted. Errors are ignored, because the deletion is
+    repeated after the next epoch.
     """
     with suppress(RpcError, Avoided):
         for begin, end in surplus(store.kvs, prefix):
@@ -42,9 +44,12 @@ async def make_room(client: Client, store: pb.RangeResponse, prefix: str, compac
 
 
 def surplus(kvs: Sequence[Any], prefix: str) -> Iterator[tuple[bytes, bytes]]:
-    """Yields the ranges of old epochs' keys to delete, given all key-value pairs in key order.
+    """Yields the key ranges to delete so that the keys from a long run's earlier parts (epochs) stay within a
+    fixed number and size.
 
-    Which keys are kept does not depend on their age, and every directory keeps a few before any keeps many.
+    `kvs` has all key-value pairs in key order, and `prefix` is the run's key prefix. Which keys are kept does
+    not depend on their age, and every directory (a key up to its last slash) keeps a few before any keeps
+    many.
     """
     ours = re.compile(re.escape(f"{prefix}/{_EPOCH}".encode()) + rb"\d+/").match
     before: Counter[bytes] = Counter()
@@ -62,7 +67,8 @@ def surplus(kvs: Sequence[Any], prefix: str) -> Iterator[tuple[bytes, bytes]]:
             doomed.add(kv.key)
 
     def doomed_epoch(key: bytes) -> bytes | None:
-        """Returns the key's epoch prefix if the key is to be deleted, and otherwise None.
+        """Groups neighbouring keys into ranges to delete: returns None for a key that is kept, and otherwise
+        the key prefix of the part of the run (epoch) that wrote it.
 
         A deleted range must stay within one epoch, because the new epoch's keys may sort between two old
         ones.

@@ -59,10 +59,10 @@ def needing_the_whole_run(plan: Plan) -> list[str]:
 
 
 def count_epochs(plan: Plan, replaceable: bool) -> int:
-    """Returns the planned number of epochs, which is 1 for a run that is checked as a whole.
+    """Returns into how many separately checked parts (epochs) the run is to be divided; 1 means undivided.
 
-    An application's run is checked as a whole until it grows too large. `replaceable` says whether the run
-    may start further clusters.
+    A run that tests a user's application is checked as a whole until it grows too large. `replaceable` says
+    whether the run may start further clusters.
     """
     if not choose_nemesis(plan).has_schedule:
         return 1
@@ -90,7 +90,11 @@ def plan_of(plan: Plan, number: int, duration: float) -> Plan:
 
 
 def _seed(plan: Plan, number: int) -> int:
-    """Returns a seed for epoch `number` with which the workloads need the same member flags as before."""
+    """Returns a new random seed for part (epoch) `number` of a long run.
+
+    Workloads derive the members' command-line flags from the seed, so it picks one that gives the same flags
+    as the run's own seed.
+    """
 
     def flags(seed: int) -> list[list[str]]:
         return [list(kind.flags(Swarm(seed))) for kind in plan.workloads()]

@@ -94,7 +94,9 @@ class PreparedRun:
 
     @cached_property
     def has_faults(self) -> bool:
-        """Whether faults are scheduled or named in episodes, or a script may inject some."""
+        """Whether the run may inject any fault: from its schedule, from a script, or in the short experiments
+        (episodes) that its plan lists.
+        """
         scheduled = self.faults.faults or sharp_faults(*self.faults.phases)
         return bool(scheduled or faults_named(self.plan)) or self.nemesis.kind is NemesisKind.SCRIPT
 
@@ -110,17 +112,20 @@ class PreparedRun:
 
     @property
     def has_long_lived(self) -> bool:
-        """Whether the `LongLived` workload runs beside the run's workloads.
+        """Whether the run gets an extra workload that keeps one lock and one watch from start to end.
 
-        It does only in a long run, and not if those may touch its keys or see its calls.
+        Only a long run gets this workload (`LongLived`), and not if the other workloads may touch its keys or
+        see its calls.
         """
         plan = self.plan
         alone = plan.calls or self.profile != Profile() or needs_new_clusters(plan) or has_own_classes(plan)
         return plan.duration > LONG and bool(self.workloads) and self.target.whole and not alone
 
     def on_cluster(self, target: Target, number: int, done: float) -> PreparedRun:
-        """Returns the part of this run for the cluster that starts at epoch `number`, after `done` s of
-        load.
+        """Returns the share of a long run that is to be carried out on the cluster `target`.
+
+        A long run is divided into parts (epochs), and may use several clusters in turn. This cluster starts
+        with epoch `number`, after `done` seconds of load.
         """
         if self.epochs == 1:
             return self
@@ -272,7 +277,11 @@ def _check_names(plan: Plan) -> None:
 
 
 def check_required(plan: Plan) -> None:
-    """Raises PlanError if the plan requires a property that its run cannot have."""
+    """Raises PlanError if `--require` names something for which this run cannot give a result.
+
+    It may name a property of the store, such as durability, a user's check, or the check of the user's
+    application if the run has one.
+    """
     if not plan.require:
         return
     names = [*map(str, Property), *filter(is_users_own, (*checks(plan.workloads()), *plan.checks))]
@@ -331,7 +340,9 @@ def _check_application(plan: Plan) -> None:
 
 
 def why_no_relay(plan: Plan) -> str:
-    """Returns why other clients cannot be recorded on the plan's cluster, or an empty text if they can."""
+    """Returns why a user's application cannot reach the plan's cluster through the proxy that records its
+    traffic (the relay), or "" if it can.
+    """
     features = plan.spec.features
     if features.virtual_time:
         return "an application cannot connect to a simulated cluster; use --target reference"

@@ -53,9 +53,11 @@ def probe_kind(plan: Plan, target: Target, profile: Profile, has_faults: bool) -
 
 
 def probing_of(plan: Plan, target: Target, profile: Profile, steps: Pace, is_administered: bool) -> Probing:
-    """Returns the settings of the run's probes.
+    """Returns the settings of the run's probes, the extra requests that are sent beside the workload.
 
     `steps` is the workloads' rate limiter. On an external cluster, each call of a probe counts against it.
+    `is_administered` says that the run has a maintenance workload; then probes may also compact and change
+    permissions.
     """
     probing = Probing(uses_leases="lease" in _checks_of(plan), administers=is_administered)
     probing.only_puts_and_reads = has_own_checks(plan)

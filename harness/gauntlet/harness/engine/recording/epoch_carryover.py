@@ -109,7 +109,8 @@ class Carry:
                 self._renewals[lease] = renewal
 
     def forget(self, now: int, calm: int, leases: bool) -> int:
-        """Drops the records that are too old to matter, and returns the earliest time that is still relevant.
+        """Drops the old calls, lease renewals and stream records that the next part (epoch) of a long run
+        will not need for its checks. Returns the earliest time that is still relevant.
 
         `calm` is the start of the earliest recent fault, or else the present. `leases` says whether to keep
         lease renewals, which requires that all elections are known, because they extend leases.
@@ -137,7 +138,9 @@ class Carry:
         return min([horizon, *(each.called - LINGER for each in self._renewals.values())])
 
     def _revokes_an_earlier_lease(self, line: Line) -> bool:
-        """Returns whether the line is a successful revocation that a grant of its ID may have followed."""
+        """Returns whether this history line is a successful lease revocation after which the same lease ID
+        may have been granted again. If so, it must not be taken for a revocation of the new lease.
+        """
         if line["rpc"] != _REVOKE or line["outcome"] != "ok":
             return False
         granted = self._granted.get(line["request"].get("ID", 0))
@@ -159,7 +162,9 @@ class Carry:
             yield from stream.lines()
 
     def closings(self, now: int) -> Iterator[Line]:
-        """The lines that the open streams would get if their clients closed them now."""
+        """Yields a history line for each open gRPC stream, which records it as closed by its client at
+        `now`.
+        """
         for stream in self._streams.values():
             yield {**without_message(stream.first), "id": self._new_id(), "at_ns": now, "closed": True}
 

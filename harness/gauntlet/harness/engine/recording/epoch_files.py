@@ -81,8 +81,9 @@ class Epoch:
         directory.write_checkpoint(members.to_json(), unwritten)
 
     def close(self) -> None:
-        """Closes the epoch's files. Unless the epoch is sealed, its checkpoint says how much can be
-        checked.
+        """Closes the files of this part (epoch) of a run.
+
+        If the part has not been finalized, its last checkpoint says how much of it can be checked.
         """
         self._files.close()
 
@@ -163,7 +164,10 @@ class Epochs:
         return directory
 
     def divide(self) -> None:
-        """Turns a run that began without epochs into its own first epoch, by moving its files."""
+        """Starts splitting a run into separately checked parts (epochs), if it is not split yet.
+
+        The files recorded so far are moved into the directory of the first part.
+        """
         if not (epoch := self.current).number:
             root, epoch.directory, epoch.number = self.root, self._new_directory(False), 1
             for path in (root.history_file, root.faults_file, root.leaders_file, root.sharp_phases_file):
@@ -185,8 +189,11 @@ class Epochs:
                 epoch.directory.update_plan(delayed_at=delayed_sites(self.logs.target.options.directory))
 
     def seal(self, state: str = COMPLETE) -> None:
-        """Finalizes the oldest open epoch and queues it for its check. An undivided run's files are only
-        closed.
+        """Finalizes the files of the oldest unfinished part (epoch) of a long run, and queues it to be
+        checked.
+
+        `state` says how the part ended, such as complete or interrupted. If the run is not divided into
+        parts, its files are only closed.
         """
         if (epoch := self.open.popleft()).number:
             epoch.seal(state)

@@ -44,7 +44,7 @@ class Journal:
         return self._clock
 
     def close(self) -> None:
-        """Writes members.json."""
+        """Ends the recording for this cluster by writing members.json, the run's summary of its members."""
         if self._clock is not None:
             self.note_deaths()
             self.members.own_delay_ms = self.own_delay.median_ms
@@ -60,9 +60,11 @@ class Journal:
         self.observer.phase(self.view)
 
     def members_at(self, border: Border, clients: Clients) -> Members:
-        """Returns the members.json record of an epoch that ends at `border`.
+        """Returns the summary of the cluster and its clients (members.json) for a part (epoch) of a long run
+        that ends at `border`.
 
-        It lists no needed RPC as missing, because those may still succeed in a later epoch.
+        It reports none of the RPCs that must succeed once in a run as missing, because they may still succeed
+        in a later part.
         """
         seen = {**self.members.machine, "end": self._machine()}
         quorums, self.members.quorums = self.members.quorums, []  # each counts in one epoch

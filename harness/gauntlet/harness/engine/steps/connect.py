@@ -1,7 +1,7 @@
-"""Connects a prepared run to its started cluster.
+"""Connects a prepared run's clients and observers to its started cluster.
 
-On an external cluster everything from here on happens within a claim (confinement/claim.py), unless the
-cluster is disposable.
+On a cluster that Gauntlet did not start, the run first reserves a key prefix and then stays within it
+(confinement/claim.py), unless the user has declared that the cluster's data may be destroyed.
 """
 
 from __future__ import annotations
@@ -290,7 +290,8 @@ async def _probe_compactions(
 async def _start_application(
     application: Application, run: PreparedRun, journal: Journal, stop: Stop
 ) -> None:
-    """Starts the user's command, or announces that a standing cluster is ready.
+    """Starts the user's command. If there is none, as with `gauntlet up`, it announces that the cluster is
+    ready for clients that the user starts.
 
     It does neither for a test, which asks for the addresses itself.
     """
@@ -310,7 +311,9 @@ async def _observe(
     clock: RunClock,
     stack: AsyncExitStack,
 ) -> asyncio.Task[None]:
-    """Starts the observer of members, and records what it sees that the run's own faults do not explain."""
+    """Starts and returns the task that polls the members' status, and records disturbances that the run's own
+    faults do not explain, such as a restart by another tool.
+    """
 
     def own_faults() -> list[dict[str, Any]]:
         return [*schedule.records, *schedule.in_force(clock.ns())]

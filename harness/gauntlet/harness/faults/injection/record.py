@@ -15,7 +15,10 @@ from gauntlet.harness.targets.machine.member_pauses import stops_of
 
 def record_of(fault: Fault, start: int, end: int, evidence: Mapping[str, Any]) -> dict[str, Any]:
     def ns(moment: float | None) -> int | None:
-        """Converts an event loop time to nanoseconds of the run's clock, taking `end` as the present."""
+        """Converts an event loop time to nanoseconds on the clock of the run's history. None stays None.
+
+        The two clocks are aligned by taking the end time of the fault's record (`end`) as the present.
+        """
         return None if moment is None else end - round((asyncio.get_running_loop().time() - moment) * 1e9)
 
     meant = as_meant(fault)

@@ -85,7 +85,7 @@ async def until_it_serves(member: Member, seconds: float = RESTART_SECONDS) -> b
 
 
 async def until_it_responds(member: Member, seconds: float = RESTART_SECONDS) -> bool:
-    """Waits until the member responds at all, even if it is not healthy yet, as a hasty procedure does.
+    """Waits until the member responds at all, even if it is not healthy yet, as an operator in a hurry would.
 
     Returns False if the member exits or `seconds` pass first.
     """
@@ -319,8 +319,8 @@ class Downgrade(_ChangeOfVersion):
     async def _agree(self) -> None:
         """Enables the downgrade and waits until the older release can read every member's storage.
 
-        Does nothing if a member already runs that release. A hasty downgrade does not wait here, but for each
-        member just before its restart.
+        Does nothing if a member already runs that release. If the fault's parameters ask for a hasty
+        downgrade, the wait happens not here but for each member just before its restart.
         """
         if any(
             self._gauntlet_version_of(member)[:2] == self._gauntlet_release

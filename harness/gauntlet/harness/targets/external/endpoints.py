@@ -97,6 +97,7 @@ class EndpointsTarget(Target):
         """Returns a function that opens channels which add the user's password to Authenticate requests.
 
         The password is added just before the request is sent, so that a run's records do not contain it.
+        `wire` selects Gauntlet's own HTTP/2 client instead of grpcio.
         """
         from gauntlet.api.messages import etcdserverpb as pb
 
@@ -156,7 +157,10 @@ class EndpointsTarget(Target):
         await describe_members(self)
 
     async def _serves(self, member: Member, through_link: bool) -> bool:
-        """Returns whether the member serves. One that the cluster's owner has removed counts as serving."""
+        """Returns whether the member serves requests, asking through its proxy if `through_link` is set.
+
+        A member that the cluster's owner has removed counts as serving.
+        """
         return member.name in state_of(self).departed or await super()._serves(member, through_link)
 
     async def _interpose(self) -> None:

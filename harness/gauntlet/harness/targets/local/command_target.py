@@ -179,7 +179,9 @@ class CommandCluster(LocalCluster):
         return None
 
     def prepare(self) -> None:
-        """Finds the program, and makes sure that the backends run."""
+        """Finds the program that the members run, and checks that the databases or object stores that it
+        depends on accept connections. Raises TargetError if one does not.
+        """
         super().prepare()
         for backend in self.spec.backends:
             host, _, port = backend.rpartition(":")

@@ -23,7 +23,9 @@ _SENT: Final = "etcd_network_peer_sent_bytes_total"
 
 
 class ContainerLinks(Links):
-    """Links whose traffic is read from the members' metrics."""
+    """The network links between members in containers, whose traffic is counted from the members' metrics
+    instead of by a proxy.
+    """
 
     def __init__(
         self, api: Toxiproxy, members: Mapping[str, Member], restart: Callable[[], Coroutine[Any, Any, None]]
