@@ -64,9 +64,11 @@ def contradiction(operations: Sequence[Operation], model: LastWriter[Any]) -> tu
 
 
 def narrow_members(groups: Groups, intervals: Intervals) -> bool:
-    """Narrows the intervals of each unique write and its readers against each other (rules 2 and 4).
+    """Narrows the times at which the only write of a value, and the reads of that value, can have taken
+    effect.
 
-    Returns whether any interval changed.
+    The write comes before all its readers, and a reader that overwrites the value (compare-and-swap) comes
+    after the others. `groups` has each value's writer and readers. Returns whether any interval changed.
     """
     low, high = intervals.low, intervals.high
     changed = False
@@ -100,10 +102,11 @@ def narrow_members(groups: Groups, intervals: Intervals) -> bool:
 
 
 def keep_others_out(groups: Groups, intervals: Intervals) -> bool:
-    """Moves other operations' intervals out of each zone in which one value had to be current (rule 5).
+    """Narrows operations' time intervals to exclude periods in which another value had to be the current one.
 
-    Returns whether any interval changed. Zones that overlap contradict each other
-    (`porcupine.contradiction`), and only the first of them is used.
+    Such a period (a zone) lasts from the earliest return to the latest call among a value's only write and
+    its readers, which `groups` lists. Returns whether any interval changed. Zones that overlap contradict
+    each other (`porcupine.contradiction`), and only the first of them is used.
     """
     zones = groups.zones(intervals)
     disjoint: list[tuple[float, float, Hashable]] = []

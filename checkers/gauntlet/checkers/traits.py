@@ -107,11 +107,12 @@ def _change_pairs(run: Run, fields: Any) -> None:
 
 
 def _a_lease_for_each_write(run: Run) -> None:
-    """Rewrites the history of a store whose grants share lease IDs, so that each write with such an ID has
-    its own lease.
+    """Rewrites the history of a store that returns one lease ID for several grants, so that it can be
+    checked.
 
-    That lease is granted at some moment between the real grant and the end of the write. A pair whose lease
-    differs from its write's is still wrong afterwards.
+    Each write with such an ID gets a lease of its own, granted at some moment between the real grant and the
+    end of the write. A key-value pair that is returned with another lease than its write's is still wrong
+    afterwards.
     """
     ids = Counter(each.response.id for each in run.history if isinstance(each.response, c.GrantAnswer))
     shared = {lease for lease, times in ids.items() if times > 1}
@@ -132,10 +133,11 @@ def _a_lease_for_each_write(run: Run) -> None:
     run.history = sorted(history, key=lambda each: each.call_time_ns)
 
     def fields(key: bytes, value: bytes | None, lease: int | None) -> dict[str, int | None]:
-        """Returns the replacement `lease` field for a pair: the ID of its write's own lease.
+        """Returns `{"lease": ID}` for a key-value pair, with a lease ID that several grants share replaced.
 
-        It is None (unknown) for a pair with a shared lease and no value, as in a keys-only list, because such
-        a pair does not identify its write.
+        The replacement is the unique ID made up for the write of that pair. It is None (unknown) for a pair
+        with a shared lease and no value, as in a keys-only list, because such a pair does not identify its
+        write.
         """
         if run.continued and value and lease in shared and (key, value) not in written:
             own.setdefault((key, value, lease), _OWN_LEASES + len(own))

@@ -23,10 +23,12 @@ class Tally(NamedTuple):
 
 
 class Counted(Model[Tally]):
-    """A compact set model, whose state counts the elements that are only added and has a bit for each other.
+    """A model of a set for checking long histories, whose states are small because they do not hold the
+    elements.
 
-    It is valid only for the given `operations`, which are calls of the ordinary set model `whole`. `shown`
-    has the elements of each successful read.
+    A state has a count of the elements that are added once and named by no other operation, and one bit for
+    each other element. The model is valid only for the `operations` that it is built from, which are calls of
+    the ordinary set model `whole`. `shown` has the elements of each successful read.
     """
 
     name = "set"

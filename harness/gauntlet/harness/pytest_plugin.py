@@ -421,9 +421,10 @@ class _AfterTheTest:
 
     @pytest.hookimpl(trylast=True)
     def pytest_runtest_call(self, item: pytest.Item) -> None:
-        """Fails the test, or warns, for undeclared verdicts, crashes and unused settings.
+        """Fails a test whose own code has passed, or warns, if something went wrong that it did not expect.
 
-        This hook runs only if the test's own code has passed.
+        Examples are a run whose verdict is not valid, a crashed member, and a setting that had no effect. The
+        mark `gauntlet_expect` declares the expected verdicts.
         """
         attempt: Attempt | None = vars(item).get(_ATTEMPT)
         shared = vars(item.session).get(_SHARED_LEDGERS, {})
@@ -553,10 +554,10 @@ def _note_ignored(item: pytest.Item, sentences: list[str]) -> None:
 
 
 def _attempts_in(reports: list[pytest.TestReport]) -> list[tuple[str, Listed]]:
-    """Returns each attempt once, with the name of its test.
+    """Returns (test name, entry for the terminal summary) for each execution of a test, without duplicates.
 
-    The report of a teardown also has the test's earlier attempts, because older releases of
-    pytest-rerunfailures drop that report when they rerun the test.
+    A test that is rerun has several. The report of a teardown also has the test's earlier executions, because
+    older releases of pytest-rerunfailures drop that report when they rerun the test.
     """
     attempts: list[tuple[str, Listed]] = []
     for report in reports:

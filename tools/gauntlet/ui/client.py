@@ -84,7 +84,8 @@ class Cluster:
         """Calls `attempt` with each endpoint in turn, and returns the result from the first that is
         available.
 
-        Raises the last RpcError if none is available.
+        Unless it is `repeatable`, a call that may have taken effect is not tried at another endpoint. Raises
+        the last RpcError if none is available.
         """
         failure = NOT_RUNNING
         for endpoint in sorted(self.endpoints, key=lambda each: each != self._preferred):

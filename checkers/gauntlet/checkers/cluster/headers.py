@@ -37,11 +37,11 @@ class _Highest:
         self._told: dict[object, tuple[list[int], list[tuple[int, Header]]]] = defaultdict(lambda: ([], []))
 
     def more_before(self, value: int, reached: int, header: Header) -> tuple[int, Header] | None:
-        """Records `header`, and returns an earlier (value, header) of its member that exceeds `value`, or
-        None.
+        """Detects that a member's term or revision has gone backwards, and records `header` for later calls.
 
-        Only responses that arrived before this request was sent count. `reached` is the value that `header`
-        proves the member to have reached.
+        Returns an earlier (value, header) of the same member that exceeds `value`, the number in `header`, or
+        None. Only responses that arrived before this request was sent count. `reached` is the value that
+        `header` proves the member to have reached.
         """
         times, told = self._told[header.member_id or header.member]
         if not told or reached > told[-1][0]:
@@ -176,10 +176,11 @@ def _first_addition(run: Run) -> int:
 
 
 def judge_identity(headers: Iterable[Header], direct: bool, tally: Tally) -> None:
-    """Checks that all headers have one cluster ID and, if `direct`, that members' IDs are unique and not
-    reused.
+    """Checks that all response headers have one cluster ID, and that members' IDs are unique and not reused.
 
-    A machine that left the cluster rejoins it with another ID, and never has the old one again.
+    The latter is checked only with `direct`, which says that it is known which member got each call, unlike
+    behind a load balancer. A machine that left the cluster rejoins it with another ID, and never has the old
+    one again.
     """
     cluster: Header | None = None
     told = 0

@@ -86,8 +86,11 @@ def _stripped(answer: Any) -> Any:
 
 
 def stands_for(operations: Sequence[Operation]) -> dict[tuple[bytes, int], bytes]:
-    """Maps (key, mod_revision) to the value seen there. It includes only places where exactly one value was
-    seen, and that value was written at most once.
+    """Maps (key, mod_revision) to the key's value then, so that a txn's compare of the revision can be
+    checked as a compare of the value.
+
+    An entry exists only if exactly one value was seen at that revision, and that value was written at most
+    once.
     """
     seen: dict[tuple[bytes, int], set[bytes]] = {}
     written: dict[tuple[bytes, bytes], int] = {}

@@ -54,8 +54,10 @@ def _reach(delivery: Delivery) -> int:
 
 
 def _foreign(delivery: Delivery, later: Sequence[Delivery], request: Request, start: int) -> bool:
-    """Returns whether a watch response cannot belong to the watcher that received it: it does not match
-    `request`, or the events in `later` start over at or before its first revision.
+    """Returns whether a watch response cannot have been meant for the watcher that received it.
+
+    That is so if it does not match the watcher's `request` and `start` revision, or if the events of the
+    `later` responses start over at or before its first revision.
     """
     if delivery.kind == "canceled":
         return delivery.compact_revision <= start

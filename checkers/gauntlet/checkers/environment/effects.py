@@ -147,8 +147,11 @@ def _ends(target: str, effect: Effect) -> list[tuple[str, str]]:
 
 
 def _undeclared(record: Mapping[str, Any]) -> Iterator[Effect]:
-    """Yields the specific effects that a fault without declared effects may have had, judging by its kind and
-    traits. They are for the rules that only one particular effect excuses.
+    """Yields what a fault that declares no effects may have done, such as restarting a member or damaging
+    files.
+
+    This is guessed from the kind and the flags in its `record`. It serves the checks that excuse an
+    observation only under one particular effect.
     """
     kind, holds = record.get("kind"), record.get("only_holds")
     if record.get("restarts") or not (kind in _OF_LINKS or holds):

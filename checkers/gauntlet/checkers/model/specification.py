@@ -62,8 +62,9 @@ class Model:
     max_ttl: int = 9_000_000_000
 
     def step(self, state: State, call: c.Call) -> tuple[State, c.Answer]:
-        """Executes `call` and returns the next state with the response or error. `state.keys` must be a
-        `Snapshots`.
+        """Executes `call` in the model of etcd, and returns the next state with the response or error.
+
+        `state.keys` must be the immutable kind of key store, `Snapshots`.
         """
         for error in self.errors(state, call):
             return state, error

@@ -87,8 +87,11 @@ class _Side:
                 self.holder[element] = op
 
     def shake(self, op: Op, element: Hashable) -> None:
-        """Marks `element` as uncertain because `op`, which may add or remove it, was called. Pending
-        operations are no longer suspected of being wrong about it.
+        """Records that it is no longer certain whether `element` is in the set, because `op` may add or
+        remove it.
+
+        `op` has just been called. Pending operations are no longer suspected of being wrong about the
+        element.
         """
         self.sure.discard(element)
         self.suspects.pop(element, None)
@@ -120,8 +123,10 @@ class _Sweep:
         self.suspected: dict[int, tuple[list[Hashable], list[Hashable]]] = {}
 
     def called(self, op: Op, number: int) -> None:
-        """Processes the call of `op`, and notes the elements for which its response is wrong unless a
-        concurrent add or remove explains it (rule 3).
+        """Handles the start of a set operation, in a pass over the history in order of time.
+
+        If its response lacks an element that is certainly present, or shows one that is certainly absent, it
+        becomes a suspect, filed under `number`. A concurrent add or remove may still explain the response.
         """
         if op.name == READ:
             missing: Iterable[Hashable] = self.there.sure - op.answer

@@ -251,9 +251,11 @@ def _split(report: Report, first: _Read, second: _Read) -> None:
 
 
 def _places(history: _History, groups: Sequence[_Read], report: Report) -> None:
-    """Reports operations whose position in the order implied by the reads contradicts real time (rule 4).
+    """Reports a set's operations that the reads' results put in an order which contradicts real time.
 
-    The reads of group g have position 2g + 1, and the adds between groups g - 1 and g have position 2g.
+    `groups` has one read for each distinct result, smallest first. Reads with result g have position 2g + 1,
+    and the adds of the elements that first appear in it have position 2g. No operation may have a lower
+    position than one that returned before it was called.
     """
     place: dict[Hashable, int] = {}
     before: Elements = frozenset()
@@ -358,8 +360,11 @@ def _known(history: _History) -> dict[Hashable, float]:
 def _last_missed(
     history: _History, known: dict[Hashable, float]
 ) -> Iterator[tuple[Hashable, tuple[_Read | None, float]]]:
-    """Yields each known element with the last read, by call time, that lacks it (or None) and the time since
-    which it was known.
+    """Yields (element, (the last read that lacks it or None, its time in `known`)), to find stale reads of a
+    set.
+
+    `known` maps each element to the time from which it was certainly in the set. Reads are ordered by call
+    time.
     """
     left = set(known)
     for read in reversed(history.reads):

@@ -138,8 +138,10 @@ def _is_refusal(operation: Operation) -> bool:
 
 
 def _was_asked_for(operation: Operation, on_purpose: bool) -> bool:
-    """Returns whether a rejection is expected, because of the request itself or of the permissions that the
-    workload chose.
+    """Returns whether a request's rejection is expected, and so is no sign of a broken member.
+
+    It is if the request itself is at fault. With `on_purpose`, which says that the workload chooses the
+    permissions, so is a denied permission or the rejection of a call without a user.
     """
     message = _message(operation)
     denied = message.endswith("permission denied") or not operation.tags.get("user")

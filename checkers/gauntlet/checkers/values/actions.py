@@ -81,10 +81,14 @@ class Gap(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class Action:
-    """An atomic step: `reads`, `clauses` and `gaps` are true of the store before it, and then it `writes`.
+    """One atomic step in the search for a linearization: what it requires of the store, and what it `writes`.
+
+    Before it, the store has the values in `reads`, satisfies the comparisons in `clauses`, and lacks the keys
+    in `gaps`.
 
     It happened between `called` and `returned`, in ns. Without `returned` it is *optional*: it happened at
-    any time after `called`, or never. An action without an `operation` is one that no client asked for.
+    any time after `called`, or never. An action without an `operation` is one that no client asked for, such
+    as a lease's expiry.
     """
 
     operation: Operation | None
@@ -97,7 +101,9 @@ class Action:
 
     @property
     def observes(self) -> bool:
-        """Whether the action requires anything of the store's state, through a read, a clause or a gap."""
+        """Whether the action depends on the store's state: it reads or compares a key, or finds keys
+        absent.
+        """
         return bool(self.reads or self.clauses or self.gaps)
 
     def precedes(self, other: Action) -> bool:
@@ -112,7 +118,11 @@ class Action:
         return list({**self.reads, **compared, **self.writes})
 
     def conditions(self) -> Iterator[Condition]:
-        """Yields the action's reads as conditions, and then all conditions of its clauses."""
+        """Yields every comparison of a key's value in this action: one for each read, then those of its
+        clauses.
+
+        A clause is a group of comparisons, as from a txn, of which at least one must hold.
+        """
         for key, observed in self.reads.items():
             yield condition_of(key, observed)
         for clause in self.clauses:
@@ -144,7 +154,10 @@ class Part(NamedTuple):
 
 
 def by_key(actions: Iterable[Action]) -> dict[bytes, list[Action]]:
-    """Returns, for each key, the actions that touch it, in the given order and with all their keys."""
+    """Indexes actions (steps of the linearizability search) by each key that they read, compare or write.
+
+    Each list keeps the order of `actions`. An action with several keys appears, whole, under each.
+    """
     found = defaultdict(list)
     for action in actions:
         for key in action.touched():

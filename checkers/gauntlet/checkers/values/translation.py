@@ -51,9 +51,11 @@ def shows_its_way(request: object, response: object) -> bool:
 
 
 def acknowledged(operation: Operation, scope: Scope) -> Action:
-    """Translates an acknowledged operation into an action: what it read, required and wrote.
+    """Translates an acknowledged operation into a step for the linearizability search: what it read, required
+    and wrote.
 
-    The response must show which branch each transaction took. Raises ImpossibleResponse.
+    `scope` has the keys whose writes are all in the history. The response must show which branch each
+    transaction took. Raises ImpossibleResponse if it is wrong whatever the store held.
     """
     builder = _Builder(Action(operation, operation.call_time_ns, operation.return_time_ns), scope)
     builder.run(operation.call, operation.response)
@@ -61,9 +63,11 @@ def acknowledged(operation: Operation, scope: Scope) -> Action:
 
 
 def indeterminate(operation: Operation, scope: Scope, compares: bool = True) -> list[Action]:
-    """Translates an indeterminate operation into optional actions that cover all its possible writes.
+    """Translates an operation of unknown outcome into steps (actions) for the linearizability search.
 
-    If `compares` is False, a transaction may have taken either branch regardless of what the store held.
+    Each may or may not have happened, and together they cover all its possible writes. `scope` has the keys
+    whose writes are all in the history. If `compares` is False, a transaction may have taken either branch
+    regardless of what the store held.
     """
     writes = [request for request in requests_in(operation.call) if isinstance(request, (c.Put, c.Delete))]
     if not writes:

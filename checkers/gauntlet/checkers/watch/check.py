@@ -47,6 +47,10 @@ def judge_watchers(
     every revision between its first and last, except the `guessed` ones. `last` is the last known revision,
     used if there are no effects at all. `compactions` are all that clients requested, or None if they are not
     all known.
+
+    `not_proven` maps guarantees that cannot be proven to the reason. `began_by` says whether a revision's
+    write had begun by a given time. For one part of a long run, `inherited` has each key's last event before
+    that part, and `until` is its last revision.
     """
     tally = tally or Tally(GUARANTEES)
     for guarantee, why in (not_proven or {}).items():

@@ -80,12 +80,15 @@ class EventLog:
         inherited: Sequence[Event] = (),
         until: int = 1 << 62,
     ) -> None:
-        """Builds the log from the history's `effects`, and fills in other revisions from the watchers.
+        """Builds the log of all events that watchers should see, from the history and else from the
+        `watchers`.
 
-        `last` is the last revision that the history accounts for, used if there are no effects. `guessed` are
-        the revisions in between whose changes are unknown, in order. For an epoch of a long run, `inherited`
-        has each key's last event before the epoch, which a watcher may not have received yet, and `until` is
-        the epoch's own last revision.
+        `effects` says what each revision changed, according to the history. `complete` means that it covers
+        every revision between its first and last, except the `guessed` ones, whose changes are unknown and
+        which are in order. `last` is the last revision that the history accounts for, used if there are no
+        effects. For an epoch (a separately checked part) of a long run, `inherited` has each key's last event
+        before the epoch, which a watcher may not have received yet, and `until` is the epoch's own last
+        revision.
         """
         self._guessed, self.until = guessed, until
         self.sure: dict[int, tuple[Event, ...]] = {}

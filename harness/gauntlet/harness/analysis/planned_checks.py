@@ -50,8 +50,10 @@ def planned_checks(directory: RunDirectory) -> tuple[str, ...]:
 
 
 def _with_the_search(checks: tuple[str, ...], plan: Plan, directory: RunDirectory) -> tuple[str, ...]:
-    """Returns `checks`, plus the linearizability search by values if the plan requires linearizability or one
-    of the checks concerns the order of operations.
+    """Returns `checks`, plus the check that decides linearizability from written and read values alone.
+
+    It is added only if the plan requires linearizability, or one of `checks` concerns the order of
+    operations.
     """
     is_of_the_order = any(property_of(name) in _OF_THE_ORDER for name in checks)
     if (is_of_the_order or Property.LINEARIZABILITY in plan.require) and not directory.is_format_1():
@@ -103,7 +105,9 @@ def required_checks(directory: RunDirectory) -> set[str]:
 
 
 def of_an_application(plan: Plan) -> set[str]:
-    """Returns the name of the check that needs an application's requests, as a set. The set is empty for a
-    hand-written scenario, which need not make such requests.
+    """Returns a set with the name of the check that judges the user's own program (the application).
+
+    That check needs the program's requests. So the set is empty for a hand-written scenario, which need not
+    make such requests.
     """
     return set() if plan.scripted else {APPLICATION}

@@ -21,7 +21,10 @@ _MS: Final = 1_000_000
 
 def resolution_of(run: Run, cluster: Cluster, sharp_phases: Sequence[FaultRecord]) -> Resolution | None:
     """Measures how soon after each write other members were read, which limits the races that the run could
-    detect. Uses the successful calls of the load, and returns None if there are none.
+    detect.
+
+    Uses the successful calls of the load, and returns None if there are none. If there were `sharp_phases`
+    (pauses of the load in which probes look for short races), only the writes during those count.
     """
     if run.load is None:
         return None

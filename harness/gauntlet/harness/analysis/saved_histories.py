@@ -368,8 +368,10 @@ class Judged:
 
 
 def judge(saved: Saved, seconds: float | None, kernel: str | None, executor: Executor | None) -> Judged:
-    """Checks a saved history and returns the verdict. `seconds` limits the search time; None means no
-    limit.
+    """Checks a saved history and returns the verdict.
+
+    `seconds` limits the search time; None means no limit. `kernel` selects the implementation of the
+    linearizability search, Python or Rust.
     """
     begun = time.monotonic()
     limit(saved.run, seconds)
@@ -428,10 +430,10 @@ def _properties(saved: Saved, checks: Sequence[CheckResult]) -> dict[str, Proper
 def _deciding(
     saved: Saved, checks: Sequence[CheckResult], properties: Mapping[str, PropertyResult]
 ) -> list[CheckResult]:
-    """Returns a run's check results as they count for the verdict.
+    """Returns the check results that decide a run's verdict, given the properties that the user has required.
 
-    Adds an unknown result if the history has not tested a required property, unless that property belongs to
-    checks that were not run here.
+    Adds an unknown result if the history has not tested a required property, such as linearizability, unless
+    that property belongs to checks that were not run here.
     """
     from gauntlet.harness.analysis.properties import NOT_CHECKED
     from gauntlet.harness.analysis.verdict import as_required, untested
@@ -582,8 +584,10 @@ def _in_a_line(rechecked: Rechecked) -> str:
 
 
 def _certified_checks(saved: Saved, named: set[str]) -> tuple[str, ...]:
-    """Returns the checks that a run's certificate must cover: either all that this release applies to the
-    run, or all that applied when it was recorded. `named` are the checks in the certificate.
+    """Returns the checks that a run's certificate (a file of evidence for its verdict) must cover.
+
+    They are either all that this release applies to the run, or all that applied when it was recorded.
+    `named` are the checks in the certificate.
     """
     from gauntlet.harness.analysis.planned_checks import recorded_checks
 

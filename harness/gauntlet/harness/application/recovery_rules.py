@@ -205,7 +205,10 @@ class Debts:
 
 
 def _place(habit: Habit) -> tuple[list[bytes], int]:
-    """Returns the top-level directory and the depth of the key that this activity of the service uses."""
+    """Returns the top-level directory and the depth of the key that a habit (such as a service's watch) uses.
+
+    A newer habit with the same result may mean that the service under test has moved on to another key.
+    """
     return habit.key.lstrip(b"/").split(b"/")[:1], habit.key.count(b"/")
 
 

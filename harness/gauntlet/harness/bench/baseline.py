@@ -60,8 +60,11 @@ class Change(NamedTuple):
 
     @property
     def is_doubtful(self) -> bool:
-        """Whether this change is undecided and makes `--fail-undecided` fail. That option only covers the
-        metrics that every release has checked for regressions.
+        """Whether it is unclear if this metric has regressed, and `--fail-undecided` fails the benchmark for
+        that.
+
+        That option covers only the metrics that all releases of Gauntlet have checked: throughput or p99
+        latency, CPU and duration.
         """
         return self.gated and self.verdict == UNDECIDED and self.figure in _judged_figures(self.cell)
 
@@ -163,8 +166,10 @@ def notes_on_methods(before: Results, now: Results) -> Iterator[str]:
 
 
 def _judged_figures(cell: Cell) -> tuple[str, ...]:
-    """Returns the names of the metrics that every release has checked for regressions in this benchmark
-    configuration.
+    """Returns the names of the metrics that all releases of Gauntlet have checked for regressions.
+
+    They are CPU, duration, and either p99 latency, if the benchmark configuration `cell` has a fixed rate, or
+    else throughput.
     """
     return "p99" if cell.rate else "rate", "cpu", "seconds"
 

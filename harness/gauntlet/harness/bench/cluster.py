@@ -75,7 +75,10 @@ def provide_for(plan: BenchPlan, given: str, part: Part, **manner: Any) -> Targe
 
 
 def writing_cells(plan: BenchPlan, part: Part) -> int:
-    """Returns the number of the part's measurements that take a share of the write budget."""
+    """Returns how many measurements in this part of a benchmark write data, which is all of them or none.
+
+    They share the limit on how much may be written to an external cluster.
+    """
     return part.count_cells(plan) if part.writes else 0
 
 

@@ -207,8 +207,11 @@ class Comparison:
     async def _visit(
         self, part: Part, visits: Sequence[Visit], closed: Sequence[Cell], only: Sequence[Cell]
     ) -> None:
-        """Starts the clusters of `visits` at the same time, measures them and stops them. The samples are
-        kept even after an interrupt.
+        """Starts a cluster for each of `visits` (one per target) at the same time, benchmarks them and stops
+        them.
+
+        `closed` are the closed-loop configurations, which are measured first. If `only` is not empty, no
+        fixed rates other than its own are measured. The samples are kept even after an interrupt.
         """
         try:
             await _on_all(visits, lambda visit: visit.start(quietly=visit.name in self._sizes))

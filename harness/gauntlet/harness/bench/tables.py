@@ -203,10 +203,10 @@ def _most_frequent_error(results: Results, target: str) -> str:
 
 
 def cost_table(results: Results, target: str, its: Sequence[Ratio]) -> list[list[str]]:
-    """Returns a table of the target's tail latency, CPU and memory relative to the first target.
+    """Returns a table of the target's tail latency, CPU and memory relative to the benchmark's first target.
 
-    It has a header row, and a row with intervals and conclusions for each cell. It is empty if there are no
-    such figures.
+    `its` has the target's relative speed in each benchmark configuration. After a header row, each of those
+    gets a row with confidence intervals and conclusions. The table is empty if there are no such figures.
     """
     by_cell: list[dict[str, str]] = []
     for ratio in its:

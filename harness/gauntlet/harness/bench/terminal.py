@@ -92,7 +92,9 @@ def _value(results: Results, cell: Cell, target: str, figure: str) -> str:
 
 
 def _one_target(results: Results) -> list[str]:
-    """Returns a table with a row for each cell, and a column for each figure."""
+    """Returns the result table for a benchmark of one target: a row per configuration, a column per
+    metric.
+    """
     (target,) = results.targets
     rows = []
     for part, cell in _cells(results):
@@ -108,8 +110,11 @@ def _one_target(results: Results) -> list[str]:
 
 
 def _comparison(results: Results) -> list[str]:
-    """Returns a table with a row for each figure of each cell. Two targets stand side by side, and more
-    stand below each other."""
+    """Returns the table that compares a benchmark's targets, with a row for each metric of each
+    configuration.
+
+    Two targets stand side by side, and more stand below each other.
+    """
     label = labels(results.targets)
     side_by_side = len(results.targets) == 2
     lines: list[Line] = [["", *label.values(), _RATIO] if side_by_side else ["", "", "", _RATIO]]
@@ -167,7 +172,9 @@ def _aligned(lines: Sequence[Line], right: Collection[int]) -> list[str]:
 
 
 def _client_limit(results: Results) -> list[str]:
-    """Returns a sentence on the cells in which the load generator was the bottleneck, if there are any."""
+    """Returns a sentence on the benchmark configurations that the load generator limited, if there are
+    any.
+    """
     cells = [
         cell
         for cell in results.compared

@@ -63,8 +63,9 @@ async def look_at_prefix(session: Session, prefix: str, allowed: bool) -> str:
 
 
 async def _foreign_keys(session: Session, name: str, start: bytes, end: bytes) -> list[bytes]:
-    """Returns the first keys from `start` to `end` that belong to other clients, not to a run below
-    `name`.
+    """Returns the first keys from `start` to `end` that belong to other clients, and not to Gauntlet's runs.
+
+    `name` is the prefix that the user chose, below which each run has a prefix of its own.
     """
     found: list[bytes] = []
     for _ in range(PAGES):
@@ -79,7 +80,10 @@ async def _foreign_keys(session: Session, name: str, start: bytes, end: bytes) -
 
 
 def _run_of(name: str, key: bytes) -> bytes:
-    """Returns the prefix of the run below `name` that owns this key, or b"" for another client's key."""
+    """Returns the key prefix of the Gauntlet run that wrote `key`, or b"" if it is another client's key.
+
+    `name` is the prefix that the user chose, below which each run has a prefix of its own.
+    """
     parts = key.split(b"/")
     for length in range(name.count("/") + 2, len(parts) + 1):
         run = b"/".join(parts[:length])

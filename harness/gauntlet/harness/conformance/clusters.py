@@ -122,7 +122,11 @@ class Arena:
         return self._token is not None or any(found and found.has_auth for found in comparisons)
 
     def harm_of_auth_status(self) -> str:
-        """Returns why `AuthStatus` could harm the cluster that `place` has given, or an empty string."""
+        """Returns why an `AuthStatus` request could harm the cluster under test, or "" if it is safe.
+
+        In some etcd releases it can keep a member from starting again. Call this after `place` has provided a
+        cluster.
+        """
         if not self.ours:
             return harm_of_auth_status(examination_of(self._clusters[Needs()]))
         harmed = next(filter(BY_REFERENCE["etcd#14429"].affects, self.etcd_versions), "")

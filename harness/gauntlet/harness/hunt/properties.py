@@ -36,7 +36,10 @@ The guarantees of the user's service and of a user's own check are not included.
 
 
 def states_of(properties: Mapping[str, PropertyResult]) -> tuple[tuple[str, str], ...]:
-    """Returns the name and the state of each property, which is all that a search keeps of these results."""
+    """Returns (name, state) for each correctness property of a run, such as ("linearizability", "held").
+
+    That is all that a search over many runs keeps of these results.
+    """
     return tuple(
         (name, IN_PART if result.qualified else result.state.value) for name, result in properties.items()
     )

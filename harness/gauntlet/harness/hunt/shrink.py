@@ -85,10 +85,12 @@ async def shrink(
 async def _shrink_race(
     outcome: Outcome, symptom: Symptom, run: Run, at_once: int, more: Callable[[], bool]
 ) -> Outcome:
-    """Shrinks a run of simulated etcd, trying several goroutine interleavings for each smaller plan.
+    """Looks for a smaller run of simulated etcd that still shows `symptom`, and returns the smallest one
+    found.
 
-    Ending the load early keeps the race, and makes every later try cheaper. With fewer sites of lock delays,
-    each gets more of the delay, and the race becomes likelier.
+    Each smaller plan is tried with several goroutine interleavings, `at_once` runs at a time, while `more`
+    returns True. Ending the load early keeps the race, and makes every later try cheaper. When delays are
+    inserted at fewer of etcd's mutexes, each gets more of the delay, and the race becomes likelier.
     """
     tried: set[Plan] = set()
 
@@ -122,9 +124,11 @@ async def showing(plan: Plan, symptom: Symptom, run: Run, repeats: Repeats) -> b
 
 
 def _episodes(outcome: Outcome) -> Iterator[Plan]:
-    """Yields plans with fewer episodes, beginning with only the last one that ran.
+    """Yields smaller plans to try for a failing run: each has fewer of its episodes (short fault
+    experiments).
 
-    An audit that finds damage ends the run, so that episode is the likeliest cause.
+    The first has only the last episode that ran. Damage that is found ends the run, so that episode is the
+    likeliest cause.
     """
     plan = outcome.plan
     played = [each.episode for each in outcome.episodes] or plan.episodes  # with their seeds

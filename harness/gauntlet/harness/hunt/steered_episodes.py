@@ -1,8 +1,12 @@
-"""Chooses the episodes of a run so that they exercise the code that a patch changes.
+"""Chooses a run's episodes (short experiments) so that they exercise the etcd code that a patch changes.
+
+In an episode, a *stimulus* (a workload step or a fault) makes a member run some code, a *trap* (a breakpoint)
+may hold it at a *site* (a place in that code), and *audits* read its state to look for damage.
 
 Rules:
-1. A stimulus is *relevant* by its share of the sites near the patch, by its lift, and a little by its name
-   (patch_steering.py). So a changed function needs no site of its own.
+1. A stimulus is *relevant* by its share of the sites near the patch, by how much more often runs reach the
+   patch with it than without, and a little by its name (patch_steering.py). So a changed function needs no
+   site of its own.
 2. Each distance from the patch has a fixed share of the weight, however many sites it has. The sites of a
    changed function show when it runs. Those of its file show which stimuli make the state that it works on.
 3. An episode puts a trap near the patch, or anywhere on the path of a relevant stimulus, or runs one such
@@ -69,10 +73,11 @@ class SteeredAim(Aim):
         return self._one_of(ways)()
 
     def recovery(self, episode: Episode) -> str:
-        """Draws the crash, restart or snapshot recovery between the episode's two audits, or "" for none.
+        """Randomly picks how a member must recover in an episode (a short experiment), to expose lost state.
 
-        A recovery that reaches the patched code is chosen more often. Surveys of irrelevant stimuli get one
-        less often.
+        Returns the name of a crash, restart or snapshot transfer, or "" for none. It comes between two
+        inspections of the member's state. One that reaches the patched etcd code is chosen more often. An
+        episode that only observes a step unrelated to the patch gets one less often.
         """
         weights = {
             name: weight * affordable(self.routes.price(name)) * (1 + len(RECOVERIES) * self._relevance[name])
@@ -100,9 +105,11 @@ class SteeredAim(Aim):
         return self.trapped(self._near[distance], stimuli)
 
     def _trap_on_the_way(self) -> Episode:
-        """Draws an episode with a trap in the code that a stimulus relevant to the patch runs.
+        """Randomly picks an episode (a short experiment) that interrupts work related to the etcd patch under
+        test.
 
-        Sites that few other stimuli reach are preferred.
+        It picks a workload step or fault that is relevant to the patch, and sets a breakpoint in the code
+        that this runs. Places that few other steps and faults reach are preferred.
         """
         stimulus = self._one_of(self._relevance)
         places = {
@@ -123,7 +130,10 @@ class SteeredAim(Aim):
         return Episode(SNAPSHOT, FOLLOWER, on=LEADER, do=self._relevant_actions())
 
     def _relevant_actions(self) -> tuple[str, ...]:
-        """Draws a few actions relevant to the patch that change the state. Restarts and snapshots are left
+        """Randomly picks a few workload steps or faults to change the cluster's state, and returns their
+        names.
+
+        Those that are relevant to the etcd patch under test are preferred. Restarts and snapshots are left
         for later.
         """
         weights = {
@@ -140,7 +150,8 @@ class SteeredAim(Aim):
         return self.random.choices(list(weights), list(weights.values()))[0]
 
     def _weigh_stimuli(self) -> dict[str, float]:
-        """Returns each stimulus's relevance to the patch.
+        """Returns a weight for each stimulus (workload step or fault): how relevant it is to the patch under
+        test.
 
         The weights add up to 1, or are all 0 while no stimulus is known to reach the patched code.
         """

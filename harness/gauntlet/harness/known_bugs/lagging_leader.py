@@ -24,9 +24,11 @@ AFTERMATH: Final = 10 * SECOND  # after a fault or an election, in which another
 
 
 def behind_an_end(occasion: Occasion) -> bool:
-    """Returns whether the leader may have responded about a lease before it applied the lease's end.
+    """Returns whether a lagging leader may explain a response that treats an ended lease as alive.
 
-    This is for releases whose leader applies all committed entries before it reports a lease as gone.
+    The leader may have responded before it applied the lease's end. `occasion` has the run and the
+    violation's two operations: one that showed the end, and the keep-alive or TTL request. This is for etcd
+    releases whose leader applies all committed entries before it reports a lease as gone.
     """
     end, question = occasion.operations
     return _may_lag(occasion.run, end, question, _showing_the_end(occasion.run, end, question))
@@ -57,7 +59,11 @@ def _may_lack_the_grant(run: Run, grant: Operation, question: Operation) -> bool
 
 
 def _showing_the_end(run: Run, end: Operation, question: Operation) -> list[Operation]:
-    """Returns `end` and the other operations that found the lease of `question` gone since its last grant."""
+    """Returns the operations whose responses show that a lease has ended (expired or been revoked).
+
+    `question` is a keep-alive or TTL request for that lease, and `end` is one such operation. The others are
+    those that found the lease gone since its last grant.
+    """
     lease = _lease_of(run, question)
     granted = max((grant.back for grant in lease.grants if grant.call <= _returned(question)), default=0)
     return [end, *(seen.operation for seen in lease.gone if seen.call > granted)]

@@ -59,7 +59,8 @@ def remark_on(results: Results) -> str:
 def failure_words(properties: Properties) -> str:
     """Returns the remark "the values alone are linearizable" for an invalid run, or "" if it does not apply.
 
-    The remark keeps readers from mistaking the first violation for a contradiction between values.
+    It applies if the values that clients wrote and read are consistent when revisions and the like are
+    ignored. The remark keeps readers from mistaking the first violation for a contradiction between values.
     """
     linearizability = properties[Property.LINEARIZABILITY]
     if linearizability.state is State.HELD and linearizability.qualified:

@@ -42,7 +42,10 @@ class NamedClients:
         self.gates.setdefault(name, Gate())
 
     async def endpoints(self, name: str, relay: Application) -> dict[str, str]:
-        """Returns the client's own `HOST:PORT` for each member and spare."""
+        """Returns the `HOST:PORT` at which the client `name` reaches each member, spare members included.
+
+        The addresses are this client's own. They belong to `relay`, the proxy that records its traffic.
+        """
         self.add(name)
         async with self._listening:
             if name not in self._addresses:

@@ -36,9 +36,10 @@ def _write(path: Path, content: bytes) -> None:
 
 
 async def restore(session: Session, snapshot: Path, token: str) -> None:
-    """Ends the session's run, replaces the cluster, and begins another run on the new one.
+    """Restores a scenario's cluster from `snapshot`, as a new cluster with the cluster token `token`.
 
-    A snapshot that cannot be restored leaves the cluster and the run as they are. Other steps wait meanwhile.
+    The session's recorded run ends, and another begins on the new cluster. A snapshot that cannot be restored
+    leaves the cluster and the run as they are. The test's other steps wait meanwhile.
     """
     async with session.restoring:
         await _restore(session, snapshot, token)

@@ -30,7 +30,10 @@ def split_own_target(text: str) -> tuple[str, str] | None:
 
 
 def load_own_target(class_name: str, base: type = object) -> Any:
-    """Imports the class. Raises ValueError if that fails, or if it is no subclass of `base`."""
+    """Imports and returns a user's own target class, named as `module:Class`.
+
+    Raises ValueError if that fails, or if it is no subclass of `base`.
+    """
     from porcupine.names import imported  # loads the checker, which help must not wait for
 
     return imported("target", class_name, base)

@@ -244,13 +244,17 @@ class Links:
 
     @_job
     def block(self, holder: str, links: Iterable[Link]) -> None:
-        """Kills the links' connections and refuses new ones."""
+        """Kills the links' connections and refuses new ones, until `holder` (usually a fault's ID) is
+        released.
+        """
         for link in links:
             self._block(link.name, holder)
 
     @_job
     def poison(self, holder: str, links: Iterable[Link], toxics: Iterable[Toxic]) -> None:
-        """Adds toxics to each of the links."""
+        """Adds Toxiproxy toxics, such as latency, to each link, until `holder` (usually a fault's ID) is
+        released.
+        """
         wanted = list(toxics)
         for link in links:
             held = self._held[link.name].setdefault(holder, _Held())
@@ -264,14 +268,18 @@ class Links:
         await self.block(holder, [self.peer(first, second), self.peer(second, first)])
 
     async def mute(self, holder: str, source: str, target: str) -> None:
-        """Drops all traffic from the member `source` to `target`. The other direction stays open."""
+        """Drops all traffic from the member `source` to `target`. The other direction stays open.
+
+        This lasts until `holder`, usually a fault's ID, is released.
+        """
         await self.poison(holder, [self.peer(target, source)], [SWALLOW_DOWN])
         await self.poison(holder, [self.peer(source, target)], [SWALLOW_UP])
 
     @_job
     def bounce(self, holder: str, links: Iterable[Link]) -> None:
-        """Closes the connections of each of these links that is not blocked. New ones are accepted at
-        once.
+        """Closes the connections of each of these links that is not blocked. New ones are accepted at once.
+
+        This is a brief block in the name of `holder`, usually a fault's ID.
         """
         for link in links:
             if not self._is_blocked(link.name):
@@ -335,9 +343,10 @@ class Links:
     # A server that hangs.
 
     def _apply(self, change: Callable[P, object], /, *args: P.args, **kwargs: P.kwargs) -> None:
-        """Sends Toxiproxy a change that is already recorded in `_held`, and replaces the server if it hangs.
+        """Calls `change`, a request that alters a Toxiproxy proxy, and replaces the server if it hangs.
 
-        The new server gets the change from that record, while it has no connection that could hang it too.
+        The caller must already have recorded the change among the links' blocks and toxics (`_held`). The new
+        server gets it from that record, while it has no connection that could hang it too.
         """
         self._require_server()
         try:
@@ -517,7 +526,9 @@ def note_serving(links: Links) -> None:
 
 
 def served_at(links: Links) -> float:
-    """Returns when `note_serving` was last called, in the event loop's time."""
+    """Returns the event loop's time at which all members were last recorded as serving (by
+    `note_serving`).
+    """
     return links._served_at
 
 

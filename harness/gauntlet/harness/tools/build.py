@@ -153,7 +153,11 @@ def _install_tools(tool: str, version: str, programs: list[str], part: str, say:
 def _build_in_wrapper(
     tool: str, version: str, queries: list[str], packages: dict[str, str], say: Say
 ) -> Path:
-    """Builds programs (name -> package) of modules that `go install` refuses."""
+    """Builds Go programs that `go install` refuses, in a temporary module that requires their modules.
+
+    `queries` are the arguments of `go get` for those modules, and `packages` maps each program's name to its
+    Go package. Returns the path of the first program.
+    """
     purpose = f"{tool} {version}"
     go = find_go(purpose)
     with building(tool, version) as folder, _wrapper(go, queries, purpose, say) as module:

@@ -136,9 +136,10 @@ class Store:
         return next(iter(self.range(key, b"").entries), None) if self.ahead else self.index.current(key)
 
     def bound(self, at: int) -> bytes:
-        """Converts revision `at` (zero or less: the current one) to the `bound` that reads of the index take.
+        """Returns the cutoff for reading the index at revision `at` (zero or less: the current one).
 
-        Raises COMPACTED or FUTURE_REV.
+        The cutoff is a byte string that sorts right after that revision's changes, or b"" for the newest
+        state. Raises COMPACTED or FUTURE_REV.
         """
         return self.bound_for(self, at)
 
@@ -161,9 +162,11 @@ class Store:
         return RangeResult(found, count, current)
 
     def bound_for(self, view: View, at: int) -> bytes:
-        """Converts revision `at`, as `view` sees it, to the `bound` that reads of the index take.
+        """Returns the cutoff for reading the index at revision `at` (zero or less: the current one of
+        `view`).
 
-        The bound is empty for the newest state. Raises COMPACTED or FUTURE_REV.
+        The cutoff is a byte string that sorts right after that revision's changes, or b"" for the newest
+        state. Raises COMPACTED or FUTURE_REV if `view` cannot read that revision.
         """
         current = view.current_revision
         at = at if at > 0 else current
@@ -371,8 +374,11 @@ class Past:
     __slots__ = ("__weakref__", "_bound", "compact_revision", "current_revision", "store")
 
     def __init__(self, store: Store, current: int = 0, bound: bytes = b"") -> None:
-        """Freezes the store's current state, or that of an open transaction that passes `current` and
-        `bound`.
+        """Creates a read-only view of the store as it is now, which later writes and compactions do not
+        change.
+
+        To include its own writes, an open transaction passes the revision that it sees as `current`, and as
+        `bound` the revision key (encoded position in the history) before which changes are visible.
         """
         self.store = store
         self.current_revision = current or store.current_revision

@@ -44,9 +44,11 @@ class Collector:
         gc.enable()
 
     def replaced(self, stored: int) -> None:
-        """Unfreezes all objects for the next collection, if a large snapshot has replaced the frozen store.
+        """Lets Python's garbage collector examine all objects again after a large snapshot has replaced the
+        store.
 
-        `stored` is the number of revisions in the new store.
+        The old store was exempt from collections (`gc.freeze`). `stored` is the number of revisions in the
+        new store.
         """
         if stored >= GROWTH:
             gc.unfreeze()

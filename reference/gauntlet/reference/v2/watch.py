@@ -170,8 +170,9 @@ class Watches:
 
 
 def _stored(draft: Draft, index: int) -> Event | None:
-    """Returns the v2 event with this index, or None if it has left the history or a v3 client overwrote
-    it.
+    """Reads the v2 API's event with this index from `draft`, a view of the v3 store that holds v2's data.
+
+    Returns None if the event has left the history or a v3 client overwrote it.
     """
     try:
         event: Event = draft.get(event_key(index))

@@ -83,9 +83,11 @@ class Child:
         self._poll.register(self._output, select.POLLIN)
 
     def step(self, step: bytes) -> tuple[list[Frame], int | None]:
-        """Sends one step to the etcd process, and returns its response frames and when its next step is due.
+        """Lets the simulated etcd process run once, by sending it `step`: the clock times and its pending
+        input.
 
-        The time is None if the process has exited.
+        Returns the frames that report what it did, such as network and file operations, and the time at which
+        it must run next. The time is None if the process has exited.
         """
         try:
             while step:

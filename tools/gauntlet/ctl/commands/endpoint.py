@@ -120,6 +120,9 @@ async def _survey(
 ) -> str:
     """Sends `request` to each endpoint and prints the responses. Returns the last error message, or "" if
     none.
+
+    `columns` maps each table heading to a function of the response. `subject` names what was asked for, in
+    error messages.
     """
     results, rows, problem = [], [], ""
     for endpoint, client in await _clients(ctl):

@@ -58,7 +58,11 @@ class Http2:
         side.rest = data[used:]
 
     def piece(self, data: bytes) -> int:
-        """Returns how many bytes, from the start of `data`, complete the current frame from the member."""
+        """Returns how many bytes, from the start of `data`, complete the HTTP/2 frame that the member is
+        sending.
+
+        This lets a proxy forward the member's output one frame at a time.
+        """
         rest = self._member.rest
         return max(1, frames.HEADER_SIZE + int.from_bytes((rest[:3] + data[:3])[:3]) - len(rest))
 

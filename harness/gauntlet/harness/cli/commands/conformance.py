@@ -325,9 +325,12 @@ def _run_stages(options: Options, seconds: float, since: str, patch: Patch | Non
 
 
 def _take_random_steps(search: Search, steps: int, seed: int, patch: Patch | None, as_json: bool) -> int:
-    """Runs `--random`: sends generated steps, prints the result, and returns the exit code.
+    """Runs `gauntlet conformance --random`: sends generated requests, prints the result, returns the exit
+    code.
 
-    The code is 0 if every response matched the model, and was the same on both targets if there are two.
+    `search` says which targets to test. With a `patch`, it also reports changed code that was not reached.
+    The code is 0 if every response matched the model of etcd, and was the same on both targets if there are
+    two.
     """
     from gauntlet.harness.conformance.expect import NotPossible
     from gauntlet.harness.conformance.sequences.search import run_random

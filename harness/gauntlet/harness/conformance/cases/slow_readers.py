@@ -29,7 +29,9 @@ BACKLOG, LONG_BACKLOG = 300, 1_100  # responses; queues of 100, 128, 256 and 1,0
 
 
 async def _create_all(t: Talk, values: list[bytes]) -> list[int]:
-    """Creates an object for each value, in the order of their keys, and returns their revisions."""
+    """Creates a new key (0000, 0001, ...) for each value in turn, and returns the revisions of these
+    writes.
+    """
     return [(await create(t, f"{number:04}", value)).header.revision for number, value in enumerate(values)]
 
 

@@ -1,6 +1,6 @@
-"""Generates the keys, IDs, names and sizes of one sequence from its seed.
+"""Generates the keys, IDs, names and sizes for a sequence (a random conformance test) from its seed.
 
-They include the edge values of the request generator.
+They include the edge values that the generator of random requests uses.
 """
 
 from __future__ import annotations

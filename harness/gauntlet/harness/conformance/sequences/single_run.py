@@ -47,7 +47,7 @@ _CALL_SECONDS: Final = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Trial:
-    """The result of running one sequence on one target.
+    """The result of running one sequence (a conformance test of generated steps) on one target.
 
     `why` says what the checks found, unless the verdict is valid. `taken` is the number of steps up to the
     one during which that showed. `player` has the responses. `is_unrecovered` means that a member did not
@@ -149,8 +149,9 @@ async def try_script(
 
 
 def symptoms_of(result: RunResult) -> tuple[Symptom, ...]:
-    """Returns a run's kinds of violations apart from known bugs, grouped as in a hunt but not by request
-    type.
+    """Returns the distinct kinds of violations in a run, leaving out those that known bugs explain.
+
+    They are grouped as `gauntlet hunt` groups failures, except that the type of request makes no difference.
     """
     diagnosis = result.diagnosis if result.verdict is Verdict.INVALID else None
     found = findings_by_symptom(result.record.checks, {}, {}, diagnosis, members_of(result.directory))
@@ -197,9 +198,11 @@ def _faults_of(script: Script) -> list[type[Fault]]:
 
 
 def _pairs_played(script: Script, player: Player) -> set[Pair]:
-    """Returns the (state change, fault) pairs that the sequence tested with a fault that took effect.
+    """Returns which combinations of a state change (such as revoking a lease) and a fault the script has
+    tested.
 
-    A fault that only prepares a round, before any of its changes, is in no pair.
+    `player` has run the script, and only faults that took effect count. A fault that only prepares a round of
+    the script, before any of its changes, is in no pair.
     """
     pairs: set[Pair] = set()
     for position in player.effective:

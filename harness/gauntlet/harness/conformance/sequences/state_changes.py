@@ -46,12 +46,21 @@ _RENEWED_TTL: Final = 4  # seconds
 
 class Turn(IntEnum):
     FIRST = 0
-    """The change is made first in its round, because until then the other changes would be refused."""
+    """Puts a change of the cluster's state before all others in its round of a generated test.
+
+    Until it is made, the others would be refused, as under a NOSPACE alarm.
+    """
     EARLY = 1
-    """The change is made early in its round, because later it would discard the other changes' history."""
+    """Puts a change of the cluster's state early among those in its round of a generated test.
+
+    Made later, it would discard the history of the other changes.
+    """
     USUAL = 2
     LAST = 3
-    """The change is made last in its round, because any later write would hide the state that it leaves."""
+    """Puts a change of the cluster's state after all others in its round of a generated test.
+
+    Any later write would hide the state that it leaves.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,9 +115,11 @@ def _read_with_options(names: Names, key: bytes) -> Any:
 
 
 def _of_key(names: Names, key: bytes, prepare: Sequence[Step], make: Sequence[Step]) -> Change:
-    """Returns a Change with these steps, plus reads of the key and a final put.
+    """Returns a test of a change to `key`: the steps that `prepare` and `make` it, and requests that reveal
+    it.
 
-    That put shows the version and the create revision that the member continues from.
+    Those are reads of the key and a final put, which shows the version and the create revision that the
+    member continues from.
     """
     past = call("KV/Range", **_span(key), revision=NOW - names.random.randrange(1, 12))
     probe = [call("KV/Range", **_span(key)), call("KV/Range", **_span(key), count_only=True), past]
@@ -162,9 +173,11 @@ def _revoke(lease: int) -> Call:
 
 
 def _of_leases(leases: Sequence[int], key: bytes, prepare: Sequence[Step], make: Sequence[Step]) -> Change:
-    """Returns a Change with these steps, plus requests that query, renew, use and finally revoke the leases.
+    """Returns a test of a change to leases: the steps that `prepare` and `make` it, and requests that reveal
+    it.
 
-    Only a revocation shows which keys a follower has attached to a lease.
+    Those query, renew, use and finally revoke the leases, and read `key` and the keys below it. Only a
+    revocation shows which keys a follower has attached to a lease.
     """
     read = call("KV/Range", **_span(key))
     probe = [*(call("Lease/LeaseTimeToLive", ID=lease, keys=True) for lease in leases), read]
@@ -600,11 +613,11 @@ def _alarm(action: str, member: int) -> Call:
 
 
 def _of_alarms(names: Names, prepare: Sequence[Step], make: Sequence[Step]) -> Change:
-    """Returns a Change with these steps, plus probes that NOSPACE refuses exactly the requests that need
-    space.
+    """Returns a test of a change to alarms: the steps that `prepare` and `make` it, and requests that reveal
+    it.
 
-    The alarms are listed last, because that request goes through the log, and can make a member reload its
-    alarms.
+    Those test that NOSPACE refuses exactly the requests that need space. The alarms are listed last, because
+    that request goes through the log, and can make a member reload its alarms.
     """
     key, lease = b"under-alarm", names.unused_lease()
     probe: list[Step] = [

@@ -26,10 +26,11 @@ WATCH_SECONDS: Final = 3.0  # until a member lets the store be read, so that it 
 
 
 class Connections:
-    """Keeps one direct connection to each member, in `direct`, and opens further ones. `stack` closes them
-    all.
+    """The harness's own connections to the members, which bypass the proxies that inject network faults.
 
-    The watch of the whole store uses the kept connections. Its clients log in, and so leave a token on each.
+    It keeps one to each member, in `direct`, and opens further ones on request. The exit stack given to it
+    closes them all. The harness watches all keys through the kept connections. The clients that do so log in,
+    and so leave an auth token on each.
     """
 
     def __init__(
@@ -82,9 +83,11 @@ class Connections:
                 await self._as_user(member).refresh_token(probe_key(self._plan.prefix), READ_ATTEMPTS)
 
     def _as_user(self, member: str) -> UserConnection:
-        """Returns the permanent connection to `member`, wrapped so that the store watch's client logs it in.
+        """Returns the permanent connection to `member`, wrapped to log in and retry if a call lacks a valid
+        token.
 
-        A watch outlives its token, so that client would not notice by itself when the token is lost.
+        It logs in through the client that watches the whole store on this connection. A watch outlives its
+        token, so that client would not notice by itself when the token is lost.
         """
         return UserConnection(self.direct[member], self.watchers[member])
 

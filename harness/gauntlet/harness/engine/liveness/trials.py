@@ -165,9 +165,11 @@ class Liveness:
         return LATENCIES * calls * self._examination.endpoint(member).latency_ms / 1000
 
     async def _try(self, ask: Ask, member: str, seconds: float, takes: float = 0.0) -> str:
-        """Retries `ask` for up to `seconds`. Returns the last error's text, or "" if it was served in time.
+        """Sends the request `ask` to `member`, with retries for up to `seconds`, to see whether the member
+        serves it.
 
-        A request may need `takes` seconds more, but a refused request is not retried during that extra time.
+        Returns the last error's text, or "" if it was served in time. A request may need `takes` seconds
+        more, but a refused request is not retried during that extra time.
         """
         error, last_start = NO_RESPONSE, self._clock.seconds() + seconds
         with suppress(TimeoutError):

@@ -155,7 +155,11 @@ class Load:
 
     @cached_property
     def _probing(self) -> Probing:
-        """The state that the probe clients of all epochs share."""
+        """The state shared by all of the run's probe clients, across the parts (epochs) of a long run.
+
+        Probes run beside the workloads, mostly to see whether a member knows what another has just
+        acknowledged.
+        """
         run = self._run
         return probing_of(run.plan, run.target, run.profile, self._step_pace, Maintenance in self._kinds)
 
@@ -217,7 +221,11 @@ class Load:
         return asyncio.create_task(workload.live(turn), name=f"client {workload.etcd.number}")
 
     async def end_generation(self, seconds: float) -> None:
-        """Stops the clients that are replaced in each epoch. Their current steps get `seconds` to finish."""
+        """Stops the clients whose workloads start afresh in each epoch (separately checked part) of a long
+        run.
+
+        Their current steps get `seconds` to finish.
+        """
         self._resting = True
         if tasks := [self.tasks[number] for number in self._places]:
             await asyncio.wait(tasks, timeout=seconds)
@@ -240,7 +248,9 @@ class Load:
 
     @property
     def writers(self) -> list[Workload]:
-        """One workload instance of each class, for the final reads."""
+        """One instance of each workload class, used at the end of the run to read back what the workloads
+        wrote.
+        """
         return list({type(workload): workload for workload in self.workloads}.values())
 
     def _noted(

@@ -63,9 +63,10 @@ def needs_of_run(plan: Plan, workloads: Sequence[type[Workload]], faults: Sequen
 
 
 def _needs_of_any_seed(plan: Plan) -> Needs:
-    """Returns the needs that are the same for every seed: a short log and a low limit of files.
+    """Returns whether the members must start with a short Raft log and a low limit of open files.
 
-    They depend on the faults that the plan asks for, whether or not the seed picks them.
+    That depends on all faults that the plan asks for, whether or not the random seed picks them, so it is the
+    same for every seed.
     """
     if plan.phases:
         return Needs(short_log=True, few_files=True)
@@ -103,9 +104,10 @@ def ignored_needs(workload: Workload | type[Workload]) -> str:
 
 
 def ignored_declarations(plan: Plan) -> list[str]:
-    """Returns a warning for each ignored declaration in the plan's workload and fault classes.
+    """Returns a warning for each workload's `needs` or fault's `causes` attribute that is malformed and
+    ignored.
 
-    A search prints them once, because it does not show the verdict of each run.
+    A search over many runs prints them once, because it does not show the verdict of each run.
     """
     clauses = (*map(ignored_needs, plan.workloads()), *map(ignored_causes, parse_faults(plan.faults)))
     return list(filter(None, clauses))

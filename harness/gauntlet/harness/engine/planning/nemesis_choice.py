@@ -22,7 +22,10 @@ class NemesisPlan:
 
     kind: NemesisKind
     stimuli: Sequence[Episode] = ()
-    """The episodes to play. They decide which faults the cluster has to be ready for."""
+    """The run's episodes: short experiments that each make a member do something and may interrupt it.
+
+    They decide which faults the cluster has to be ready for.
+    """
     has_schedule: bool = False
     """Whether the nemesis lists its faults beforehand. Only such a run can be divided into epochs."""
     gives_steps: bool = False
@@ -34,7 +37,7 @@ class NemesisPlan:
     keeps_revisions: bool = False
     """Whether built-in workloads must not compact, because a test may still read its old revisions."""
     has_command_line: bool = True
-    """Whether a command repeats the run. Otherwise only its test does."""
+    """Whether a `gauntlet` command line can repeat the run. Otherwise only the test that made it can."""
 
 
 def choose_nemesis(plan: Plan) -> NemesisPlan:
@@ -53,9 +56,11 @@ def choose_nemesis(plan: Plan) -> NemesisPlan:
 
 
 def check_nemesis(plan: Plan, is_running: bool) -> None:
-    """Raises PlanError if the plan is scripted, but a script cannot control this run.
+    """Raises PlanError if the plan is for a scenario (a test's hand-written steps), but the run cannot be
+    one.
 
-    `is_running` says whether the cluster is already running.
+    A scenario needs a cluster that `is_running` already. Raises NotPossible if a workload needs the whole
+    cluster to itself.
     """
     if not plan.scripted:
         return

@@ -114,10 +114,11 @@ class Injector:
 
     @asynccontextmanager
     async def one_phase(self, clock: Clock) -> AsyncIterator[Inject]:
-        """Opens a phase of faults, and yields a function that injects a planned fault.
+        """Opens a phase, a group of faults followed by one recovery, and yields a function that injects a
+        fault.
 
-        A fault's times count from that call. Faults that are still active at the end of the block are cut
-        short. The records are written when the phase is over, however it ends.
+        A fault's planned times count from the call of that function. Faults that are still active at the end
+        of the block are cut short. The faults' records are written when the phase is over, however it ends.
         """
         first = len(self.records)
         running: dict[asyncio.Task[None], PlannedFault] = {}
@@ -225,8 +226,10 @@ class Injector:
     async def _keep_in_force(
         self, planned: PlannedFault, fault: Fault, cut_short: Callable[[], Awaitable[None]]
     ) -> None:
-        """Waits until the fault has lasted long enough. Calls `cut_short` to end the phase if no quorum
-        serves.
+        """Leaves a started fault active by waiting until it has lasted as long as `planned` says.
+
+        If the quorum that the faults leave does not serve in time, calls `cut_short` to end all current
+        faults early.
         """
         now, seconds = asyncio.get_running_loop().time, planned.end - planned.start
         end = came_into_force(fault) + seconds
@@ -256,7 +259,11 @@ class Injector:
         raise_errors(watches)
 
     def _before_healing_the_last(self, planned: PlannedFault) -> None:
-        """Is called when a fault that took effect is the only one left of its phase."""
+        """A hook for subclasses, called just before the last of a group of concurrent faults (a phase) is
+        healed.
+
+        It is called only if that fault took effect.
+        """
 
     async def _heal(self, fault: Fault, clock: Clock, start: int, evidence: dict[str, Any]) -> None:
         try:

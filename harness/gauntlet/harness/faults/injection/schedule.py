@@ -140,7 +140,8 @@ class Schedule(Injector):
     def _second_turns(self, phase: Phase) -> list[PlannedFault]:
         """Returns a retry for each ended fault of the phase that had no effect and deserves another try.
 
-        Those are named faults that were refused or overlapped others, and a refused failover fault.
+        Those are the faults that the user asked for by name and that were refused (impossible at the time) or
+        overlapped others, and the fault that forces a leader failover if it was refused.
         """
         turns: dict[str, PlannedFault] = {}
         for planned in phase.faults:
@@ -205,5 +206,5 @@ class Schedule(Injector):
 
 
 def still_owed(schedule: Schedule) -> Collection[str]:
-    """Returns the names of the faults that get a further turn even if the time is up."""
+    """Returns the names of the faults that must still be injected, even if the run's time is up."""
     return Counter(schedule.owed) - Counter(record["name"] for record in schedule.records)

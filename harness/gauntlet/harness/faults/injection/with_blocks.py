@@ -58,8 +58,9 @@ class Blocks:
         clock: Clock,
         broke_off: Callable[[TargetError], None],
     ) -> None:
-        """Sets up the blocks. `broke_off` is called if a fault does not heal, or the cluster does not
-        recover.
+        """Prepares to inject the faults that a test begins and ends itself, in `with` blocks.
+
+        `broke_off` is called if a fault does not heal, or the cluster does not recover.
         """
         self.senders: dict[str, str] = {}
         """Maps the number of each client that a fault has used to that fault's name."""
@@ -91,7 +92,9 @@ class Blocks:
         return 2 * sum(member.running for member in members.values()) > len(members) + len(absent)
 
     async def notice_stops(self) -> None:
-        """Records the members that the test has taken down through the target as stopped."""
+        """Records a stop fault for each member that the test has taken down directly, instead of with a
+        fault.
+        """
         target = self._context.target
         held = self._context.down.union(*(fault.members for fault in self.in_force if fault.takes_down))
         if death_in(target) or any(not is_built_in(type(fault)) for fault in self.in_force):

@@ -131,9 +131,10 @@ class DropResponse(Triggered):
         began, seen = now(), set[Hashable]()
 
         def applied(copy: str, rpc: str, request: Any, response: Any) -> bool:
-            """Returns whether to withhold this response, and begins the fault if so.
+            """Returns whether to withhold this response from `copy`, a process of the service under test.
 
-            For the first SOON seconds, only a kind of write that has not been hit yet qualifies.
+            If so, it begins the fault. Only a write's response qualifies, and for the first `SOON` seconds
+            only a kind of write whose response this fault has not dropped before.
             """
             keys = habits.families_written(rpc, request, response)
             if self._hit or not (keys or rpc in _OTHER_WRITES):

@@ -15,9 +15,10 @@ _PAGE_BYTES: Final = 4096
 
 
 def is_another_store(target: Target) -> bool:
-    """Returns whether the running target is known to be neither etcd nor Gauntlet's own node.
+    """Returns whether the running target is known to be neither etcd nor Gauntlet's own etcd-compatible
+    server.
 
-    A store with etcd's whole API may be either of those, unless it is a command that lacks etcd's flags.
+    That is so if it lacks part of etcd's API, or is an arbitrary command that does not take etcd's flags.
     """
     is_unlike_etcd = target.spec.features.any_program and not (target.etcd_versions or target.can(FILES))
     return is_unlike_etcd or not target.whole

@@ -60,7 +60,10 @@ def read_config(name: str, directory: Path) -> tuple[dict[str, Any], list[str]]:
 
 
 def merged_config(entries: Mapping[str, Any], flags: Sequence[str], env: Mapping[str, str]) -> str:
-    """Returns YAML in which the variables override the entries, and the flags override both."""
+    """Returns the YAML of an etcd config file that combines a user's file with a member's other settings.
+
+    The environment variables in `env` override the file's `entries`, and `flags` override both.
+    """
     import yaml
 
     # Older releases have the gateway on by default only without a file.

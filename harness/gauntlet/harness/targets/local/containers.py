@@ -393,8 +393,10 @@ class ContainerCluster(Target):
 
 
 def _for_linux(flag: str) -> str:
-    """Returns the flag for use in a container. A key file of the host, which the workload `auth` may name, is
-    replaced by a file that containers have.
+    """Returns an etcd flag in a form that works inside a container.
+
+    The `--auth-token` flag of the `auth` workload may name a signing key file on the host. That is replaced
+    by a file that containers have. Other flags are unchanged.
     """
     from gauntlet.workloads.auth import SIGNED_TOKENS, signed_tokens_flag  # loads all workloads
 

@@ -141,8 +141,9 @@ def encode_leaf(pairs: Sequence[Pair], number: int = 0, more: int = 0, flags: in
 
 
 def encode_branch(children: Sequence[tuple[bytes, int]], number: int, more: int) -> bytes:
-    """Returns the bytes of a branch page, unpadded. `children` holds each child's first key and page
-    number.
+    """Returns the bytes of the bbolt branch page with this `number` and `more` overflow pages, unpadded.
+
+    `children` holds each child's first key and page number.
     """
     place = ELEMENT_BYTES * len(children)
     parts = [HEADER.pack(number, BRANCH, len(children), more)]

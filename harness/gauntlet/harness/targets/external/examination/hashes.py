@@ -113,7 +113,11 @@ async def _until_reached(
 
 
 async def _position(client: EtcdClient, keys: tuple[bytes, bytes] | None) -> tuple[int, int]:
-    """Returns the member's revision and the size of its database in bytes, each 0 if it is not reported."""
+    """Returns the member's revision and the size of its database in bytes, each 0 if it is not reported.
+
+    If the key range `keys` is given, it reads that range's first key instead of calling Status, and the size
+    is 0.
+    """
     try:
         if keys is not None:
             return (await client.get(keys[0], timeout=2.0)).header.revision, 0

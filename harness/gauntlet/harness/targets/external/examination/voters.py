@@ -28,8 +28,12 @@ _START_OR_REMOVE: Final = "start it or remove it, because the cluster now tolera
 
 
 async def add_voter_states(found: Examination, sightings: Sequence[Sighting], target: Target) -> None:
-    """Sets `voter_states` and `seen_by_peers`. Adds a warning for each member that does not serve, unless
-    the problem of its own endpoint already says so."""
+    """Records in `found` whether each voting member of an external cluster serves, does not, or was not seen.
+
+    `sightings` are what the connections to the endpoints showed. Also records which voters that no endpoint
+    leads to are connected to their peers. Adds a warning for each member that does not serve, unless the
+    problem of its own endpoint already says so.
+    """
     serving = {member_id for sighting in sightings for member_id in sighting.serving_ids}
     failures = {
         member_id: failure for sighting in sightings for member_id, failure in sighting.failures.items()
