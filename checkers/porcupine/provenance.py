@@ -109,10 +109,11 @@ def _seen(operation: Operation, model: Model[Any]) -> list[Value]:
 
 
 def _unexplained_pieces(reader: Operation, writers: dict[Value, list[Operation]]) -> list[Value]:
-    """Returns the (key, written string) pairs that may explain a get whose value needs a failed write.
+    """Finds the failed writes that a get seems to have seen, where a value is built by appending strings.
 
-    They are the strings that cover the first character of the value that cannot be explained without a failed
-    write. The list is empty for other operations.
+    If a get returns "ab" and the only append of "b" failed, the result is [(key, "b")]. It has the written
+    strings that cover the first character which cannot be explained without a failed write, and is empty for
+    other operations. `writers` maps each (key, string) to the operations that wrote it.
     """
     match reader.call, reader.response:
         case ("get", key), str(text):

@@ -249,10 +249,13 @@ class _Search:
     def _close(
         self, frontier: int, mask: int, state: int, order: Order
     ) -> tuple[int, int, Order, list[tuple[int, int]] | None]:
-        """Places all enabled read-only operations, advances the frontier, and lists the remaining branches.
+        """Extends a partial linearization by all reads that fit now, and lists the choices for the next
+        operation.
 
-        Returns (frontier, mask, order, branches). `branches` is None at a cut, where states are collected.
-        Sets `waiting` to the least hint of an operation that the state rejects.
+        `frontier` is the first unplaced operation, and `mask` has a bit for each later one that is placed.
+        Returns the new (frontier, mask, order) and the choices. These are None if the search is to pause
+        here, at a moment with nothing pending, to collect the possible states. Sets `self.waiting` to the
+        earliest position that the model estimates for an operation which `state` rejects.
         """
         problem, interned = self.problem, self.interned
         bit, layers, before, hint = problem.bit, problem.layers, problem.before, problem.hint
@@ -307,9 +310,11 @@ class _Search:
         return (-1 if hint is None else hint, branch[0])
 
     def _waits_for_unknown(self, branches: list[tuple[int, int]]) -> bool:
-        """Returns whether the model's hints suggest that an indeterminate operation took effect next.
+        """Guesses whether the search should next try an operation of unknown outcome, such as a timed-out
+        write.
 
-        They do if they put a currently rejected operation before all `branches`.
+        The model estimates each operation's position in the order. The guess is yes if an operation that the
+        current state rejects is estimated to come before all those that could be placed next (`branches`).
         """
         if self.waiting == NEVER:
             return False
@@ -317,9 +322,11 @@ class _Search:
         return first is not None and self.waiting < first
 
     def _is_new(self, key: int, used: int) -> bool:
-        """Records a configuration as visited. Returns False if it was visited before.
+        """Marks the search position `key` as visited. Returns False if it already was, so that it can be
+        skipped.
 
-        An earlier visit that used a subset of the indeterminate operations in `used` counts too.
+        `used` is a bit mask of the indeterminate operations assumed to have happened on the way there. An
+        earlier visit that needed only a subset of them counts too.
         """
         entries = self.seen_used.get(key)
         if entries is None:
@@ -347,7 +354,12 @@ class _Search:
         return problem.pool.branches(state, used, pending, problem.high[frontier])
 
     def _next(self) -> tuple[int, int, int, int, Order] | None:
-        """Returns the configuration after the next untried branch, deepest first, or None if none is left."""
+        """Backtracks to the deepest untried choice in the search for a linearization, and takes it.
+
+        Returns None if no choice is left, or else the new search position: (first unplaced operation, bit
+        mask of later ones already placed, model state, bit mask of indeterminate operations used, order so
+        far).
+        """
         stack, deferred, problem = self.stack, self.deferred, self.problem
         while True:
             if deferred and (not stack or stack[-1].frontier < self.best - self.window):
@@ -395,10 +407,10 @@ class _Search:
             self.stack.append(where)
 
     def _forget(self, *states: int) -> None:
-        """Clears the visited configurations, once none of them can be reached again.
+        """Frees memory by clearing the record of visited search positions, once none can be reached again.
 
-        That is so when nothing earlier is left to try and nothing later was visited. `states` are those from
-        which the search continues, and are kept.
+        That is so when nothing earlier is left to try and nothing later was visited. `states` are the model
+        states from which the search continues, and are kept.
         """
         if self.interned.footprint.bytes > STATE_BYTES:
             self.interned.keep_only({*states, *(state for _, state in self.best_ends)})
@@ -408,8 +420,10 @@ class _Search:
         self.seen_used.clear()
 
     def _go_on(self, cut_after: float) -> None:
-        """Resumes the search from the states collected at a cut (a moment with nothing pending), in found
-        order.
+        """Resumes the search after a pause at a moment of the history with no operation pending.
+
+        It continues from each state that is possible there, in the order found. The search pauses again, to
+        free memory, once it remembers more than `cut_after` visited positions.
         """
         self.stack.extend(reversed(self.ends))
         self.ends, self.stop, self.patience, self.cut_after = [], 0, NEVER, cut_after
@@ -446,8 +460,8 @@ class _Search:
         return ""
 
     def _crowded(self) -> tuple[tuple[Operation, ...], str]:
-        """Returns the concurrent operations at the point with the most configurations, and a text about
-        them.
+        """Explains why the search was expensive: returns the concurrent operations at the point of the
+        history where it tried the most alternatives, and a text about them.
         """
         problem = self.problem
         counts = Counter((key >> 32) & 0xFFFFFFFF for key in (self.seen_used or self.seen) if key >= 0)

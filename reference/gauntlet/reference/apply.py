@@ -211,7 +211,9 @@ class StateMachine:
         return applied
 
     def is_long(self, name: str, body: Any) -> bool:
-        """Whether a request has so many keys that it is to be applied with `apply_in_steps`."""
+        """Whether a request touches so many keys that it must be applied in steps, with other work running in
+        between. `name` is the request's type, such as "txn", and `body` its contents.
+        """
         if name == "txn":
             return bool(body.is_long(self.store.index, APPLIED_AT_ONCE))
         if name == "delete_range":

@@ -55,8 +55,9 @@ def _nobody(*_: object) -> None:
 class Sender:
     """The sending half of a server's HTTP/2 connection: queues frames and applies flow control.
 
-    `streams` are the open streams. `wake` is called when there is output to `take` and `scheduled` was not
-    set. `ended` is called when the last frame of a stream has been written.
+    `streams` are the open streams. The callback `wake` asks the owner to fetch the output with `take`; it is
+    not called again while the flag `scheduled` is set. The callback `ended` is called when the last frame of
+    a stream has been written.
     """
 
     __slots__ = (
@@ -119,9 +120,9 @@ class Sender:
         return data
 
     def refill(self) -> None:
-        """Resets the output budget, and resumes waiting data and deferred work.
+        """Allows the next batch of output, now that the socket has accepted the previous one from `take`.
 
-        Call this when the socket has accepted the bytes from `take`.
+        It resets the limit on bytes per batch, and resumes waiting data and deferred work.
         """
         self.budget = BUDGET
         if self.waiting:
@@ -304,7 +305,9 @@ class Sender:
     # Waiting data.
 
     def pump(self) -> None:
-        """Sends the waiting streams' data, one frame each in turn, while the windows and the budget allow."""
+        """Sends the streams' queued data, one frame each in turn, until the HTTP/2 flow-control windows or
+        the limit on buffered output stop it.
+        """
         waiting = self.waiting
         while waiting and self.budget > 0 and self.send_window > 0:
             stream, _ = waiting.popitem(last=False)

@@ -175,8 +175,8 @@ class _Write:
         """Returns whether the Lock or Election service wrongly told the writing process that it held the
         lock.
 
-        That is so if the process's last granted claim had not reached the head of the queue, and the process
-        has neither released it nor let it expire since.
+        That is so if the process's last granted lock key had not reached the head of the queue, and the
+        process has neither released it nor let it expire since.
         """
         grants = [
             (claim, request.return_time_ns or 0)
@@ -206,9 +206,11 @@ class _Write:
         return other.is_ok and (other.return_time_ns or 0) <= self.operation.call_time_ns
 
     def _may_protect(self, compare: c.Compare) -> bool:
-        """Returns whether the txn comparison `compare` may fence this write, which was made without the lock.
+        """Returns whether the txn comparison `compare` may make this write safe, although the writer lacked
+        the lock.
 
-        A comparison is proven useless only if a takeover of the lock has not changed its result.
+        A comparison protects (fences) a write if it fails once another process has taken the lock over. It is
+        proven useless only if such a takeover has not changed its result.
         """
         if self.own is None or (compare.result == "=" and within(self.key, compare.key, compare.end)):
             return True
@@ -227,7 +229,10 @@ class _Write:
         return compare.result == "=" and changed > self.own.ended
 
     def _overwritten(self) -> list[Operation]:
-        """Returns a list with the later lock holder's write that this write replaces, or an empty list."""
+        """Finds the write that was lost to this one, whose writer no longer held the lock.
+
+        Returns a list with the key's previous write if a later holder of the lock made it, and otherwise [].
+        """
         last = self.traffic.store.changed(self.key, self.revision - 1) or 0
         holder = self.lock.holder(last)
         if holder is None or self.own is None or last < self.own.ended:

@@ -43,7 +43,9 @@ class Traffic:
         return None if is_a_helper else process
 
     def is_unnamed(self, process: Process | None) -> bool:
-        """Returns whether `process` stands for a test's unnamed clients, which cannot be told apart."""
+        """Returns whether `process` is the catch-all under which a pytest test's own etcd clients are
+        recorded if they have no name. Those clients cannot be told apart.
+        """
         return self.run.scenario is not None and (
             process is None or process.name == self.run.scenario.unnamed
         )

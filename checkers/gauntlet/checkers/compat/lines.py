@@ -1,5 +1,6 @@
-"""Reads and writes calls as lines of format 1, for programs for release 00ec67c.
+"""Reads and writes etcd calls as JSON lines in the old history file format (format 1).
 
+It is kept for programs that were written for Gauntlet's release 00ec67c.
 `gauntlet.checkers.compat.format1.calls` describes the lines.
 """
 
@@ -85,8 +86,8 @@ def _plain(value: Any) -> Any:
 
 
 def read(lines: Iterable[str]) -> list[Operation]:
-    """Parses lines of format 1 into operations on keys and leases, sorted by call time. Raises HistoryError
-    with the number of a malformed line.
+    """Parses a history file in the old format (format 1) into operations on keys and leases, sorted by call
+    time. Raises HistoryError with the number of a malformed line.
     """
     operations = [refused(operation) for operation in read_operations(lines, decode)]
     return sorted(operations, key=lambda operation: operation.call_time_ns)

@@ -81,8 +81,8 @@ class Diagnosis:
 
     @property
     def damage(self) -> str:
-        """The damage as a phrase, such as "m1 loses revisions after a crash during a compaction". It is empty
-        if `harm` is None.
+        """The lasting damage to a member's store as a phrase, such as "m1 loses revisions after a crash
+        during a compaction". It is empty if there is no such damage.
         """
         if self.harm is None:
             return ""
@@ -155,10 +155,12 @@ def diagnose_finding(run: Run, finding: Explanation, members: Iterable[str] = ()
 
 
 def _is_more_than_staleness(run: Run, damage: Damage) -> bool:
-    """Returns whether a majority of hashes or a restart confirms that the damage is more than stale reads.
+    """Returns whether a member that returned wrong data has really lost or corrupted it, and is not just
+    stale.
 
-    A store without hashes is compared by reads, which may be stale too. There only a restart before the
-    damage shows that something was lost.
+    A hash that differs from the majority's confirms that, and so does a restart of the member. A store
+    without hashes is compared by reads, which may be stale too. There only a restart before the damage shows
+    that something was lost.
     """
     restarts = restarts_of(run.faults, damage.member)
     if run.facts and not run.facts.full_api:
@@ -226,12 +228,12 @@ def _explanation_first(check: CheckResult) -> list[Explanation]:
 
 
 def _with_values(finding: Explanation, contradiction: Explanation, run: Run) -> Explanation:
-    """Returns `finding`, which is about revisions, with the headline of `contradiction`, which shows the same
-    wrong response by its values.
+    """Merges two reports of the same wrong response: `finding` proves it by revisions, `contradiction` by
+    values.
 
-    A stale response keeps its own operations as proof, and the contradiction's other operations become its
-    `changes`. Any other finding keeps its code but takes the contradiction's operations, because a proof by
-    revisions would not fit the headline.
+    Returns `finding` with the headline of `contradiction`. A stale response keeps its own operations as
+    proof, and lists the contradiction's other operations under the key `changes`. Any other finding keeps its
+    code but takes the contradiction's operations, because a proof by revisions would not fit the headline.
     """
     tell(contradiction := contradiction.copy(), run)
     if not has_code(finding, [Code.STALE_RESPONSE.id]):
@@ -258,10 +260,10 @@ def _without_wrong_fields(failed: Sequence[CheckResult]) -> Sequence[CheckResult
 
 
 def _first_finding(failed: Sequence[CheckResult]) -> Explanation:
-    """Returns the finding to show first: that of a failed check whose findings began earliest.
+    """Returns the violation that a failed run's report shows first: one from the check that found something
+    earliest.
 
-    Checks that judge many operations together, or whose findings have no times, are not ruled out as too
-    late.
+    Checks that judge many operations together, or whose violations have no times, always remain candidates.
     """
     began = {
         check.name: min(finding.get("at_ns") or NEVER for finding in check.findings)

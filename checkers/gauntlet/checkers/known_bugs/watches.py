@@ -67,8 +67,9 @@ def _starts_at_a_compaction(context: Context, watcher: Watcher, revision: int) -
 def while_created(watcher: Watcher, event: Event, began_by: BeganBy | None) -> bool:
     """Returns whether the event's write may have happened before the watch's creation was confirmed.
 
-    If the time of the write is unknown, the revision in the confirmation's header decides. An event can be
-    one revision ahead of that header, because the server reads the header first.
+    `began_by(revision, time)` says whether that revision's write had begun by then. If that is unknown, the
+    revision in the confirmation's header decides. An event can be one revision ahead of that header, because
+    the server reads the header first.
     """
     first = watcher.deliveries[0]
     if began_by is not None and (began := began_by(event.mod_revision, first.at_ns)) is not None:

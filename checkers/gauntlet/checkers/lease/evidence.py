@@ -279,10 +279,11 @@ def _lease_call(operation: Operation, evidence: Evidence, environment: Environme
 def _deposal_behind(
     member: str, call: int, back: int, environment: Environment, bounds: Bounds
 ) -> Deposal | None:
-    """Returns the replacement of a paused or stalled leader from whose stale memory the member's response may
-    have come, or None.
+    """Looks for a reason why the member's response about a lease may be stale: a leader that was replaced
+    while paused or stalled may have answered from memory. Returns that replacement, or None.
 
-    The member is that leader, or was paused too and forwards requests to the leader that it last knew.
+    The member is that leader, or was paused too and forwards requests to the leader that it last knew. `call`
+    and `back` are the times of the request and the response.
     """
     for deposal in bounds.deposals:
         standstill, election = deposal

@@ -235,9 +235,11 @@ def stalled_observers(run: Run, clients: Collection[Hashable], prompt: Promptnes
 
 
 def _news(last: Operation, known: Known, moment: int) -> int:
-    """Returns the time by which the leader key in an observer's `last` message was seen to have changed.
+    """Returns the time from which an election's Observe stream should have sent another message after `last`.
 
-    Returns 0 if it is not known to have changed by `moment`, or if the election had no leader at `moment`.
+    That is when the leader key in `last` was seen to have changed, according to `known`, the store's
+    reconstructed contents. Returns 0 if it is not known to have changed by `moment`, or if the election had
+    no leader at `moment`.
     """
     call, response = cast(Other, last.call), cast(Fields, last.response)
     key, made = data(response.get("kv", {}).get("key", "")), response.get("kv", {}).get("mod_revision", 0)
@@ -274,8 +276,11 @@ def _last_silence(watcher: Watcher) -> tuple[int, int, int] | None:
 
 
 def _backlog(watchers: Sequence[Watcher], sent: dict[Event, int], until: int) -> int:
-    """Returns the last time, up to `until`, at which these watchers' connection delivered delayed events,
-    behind which newer ones may have been queued. Returns 0 if it never did.
+    """Returns when these watchers' connection was last seen working off a backlog, up to `until`, or 0 if
+    never.
+
+    Newer events may have been queued behind it, so their delay is no stall. A backlog shows as an event that
+    arrives well after its time in `sent`, when any watcher of the member first received it.
     """
     deliveries = (each for watcher in watchers for each in watcher.deliveries if each.events)
     late = (each.at_ns for each in deliveries if each.at_ns - sent.get(each.events[0], 0) > 5 * TICK)

@@ -59,9 +59,10 @@ class Applied:
             self._known[member] = list(accumulate(((since, sent) for _, since, sent in times), max))
 
     def since(self, member: str, call: int, back: int) -> int:
-        """Returns a time, in ns, such that the member had applied every change to users, alarms and
-        membership acknowledged before it, throughout a call from `call` to `back`.
+        """Bounds how stale the member's users, alarms and membership can be during a call from `call` to
+        `back`.
 
+        Returns a time, in ns: the member had applied every such change that was acknowledged before it.
         Returns NOTHING if no response of the member proves such a time, or if it may have lost its state
         since.
         """
@@ -119,9 +120,10 @@ def _was_up_to_date(operation: Operation) -> bool:
 
 
 def is_ordered_by_the_log(call: object) -> bool:
-    """Returns whether the call is a write, a linearizable read of keys, or a lease grant or revocation.
+    """Returns whether a response to this call proves that the member had caught up with the Raft log.
 
-    etcd treats a txn without operations as serializable (`IsTxnSerializable`).
+    That holds for a write, a linearizable read of keys, and a lease grant or revocation. etcd treats a txn
+    without operations as serializable (`IsTxnSerializable`).
     """
     if isinstance(call, c.Txn) and not (call.success or call.failure):
         return False

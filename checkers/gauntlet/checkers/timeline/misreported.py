@@ -27,8 +27,8 @@ EMPTY: Final = 1  # the revision of a store that nobody has written to
 class Misreport(NamedTuple):
     """A tag on an operation whose response had one wrong number, which has been corrected in the history.
 
-    `clause` describes the mistake, and follows the operation's description in the report. `former_code` is as
-    in `RecodedFinding`.
+    `clause` describes the mistake, and follows the operation's description in the report. `former_code` is
+    the violation code that earlier releases gave to this mistake; `--known` accepts either code.
     """
 
     code: Code
@@ -181,8 +181,10 @@ def _deletes_in(response: object) -> Iterator[c.DeleteAnswer]:
 
 
 def _with_counts(call: Any, response: Any, left: set[bytes]) -> Any:
-    """Returns the response with each delete's count set to the number of keys of `left` in its range, and
-    removes those keys from `left`.
+    """Returns the response of a delete or txn with corrected counts of deleted keys.
+
+    `left` has the keys that were really deleted and are not counted yet. Each delete counts those in its
+    range, and removes them from `left`.
     """
     if isinstance(call, c.Delete) and isinstance(response, c.DeleteAnswer):
         hit = {key for key in left if within(key, call.key, call.end)}

@@ -50,11 +50,11 @@ def find_order(
     clock: Clock | None = None,
     seconds: float | None = None,
 ) -> Order | NoOrder | None:
-    """Searches for an order of the transactions that proves `model`, in a history where the rules found no
-    forbidden anomaly.
+    """Searches for an order of the transactions that proves that they satisfy the consistency model `model`.
 
-    Returns an `Order` if there is a serial order, None if a weaker model holds without one, and a `NoOrder`
-    if the model is refuted or the search gave up.
+    `found` has their dependency graphs, which have shown no forbidden anomaly. Returns an `Order` if there is
+    a serial order, None if a weaker model holds without one, and a `NoOrder` if the model is refuted or the
+    search gave up.
     """
     graph = found[BY_VALUE].graph
     revisions = found[BY_REVISION].sources[0] if BY_REVISION in found else None
@@ -86,8 +86,11 @@ def _by_revision(txns: Sequence[Txn], revisions: RevisionOrder) -> list[Txn] | N
 
 
 def _dependent(graph: Graph, txns: Txns, mask: int) -> list[Txn] | None:
-    """Returns the transactions that took effect in a topological order of the edges in `mask`, with ties
-    broken by call time. Returns None if there is a cycle.
+    """Sorts the transactions that took effect so that each follows those it depends on, with ties broken by
+    call time.
+
+    The bits of `mask` select the kinds of edges in the dependency graph that count. Returns None if they form
+    a cycle.
     """
     successors, size = graph.successors, graph.size
     parts = components(graph, mask, single=True)
@@ -167,7 +170,7 @@ def _shrunk(txns: Sequence[Txn], analyses: Sequence[Analysis], model: str) -> Se
 
 def refutes(found: Mapping[str, Reading], txns: Txns, operations: Collection[int], model: str) -> bool:
     """Returns whether the transactions with the IDs in `operations` violate the consistency model by
-    themselves.
+    themselves. `found` has the dependency analyses of the whole history.
     """
     named = [txn for txn in _happened(txns) if txn.operation.id in operations]
     return bool(decide(named, _analyses(found), model, lambda steps: steps > LEAST_STEPS).refuting)

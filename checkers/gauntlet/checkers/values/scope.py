@@ -1,4 +1,6 @@
-"""Determines which keys the linearizability search by values judges, and what is known of them up front."""
+"""Determines which keys can be checked for linearizability by their values alone, without revisions, and what
+is known of those keys before the search begins.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +76,10 @@ class Scope:
         return key in self._judged
 
     def deletions(self) -> int:
-        """Returns the number of keys in the range of each range delete, added up."""
+        """Returns how many known keys the history's range deletes cover, counting a key once for each delete.
+
+        If there are too many, the linearizability search is skipped.
+        """
         return sum(len(between(self.keys, start, end)) for start, end in self._deleted)
 
     def _note(self, response: object) -> None:

@@ -68,8 +68,8 @@ def crash_of(finding: Explanation, logs: Logs, members: Members) -> Crash:
 def lead_up(diagnosis: Diagnosis, members: Members, end_ns: int) -> tuple[int, int]:
     """Returns the start and end, in ns, of the period that led up to the first damage to the store.
 
-    The period starts with the episode of the last fault, and ends when the damage showed. `end_ns` is the end
-    of the run, and is used if the damage has no time of its own.
+    The period starts with the short experiment (episode) in which the last fault was injected, and ends when
+    the damage showed. `end_ns` is the end of the run, and is used if the damage has no time of its own.
     """
     at_ns = diagnosis.at_ns or next((death.at_ns for death in members.died), end_ns)
     cause = diagnosis.last_fault.start_ns if diagnosis.harm and diagnosis.last_fault else at_ns
@@ -100,8 +100,11 @@ def diagnose_run(
 
 
 def add_diagnosis(directory: RunDirectory, results: Results, run: Run, logs: Callable[[], Logs]) -> None:
-    """Sets `results.diagnosis` if the store is at fault, and makes the first damage the explanation.
-    Also sets `results.grave_bugs`."""
+    """Adds to a failed run's `results` what went wrong first, on which member, and after which fault.
+
+    It does so only if the store is at fault. That first violation becomes the explanation of the verdict, and
+    `results.grave_bugs` names the serious known etcd bugs that fit the violations.
+    """
     if results.parts and results.parts.blamed in ("application", "command"):
         return
     with gc_paused():

@@ -164,10 +164,11 @@ def _kinds(codes: Counter[str]) -> str:
 
 
 def _linearizability(checks: Mapping[str, CheckResult], found: _Found, doubt: str) -> PropertyResult:
-    """Returns the result for linearizability, from the search by values and the check by revisions.
+    """Decides whether the run was linearizable, from two checks: one compares values, the other revisions.
 
-    If only the check by revisions fails, and no known bug is the cause, the property holds with a
-    qualification.
+    If only the check of revisions fails, and no known bug is the cause, the property holds with a
+    qualification. `found` has the findings against linearizability. `doubt` is a reason why the run cannot
+    show that it held, or "".
     """
     by_values, by_revisions = checks.get(BY_VALUES), checks.get(BY_REVISIONS)
     of_revisions = _findings([by_revisions] if by_revisions else [])
@@ -206,14 +207,18 @@ def _linearizability(checks: Mapping[str, CheckResult], found: _Found, doubt: st
 
 
 def _do_values_fit(checks: Mapping[str, CheckResult]) -> bool:
-    """Returns whether the search by values has found a linearization; in a long run, for every epoch."""
+    """Returns whether the history was proven linearizable by the check that compares values and ignores
+    revisions. In a long run, that must hold for every separately checked part (epoch).
+    """
     check = checks.get(BY_VALUES)
     return check is not None and _has_passed(check) and not (check.known_bugs or UNDECIDED in check.details)
 
 
 def _objection(of_revisions: Mapping[str, _Found]) -> str:
-    """Returns a clause that describes the findings of the revision-based check, apart from known bugs, or ""
-    if it has none.
+    """Returns a clause for the linearizability summary on what was wrong with revisions, fields or errors.
+
+    `of_revisions` has the findings, by property, of the check that orders responses by their revisions. Known
+    bugs are left out. Returns "" if nothing remains.
     """
     objecting = {
         name: found

@@ -78,10 +78,10 @@ class Habit:
     member: str = ""  # that created its last watch
 
     def begin(self, now: int, disturbed_ns: int) -> None:
-        """Records an occurrence of this activity at `now`, and the interval since the previous one.
+        """Records that the service under test repeated this activity, such as a regular read, at `now`.
 
-        The interval is ignored if a disturbance happened in it, because the occurrence may be a reaction to
-        that.
+        The interval since the previous time shows how often it usually happens. It is ignored if the service
+        was disturbed in it (last at `disturbed_ns`), because the repetition may be a reaction to that.
         """
         if self.begun_ns > disturbed_ns:
             self.gaps.append(now - self.begun_ns)
@@ -356,8 +356,11 @@ class Habits:
         return {family(key) for kind, key, _ in done if kind is Kind.WRITE}
 
     def needed_claim(self, rpc: str, request: Any) -> Habit | None:
-        """Returns the leased key that holds the declared lock on a key which this request may write, or None
-        if no such lock is held.
+        """Returns the lock key, tracked as a `Habit`, that the service under test relies on for this write
+        request.
+
+        The user declares which lock protects which keys. Returns None if the request writes no protected key
+        whose lock the service holds.
         """
         for kind, key, _ in accesses(rpc, plain(request)):
             guard = self.guard_of(key) if kind is Kind.WRITE else None
@@ -366,7 +369,9 @@ class Habits:
         return None
 
     def holders(self) -> dict[bytes, Claim]:
-        """Returns the current holder's claim for each declared lock that the service holds, by lock name."""
+        """Returns the leased key that holds each lock, by lock name, for the locks that the user has declared
+        and that the service under test holds now.
+        """
         claims = sorted(self._claims.values(), key=lambda claim: -claim.created)
         return {claim.lock: claim for claim in claims}
 

@@ -145,12 +145,13 @@ def baseline_reach(before: Sequence[float], rounds: int, error: float, pooled: N
 def unpaired(
     before: Sequence[float], now: Sequence[float], error: float, pooled: Noise | None = None
 ) -> Spread:
-    """Returns the median of `now` divided by that of `before`, with a confidence interval. All values are
+    """Compares a benchmark's new measurements with a saved baseline: returns the median of `now` divided by
+    that of `before`, with a confidence interval that misses with probability `error`. All values are
     positive.
 
-    The noise is estimated from the baseline `before` alone. The new rounds may be noisier, so the interval
-    also spans the bounds that their ranks give for their median, measured from the opposite quartiles of the
-    baseline.
+    The noise is estimated from the baseline alone; `pooled` is its noise across all configurations. The new
+    rounds may be noisier, so the interval also spans the bounds that their ranks give for their median,
+    measured from the opposite quartiles of the baseline.
     """
     found = _around(math.log(median(now) / median(before)), baseline_reach(before, len(now), error, pooled))
     old = sorted(without_stalls(before))

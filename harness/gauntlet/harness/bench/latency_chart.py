@@ -89,8 +89,10 @@ def latency_chart(results: Results, cell: Cell) -> str:
 
 
 def _curve(sample: Sample, axes: _Axes, colour: str, refusals_at: int) -> Iterator[str]:
-    """Yields SVG elements for one round: the latency line of the served requests, which has gaps where
-    requests were refused, and a dot for each such time.
+    """Yields the SVG elements that plot latency over time for one benchmark measurement.
+
+    The line has gaps where requests were refused, and each such time gets a dot at the y coordinate
+    `refusals_at`.
     """
     path = []
     is_broken = True

@@ -486,7 +486,9 @@ because many callers of it would exhaust a member's memory.
 
 
 def writes(load: str) -> bool:
-    """Returns whether the load with this name may write. This is assumed for every workload class."""
+    """Returns whether the benchmark load with this name may write to the store. That is assumed for any that
+    is not built in, such as a workload class.
+    """
     return load not in BUILT_IN or BUILT_IN[load].writes
 
 

@@ -1,5 +1,5 @@
-"""The plan of a benchmark: its targets, loads and settings. If a size has several values, each is
-measured.
+"""The plan of a benchmark: its targets, loads and settings. If a parameter such as the value size is given
+several values, each is measured.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ SHORTEST_KEY = len("/bench/00000000")
 
 
 class Usual(tuple[int, ...]):
-    """Marks a size as the default, which the user did not choose, so that a load may use its own default
-    instead.
+    """Marks the values of a benchmark parameter, such as the value size, as defaults that the user did not
+    choose. A load may then use its own default instead.
     """
 
 
@@ -110,11 +110,10 @@ class BenchPlan:
         return found
 
     def budget(self, planned: float) -> float:
-        """Returns the total seconds within which extra rounds may be added, given that the planned rounds
-        took `planned` seconds.
+        """Returns how many seconds a benchmark may take in total if it adds extra rounds of measurement.
 
-        Returns 0 if the rounds share a write budget, or if the user chose the number of rounds and no time
-        budget.
+        `planned` is how long the planned rounds took. Returns 0 (no extra rounds) if the rounds share a limit
+        on the data that they may write, or if the user chose the number of rounds and no time budget.
         """
         if any(self.terms.confine(split_target(target)[0]) for target in self.targets):
             return 0.0

@@ -108,10 +108,12 @@ def obstacle_among(obstacles: Obstacles, case: Case) -> str:
 
 
 async def probe_https(place: Place, key: bytes) -> Obstacles:
-    """Probes a TLS cluster for settings that keep a healthy etcd from passing HTTP cases.
+    """Finds the settings of a TLS cluster that would make HTTP conformance tests fail although etcd is
+    healthy.
 
-    Returns the reasons, by patterns of case names. The requests only read, so the guard (a request filter)
-    admits them. `key` must be one that the run may read.
+    An example is a restrictive --cors. Returns the reasons, by patterns of test names. The requests only
+    read, so the filter that protects an external cluster admits them. `key` must be one that the run may
+    read.
     """
     talk = Talk(place, key, 0, 0)
     try:

@@ -43,9 +43,10 @@ def _case(name: str, number: int) -> Case:
 
 
 def _draw(name: str, number: int, seed: int, abilities: Abilities) -> Script:
-    """Generates sequence `number` of the series `name`.
+    """Generates the steps of the `number`th random conformance test in the series `name`, from the seed.
 
-    All earlier sequences are generated too, because each favours what its predecessors have not covered.
+    All earlier tests of the series are generated too, because each favours what its predecessors have not
+    covered. `abilities` says what the targets support.
     """
     return next(islice(_SERIES[name](seed, abilities), number - 1, None))
 

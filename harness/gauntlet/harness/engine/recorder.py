@@ -90,10 +90,11 @@ class Recorder:
     def __init__(
         self, writer: LineWriter, clock: RunClock, *, relayed: bool = False, digests: bool = False
     ) -> None:
-        """Creates a recorder that writes to `writer`. No line contains a password or a token.
+        """Creates a recorder that writes a run's history to `writer`. No line contains a password or a token.
 
-        `relayed` is for a run with an application: a long value is then stored only once or, with `digests`,
-        not at all. In other runs, only very long values are stored once.
+        `relayed` means that the run records a user's application through a proxy. A long value is then stored
+        only once or, with `digests`, only as its digest. In other runs, only very long values are stored
+        once.
         """
         from gauntlet.checkers.decoding import long_values  # after the run has shown itself
         from porcupine.jsonl import HISTORY_FORMAT, VERSION_FIELD
@@ -161,8 +162,9 @@ class Recorder:
             self._due = time.monotonic() + CHECKPOINT_SECONDS
 
     def write_carried(self, lines: Iterable[Mapping[str, Any]]) -> None:
-        """Writes lines that belong to another epoch, marked as carried. They must already be free of
-        secrets.
+        """Copies history lines from another part (epoch) of a long run, which the checks of this part need.
+
+        They are marked as `carried`, and must already be free of passwords and tokens.
         """
         for line in lines:
             self._store({**line, CARRIED: True})
@@ -197,7 +199,9 @@ class Recorder:
             self.taps.pop()
 
     def in_flight(self) -> list[Mapping[str, Any]]:
-        """The lines that the calls in flight would get if the run were stopped now."""
+        """Returns a history line for each pending call, as if the run were stopped now and the call
+        cancelled.
+        """
         now = self.present()  # checkpoints come in real time
         ended = {"return_ns": now, "error": {"code": "CANCELLED", "message": "the run was stopped"}}
         return [self._without_secrets({**line, **ended}) for line in self.pending.values()]

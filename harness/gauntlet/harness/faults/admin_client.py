@@ -27,8 +27,8 @@ def is_hasty(params: Params) -> bool:
 
 
 def hastily(params: Params) -> str:
-    """Returns the suffix for a fault's description: ", hastily" if its steps skip the waits, and otherwise
-    "".
+    """Returns the suffix for the description of a fault with several steps, such as replacing a member: ",
+    hastily" if it does not wait for the members to catch up between steps, and otherwise "".
     """
     return ", hastily" if is_hasty(params) else ""
 
@@ -40,10 +40,10 @@ class NotYet(Exception):
 class Administrator:
     """The client through which a fault sends administrative requests. Each is recorded in the history.
 
-    It calls one member at a time. The member `without` is called only when it is named explicitly.
+    It calls one member at a time. A member given as `without` is avoided unless a call names it.
 
-    With `hasty`, each call goes to the next member. After a failed try, all calls of a try go to one member,
-    or a single member that clients cannot reach would make every try fail.
+    With `hasty=True`, each call goes to the next member. Once a procedure of several calls has failed, each
+    retry keeps to one member, or a single member that clients cannot reach would make every retry fail.
     """
 
     def __init__(self, context: FaultContext, without: Member | None = None, hasty: bool = False) -> None:
@@ -52,12 +52,16 @@ class Administrator:
         self._clients: dict[str, Client] = {}
         self._turn = 0
         self.lasting_refusals: Collection[RpcError] = ()
-        """The errors for which `until_done` raises Refused, once it has tried for REFUSED_SECONDS."""
+        """The errors that mean the cluster refuses the fault's request for good. If one still comes after
+        REFUSED_SECONDS of retries, `until_done` gives up and raises Refused.
+        """
         self._hasty = self._moves_on = hasty
 
     @property
     def reachable(self) -> list[str]:
-        """The names of the running members other than `without`, or of all of them if none is running."""
+        """The names of the members to send requests to: the running ones, or all if none is running. The
+        member that this client was created to avoid is left out.
+        """
         members = [each for each in self._context.target.members.values() if each is not self._without]
         return [each.name for each in [each for each in members if each.running] or members]
 

@@ -61,11 +61,13 @@ class Roll:
 
 
 async def protect_quorum(fault: Fault, taken: Sequence[str], trust_unseen: bool) -> Roll:
-    """Records that the fault holds the members `taken`, and returns the current state of all members.
+    """Checks that the fault can take down the members `taken` without unexpectedly costing the cluster its
+    quorum.
 
-    Raises Refused if the fault would cost the quorum only because other voters are down or cannot be seen.
-    With `trust_unseen`, a voter whose state is unknown only causes a warning. The fault has to empty its
-    entry in `FaultContext.holding` when it heals.
+    Returns the current state of all members. Raises Refused if the quorum would be lost only because other
+    voters are down or cannot be seen. With `trust_unseen`, a voter whose state is unknown only causes a
+    warning. `taken` is recorded in `FaultContext.holding`, and the fault has to empty that entry when it
+    heals.
     """
     context, now = fault.context, asyncio.get_running_loop().time
     if gone := state_of(fault.target).departed.intersection(taken):

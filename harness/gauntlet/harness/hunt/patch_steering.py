@@ -1,7 +1,10 @@
-"""Learns which stimuli reach the code that a patch changes. steered_episodes.py chooses episodes accordingly.
+"""Learns which workload steps and faults (stimuli) reach the code that a patch to etcd changes.
+
+steered_episodes.py uses this to steer a bug search's experiments towards the patch.
 
 Rules:
-1. The goals are the blocks of the changed functions, and the sites near them. Nearer ones count more.
+1. The goals are the coverage blocks of the changed functions, and the places near them where a breakpoint can
+   be set (sites). Nearer ones count more.
 2. A stimulus has *lift* if runs with it reach a goal more often than runs without it. A goal that every run
    reaches gives no lift.
 3. Before any run has shown it, a stimulus is likely to matter if its name shares a word with a changed
@@ -61,7 +64,9 @@ class Steering:
         return not self._stems.isdisjoint(_stems(name.rpartition(".")[2]))
 
     def distance(self, site: str) -> Distance | None:
-        """Returns how far the site is from the patch, or None if it is not near."""
+        """Returns how closely a place in etcd's code (`site`) is related to the patch under test, from in a
+        changed function to merely in the same package. Returns None if it is not near.
+        """
         names = (
             ".".join(function.split(".")[:parts])  # a closure has the name of its function, and more
             for function in functions_of(site)
@@ -86,8 +91,8 @@ class Steering:
         self._lifts.clear()
 
     def lift(self, stimulus: str) -> float:
-        """Returns how much more often runs with this stimulus reach code near the patch than others, from 0
-        to 1.
+        """Returns how much more often runs with this workload step or fault (`stimulus`) reach code near the
+        patch under test than other runs, from 0 to 1.
         """
         if stimulus not in self._lifts:
             self._lifts[stimulus] = max([0.0, *self._lifts_by_goal(stimulus)])

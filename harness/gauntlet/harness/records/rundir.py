@@ -325,7 +325,8 @@ class RunDirectory:
     def count_lines(self, of_history: int | None = None) -> dict[str, int]:
         """Returns the number of lines in each file that grows during a run, by relative path.
 
-        plan.json stores these counts as `lines`.
+        plan.json stores these counts as `lines`, so that lost lines can be detected later. `of_history` is
+        the history file's count, if the caller already knows it.
         """
         counts = {}
         for path in (
@@ -388,7 +389,8 @@ class RunDirectory:
         _replace(self.results_file, results)
 
     def check_certificate(self, known: Format) -> None:
-        """Raises RunFormatError if a later release wrote the run's certificate file.
+        """Raises RunFormatError if the file with the evidence for the run's verdict (its certificate) comes
+        from a later release, in a format newer than `known`.
 
         A missing or broken certificate is no error, since it may be replaced.
         """
@@ -411,7 +413,9 @@ class RunDirectory:
         ]
 
     def sharp_phases(self) -> list[dict[str, Any]]:
-        """Returns the records of the run's sharp phases, whose delays are too slight to count as faults."""
+        """Returns the records of the moments when the workloads paused and one member was slowed slightly, to
+        expose short races. The delays of these "sharp phases" are too slight to count as faults.
+        """
         if records := self._whole(self.sharp_phases_file):
             return records
         among_faults = filter(earlier_releases.is_sharp_phase, self._whole(self.faults_file))

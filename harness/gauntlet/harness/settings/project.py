@@ -91,9 +91,11 @@ def store_of(config: Config) -> str | None:
 
 
 def project_layers(config: Config, reads_all: bool = False) -> list[list[Setting]]:
-    """Returns two layers of settings: those that every entry point reads, and the rest of the nearest table.
+    """Returns the project's [tool.gauntlet] settings as two lists: those that apply to every command and to
+    pytest, such as the store, and the other keys of the nearest table.
 
-    The rest is marked as unread unless `reads_all`. Raises ConfigError for a wrong value that is read.
+    The latter are marked as ignored unless `reads_all`. Raises ConfigError for a wrong value that is not
+    ignored.
     """
     everywhere = [*_store_settings(config), *_limits(config)]
     rest = []
@@ -146,9 +148,10 @@ def _targets_named(config: Config) -> tuple[str, ...]:
 
 
 def _read(config: Config, name: str, **details: Any) -> Setting:
-    """Returns the `Setting` for an option that is set in the table.
+    """Parses the option `name`, which is set in the [tool.gauntlet] table `config`, into a `Setting`.
 
-    A string is accepted for an option of any type, as on the command line.
+    A string is accepted for an option of any type, as on the command line. `details` are further fields of
+    the `Setting`.
     """
     option = OPTIONS[name]
     value = config.get(option.key, *_toml_types(name))
@@ -207,7 +210,10 @@ def _in(path: Path | None) -> str:
 
 
 def target_variable(reads_it: bool = False) -> list[Setting]:
-    """Returns the environment variable GAUNTLET_TARGET as a layer of settings, empty if it is not set."""
+    """Returns a list with the setting from the environment variable GAUNTLET_TARGET, or [] if it is not set.
+
+    Unless `reads_it`, the setting is marked as ignored, so that the user can be told.
+    """
     if not (target := os.environ.get(TARGET_VARIABLE)):
         return []
     unread = "" if reads_it else "only the conformance cases under pytest read that"
@@ -288,9 +294,10 @@ def pytest_files(folders: Iterable[Path]) -> Iterator[tuple[Path, dict[str, Any]
 
 
 def unread_pytest_targets(folder: Path | None = None, read: Path | None = None) -> list[Setting]:
-    """Returns each `gauntlet_target` of pytest's files in or above the folder, as a setting marked unread.
+    """Finds the `gauntlet_target` settings that do not apply here, so that the user can be told.
 
-    The file `read` is skipped.
+    It searches pytest's configuration files in and above `folder`, except the file `read`, and returns each
+    as a setting that is marked as ignored.
     """
     here = (folder or Path.cwd()).absolute()
     layer = []

@@ -22,12 +22,17 @@ def member_names(target: Target) -> list[str]:
 
 
 def member_or_spare(target: Target, name: str) -> Member:
-    """Returns the member of that name. A learner is among the spares, because it serves no workload."""
+    """Returns the server of that name, whether it is a member of the cluster or a standby (`target.spares`).
+
+    A learner is among the standbys, because it serves no workload.
+    """
     return target.members.get(name) or target.spares[name]
 
 
 async def admit(target: Target, name: str) -> None:
-    """Moves a spare that has joined the cluster to `target.members`, and records its version."""
+    """Moves a standby server that has joined the cluster from `target.spares` to `target.members`, and
+    records its version.
+    """
     member = target.spares[name]
     member.version = member.version or await member.ask_version()
     target.members[name] = target.spares.pop(name)

@@ -163,10 +163,10 @@ class KeyIndex:
         return found, self.count(key, end) if 0 < limit == len(found) else len(found)
 
     def first(self, key: bytes, end: bytes, bound: bytes, limit: int) -> list[Entry]:
-        """Returns a range's entries in key order (at most `limit`, if positive), like `read` without the
-        count.
+        """Returns the index entries of the keys in a range, in key order (at most `limit`, if positive).
 
-        A read at a past revision (`bound`) takes time for the whole `extent` of its range.
+        Reads the current state if `bound` is empty, else the state just before that encoded revision. Such a
+        read of the past visits every live or deleted key of the range, whatever the limit.
         """
         if not bound:
             return self._newest(self.live_keys(key, end, limit))
@@ -184,7 +184,9 @@ class KeyIndex:
         return found[:limit] if limit > 0 else found
 
     def count(self, key: bytes, end: bytes, bound: bytes = b"") -> int:
-        """Returns the number of keys in a range, now (no bound) or as of a past revision."""
+        """Returns the number of keys in a range: now, or just before the encoded revision `bound` if one is
+        given.
+        """
         if bound and self.extent(key, end) <= _FEW:
             return len(self.first(key, end, bound, 0))
         if not end:
@@ -215,7 +217,9 @@ class KeyIndex:
         return list(zip([key, *starts], [*starts, end], strict=True))
 
     def first_part_end(self, key: bytes, end: bytes, size: int) -> bytes:
-        """Returns the end of the first subrange that `parts` would return, without computing the others."""
+        """Returns the key at which to cut a range so that the first piece has at most `size` live keys and
+        `size` deleted ones. That is `end` if the whole range is so small.
+        """
         if end:
             for keys in (self._live, self._dead):
                 low, high = _bounds(keys, key, end)
@@ -256,9 +260,11 @@ class KeyIndex:
         return history[place][REVISION]
 
     def kept_for_hash(self, key: bytes, main: int) -> bytes | None:
-        """Returns the revision key of the key's put that a compaction at `main` keeps, for hashing.
+        """Tells the store's hash which old put of the key to include: the one that a compaction at revision
+        `main` keeps.
 
-        Returns None if the oldest change kept is a tombstone or is later than `main`, or if none is kept.
+        Returns that put's encoded revision, or None if the oldest change kept is a tombstone or is later than
+        `main`, or if none is kept.
         """
         history = self.history(key)
         place = _oldest_kept(history, main)
@@ -268,7 +274,9 @@ class KeyIndex:
         return rev if version and rev < revision.bound_after(main) else None
 
     def _before(self, key: bytes, bound: bytes) -> list[Entry]:
-        """Returns the put that was current before `bound`, or nothing if the key did not exist then."""
+        """Returns a list with the key's put that was current just before the encoded revision `bound`, or []
+        if the key did not exist then.
+        """
         history = self.history(key)
         earlier = bisect_left(history, (bound,))
         return [history[earlier - 1]] if earlier and history[earlier - 1][VERSION] else []

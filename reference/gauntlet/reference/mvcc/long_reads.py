@@ -111,7 +111,10 @@ def _range(view: View, request: pb.RangeRequest) -> Steps[bytes]:
 
 
 def _first_pairs(view: View, request: pb.RangeRequest, wanted: int) -> Iterator[bytes]:
-    """Yields the first `wanted` pairs of a range as fields of a response, one step's worth at a time."""
+    """Yields the first `wanted` key-value pairs of a range, serialized as fields of a RangeResponse.
+
+    They come in small batches, so that other requests can run in between.
+    """
     index, key, end = view.store.index, request.key, request.range_end
     size = min(wanted, STEP)
     while wanted > 0:
@@ -127,7 +130,10 @@ def _first_pairs(view: View, request: pb.RangeRequest, wanted: int) -> Iterator[
 
 
 def _chosen_pairs(view: View, request: pb.RangeRequest, count: int) -> Steps[bytes]:
-    """Returns the body of a response that is filtered or sorted. The range has `count` keys."""
+    """Reads a range whose request has filters or a sort order, and returns the serialized response body.
+
+    It yields now and then, so that other requests can run. `count` is the number of keys in the whole range.
+    """
     limit = request.limit
     sort_key = operations.SORT_KEYS[request.sort_target]
     by_key = request.sort_target == pb.RangeRequest.KEY

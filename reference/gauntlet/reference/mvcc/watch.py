@@ -188,12 +188,14 @@ class WatchHub:
 
     @property
     def slow(self) -> int:
-        """How many watchers are not synced."""
+        """The number of watchers that lag behind the store: still catching up, or blocked by a full
+        receiver.
+        """
         return len(self._unsynced) + len(self._blocked)
 
     @property
     def blocked(self) -> int:
-        """The number of watchers that are waiting for room in their sinks."""
+        """The number of watchers whose events are held back because their receiver is full."""
         return len(self._blocked)
 
     @property
@@ -321,7 +323,9 @@ class WatchHub:
         return bool(self._catching_up or self._unsynced or (room and self._blocked))
 
     def _retry(self) -> bool:
-        """Offers some blocked watchers' pending events to their sinks again; returns whether any accepted."""
+        """Tries again to deliver events to some of the watchers whose receivers were full. Returns whether
+        any receiver accepted them.
+        """
         room = False
         for watcher in list(islice(self._blocked, WATCHERS_PER_TURN)):
             pending = watcher.pending
@@ -466,8 +470,9 @@ class WatchHub:
             del self._blocked[watcher]
 
     def _outrun(self, watcher: Watcher, revision: int, now: Past) -> None:
-        """Marks a synced watcher as unsynced from `revision` on. `now` keeps its events from being
-        compacted.
+        """Postpones an up-to-date watcher's events from `revision` on: it will catch up from the store later.
+
+        It holds `now`, a frozen view of the store, so that a compaction cannot remove those events meanwhile.
         """
         self._synced.remove(watcher)
         watcher.next_revision, watcher.spared = revision, now

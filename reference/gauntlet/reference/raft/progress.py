@@ -109,7 +109,10 @@ class Progress:
         self.inflights.clear()
 
     def become_probe(self) -> None:
-        """Enters the PROBE state, resuming after `match`, or after the pending snapshot if that is higher."""
+        """Makes the leader probe this follower's log with one append at a time (the PROBE state).
+
+        It resumes after the last index known to match, or after the pending snapshot if that is higher.
+        """
         after = self.match
         if self.state is ProgressState.SNAPSHOT:
             after = max(after, self.pending_snapshot)

@@ -93,7 +93,7 @@ class Ready:
 
 @dataclass(slots=True)
 class _UnderWay:
-    """What `advance` must report to raft about the outstanding Ready.
+    """What raft must be told once its caller has finished the current batch of work (a Ready).
 
     That is the term and the last entry of the disk write, and the member's responses to itself.
     """

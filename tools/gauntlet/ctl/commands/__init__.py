@@ -61,7 +61,9 @@ def find(arguments: Sequence[str]) -> tuple[Command, list[str]]:
 
 
 def can_block(arguments: Sequence[str], environment: Mapping[str, str]) -> bool:
-    """Whether the arguments name a command that runs without an event loop."""
+    """Whether the command that `arguments` name can run with plain blocking I/O, without an asyncio event
+    loop.
+    """
     if environment.get("ETCDCTL_API") == "2":
         return False
     try:

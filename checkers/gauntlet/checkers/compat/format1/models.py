@@ -90,8 +90,10 @@ class _KeyModel(LastWriter[Key]):
         return f"{op}({key}{arguments}) -> {describe_answer(op, operation)}"
 
     def weaker(self, operation: Operation) -> Operation | None:
-        """Returns a successful compare-and-swap or delete as an unconditional put of the same value (no value
-        for a delete). Returns None for any other operation.
+        """Rewrites a successful compare-and-swap or delete as a plain put, to keep a violation's explanation
+        small.
+
+        The put has the same value (none for a delete). Returns None for any other operation.
         """
         call = operation.call
         if not isinstance(call, Call) or call.op == "put" or not effective(operation):
@@ -124,8 +126,10 @@ def describe_answer(op: str, operation: Operation) -> str:
 
 
 class Revisions(_KeyModel):
-    """The model of one register that checks both values and revisions (rules 1 to 5 of this module). The
-    token that matches a read to its write is the mod_revision.
+    """A model of one etcd key for the linearizability search, which checks both values and revisions.
+
+    Revisions must grow, and gets, deletes and compare-and-swaps must reflect the last write. An operation of
+    unknown outcome may or may not have happened. A read is matched to its write by the mod_revision.
     """
 
     name = "etcd-register"
@@ -256,8 +260,10 @@ class Revisions(_KeyModel):
         return NOTHING
 
     def _compared(self, expected: int | None) -> Hashable:
-        """Returns the token that a compare-and-swap reads: the expected revision if a known write has it.
-        Otherwise returns ANYTHING, because any write of unknown outcome may have that revision.
+        """Returns the mod_revision that the key must have for a compare-and-swap on `expected` to succeed.
+
+        The search uses it to find the write that must come before. It is `expected` if a known write has that
+        revision. Otherwise it is the wildcard ANYTHING, because any write of unknown outcome may have it.
         """
         return expected if expected in self.written else ANYTHING
 
@@ -295,8 +301,10 @@ class Revisions(_KeyModel):
 
 
 class _Unlearned(Revisions):
-    """The variant of `Revisions` that verifies a given order without prior knowledge of the history. A write
-    of unknown outcome has an unknown revision until the first response that shows its value.
+    """A model of one key that double-checks an order of operations which the linearizability search found.
+
+    Its base class speeds up the search by looking ahead for the revisions of writes of unknown outcome. This
+    one does not: such a write's revision is unknown until the first response that shows its value.
     """
 
     def _learned(self, value: str | None) -> tuple[str | None, int | None]:
@@ -320,8 +328,10 @@ def _show(value: str | None, mod_revision: int | None) -> str:
 
 
 class Values(_KeyModel):
-    """The model of one register that checks values and ignores revisions (rules 2 to 5 of this module). The
-    token that matches a read to its write is the value, or None for an absent key.
+    """A model of one etcd key for the linearizability search, which checks values and ignores revisions.
+
+    Gets, deletes and compare-and-swaps must reflect the last write. An operation of unknown outcome may or
+    may not have happened. A read is matched to its write by the value, or by None for an absent key.
     """
 
     name = "etcd-register-values"
@@ -358,8 +368,11 @@ class Values(_KeyModel):
         return Values(stands_for, guesses)
 
     def plain(self, operations: Sequence[Operation]) -> Values:
-        """Returns the model for verifying an order, which keeps all written values distinct. It still maps
-        expected revisions to values, because that mapping is part of what is checked.
+        """Returns the model that double-checks an order of these operations which the search has found.
+
+        Unlike the search's model, it keeps even unread written values distinct. It still translates the
+        revision that a compare-and-swap expects into the value seen there, because that is part of what is
+        checked.
         """
         values = dict.fromkeys((value for _, value, _ in map(parts_of, operations) if value is not None), 0)
         return Values(self.for_part(operations).stands_for, values)

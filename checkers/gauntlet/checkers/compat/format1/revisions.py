@@ -74,7 +74,7 @@ def _key(operation: Operation) -> str:
 
 def check_revisions(run: Run) -> CheckResult:
     """Checks that the revisions in the register workload's responses are unique, respect real time and match
-    the values read (rules 1 to 4 of this module).
+    the values read.
     """
     operations = [operation for operation in run.history if _belongs(operation)]
     answered = [operation for operation in operations if answer_of(operation).revision is not None]

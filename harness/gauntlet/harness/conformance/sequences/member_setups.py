@@ -38,7 +38,11 @@ _FOR_GOOD: Final = (
 
 
 def with_settings(script: Script, abilities: Abilities, random: Random) -> Script:
-    """Returns the script with random member flags and environment variables. Its transport must be set."""
+    """Returns a generated test (`script`) with random flags and environment variables for the cluster's
+    members.
+
+    `abilities` says which settings the targets support. `script.transport` must already be chosen.
+    """
     offered = [ways for ways in abilities.settings() if not _names_any(ways, script.needs_defaults)]
     settings = [ways for ways in offered if ways[0] not in SETUPS]
     of_workloads = {flag for kind in BUILT_IN if not kind.stress for flag in kind.flags(Swarm(script.seed))}
@@ -67,9 +71,11 @@ def _limits(random: Random) -> list[str]:
 
 
 def _with_later_flags(script: Script, flags: tuple[str, ...], random: Random) -> Script:
-    """Returns the script with steps that give one or all members `flags` from a random round on.
+    """Returns a generated test (`script`) in which one or all members get `flags` partway, in a random round
+    of steps.
 
-    One of those members is restarted gracefully before that round's audit.
+    Flags apply at a restart, so one of those members is restarted gracefully before the requests that check
+    that round for damage (its audit).
     """
     entries = list(script.entries)
     audits = [place for place, entry in enumerate(entries) if isinstance(entry.step, Audit)]

@@ -1,7 +1,8 @@
-"""The last stage of `conformance --for`: a hunt that ends at the first finding that the base commit lacks.
+"""The last stage of `conformance --for`: runs with many random seeds (a hunt), until one finds a new bug.
 
-A hunt that fails fast would stop again and again for a bug that the patch's base commit has too. So after the
-first such finding, it continues in short periods, and the runs of each are judged before the next begins.
+When a patch is tested, a bug is new only if the patch's base commit lacks it. A hunt that fails fast would
+stop again and again for a bug that the base commit has too. So after the first such finding, it continues in
+short periods, and the runs of each are judged before the next begins.
 """
 
 from __future__ import annotations
@@ -100,10 +101,11 @@ class Hunt:
         return directory
 
     def _blame(self, base: Base, outcomes: Sequence[Outcome]) -> Blame | None:
-        """Replays the failed runs on the base commit. Returns the first symptom not attributed to the base,
-        or None.
+        """Finds out whether the patch under test caused the failed runs, by replaying them on its base
+        commit.
 
-        Each run is judged by itself, because a hunt files several symptoms under one finding.
+        Returns the first kind of violation that is not attributed to the base commit, or None. Each run is
+        judged by itself, because the search groups several kinds of violation as one finding.
         """
         stage, runs = self._stage, [done for done in map(_as_done, outcomes) if done.symptoms]
 
@@ -134,10 +136,11 @@ class Hunt:
         return None
 
     def _report(self, base: Base, blame: Blame, directory: HuntDirectory) -> HuntDirectory:
-        """Shrinks the hunt's finding for the symptom in `blame`, and makes it the stage's failure report.
+        """Shrinks the failure that `blame` attributes to the patch under test, and makes the result the
+        stage's report.
 
-        That replaces the report of the failed run. There is no such finding if the hunt grouped the symptom
-        with one that the base commit has too. Returns the hunt's directory.
+        That replaces the report of the failed run. Nothing is shrunk if the search grouped the failure with
+        one that the unpatched commit, `base`, has too. Returns the directory with the search's results.
         """
 
         def own() -> list[Finding]:
@@ -150,7 +153,11 @@ class Hunt:
 
 
 def _as_done(outcome: Outcome) -> Done:
-    """Converts a hunt's run to a job result, which has symptoms only if this run alone would fail a hunt."""
+    """Converts the outcome of one run of a random search (a hunt) to the result type of the other test
+    stages.
+
+    The result lists violations only if this run alone would fail the search.
+    """
     (alone := Findings()).add(outcome)
     if not alone.new():
         return Done()

@@ -118,8 +118,8 @@ class Stages:
 
     @property
     def pairs_played(self) -> Share:
-        """The coverage of (state change, fault) pairs so far. It accounts for every known fault, even
-        unusable ones.
+        """A coverage figure: how many combinations of a change to the store's state with a fault during or
+        after it have been tested so far. It accounts for every known fault, even unusable ones.
         """
         abilities = [
             self.setup.search(target).abilities() for target in (self.simulated, self.real) if target
@@ -174,8 +174,8 @@ class Stages:
                 return
 
     def _fail_if_unsettled(self, stage: Stage) -> None:
-        """Fails the stage if an interrupt ended a failure's replays on the base commit before they were
-        conclusive.
+        """Fails the test stage if the user interrupted it before a failure was shown to predate the patch
+        under test. That is decided by replaying the failure on the patch's base commit.
         """
         for done, symptom in self.base.unsettled if self.base else ():
             if done.failure:
@@ -282,10 +282,11 @@ class Stages:
         return True
 
     async def _do_job(self, stage: Stage, workers: Workers, job: Job, must_finish: bool) -> None:
-        """Runs one job and records its result in the stage. Raises _Failed if it fails the stage.
+        """Runs one test job and records its result in the stage. Raises _Failed if it fails the stage.
 
-        If the job only finds bugs that the base commit has too, the remaining work that they may have hidden
-        is run as well.
+        If the job only finds bugs that also occur without the patch under test, the remaining work that they
+        may have hidden is run as well. With `must_finish`, the time that such bugs cost is not charged to the
+        budget.
         """
         done = await self._call(workers, job)
         stage.judged += done.judged
@@ -313,9 +314,11 @@ class Stages:
         return done
 
     async def _sets_aside(self, stage: Stage, workers: Workers, job: Job, done: Done) -> bool:
-        """Returns whether the job has findings, and all of them are attributed to the patch's base commit.
+        """Returns whether a test job's failures can be ignored, because all of them also occur without the
+        patch under test, on its base commit. Returns False if the job found nothing.
 
-        Records any other finding in the stage, and raises _Failed if that is a failure.
+        `done` is the job's result. Any other finding is recorded in the stage, and raises _Failed if it is a
+        failure.
         """
         base, blame = self.base if done.symptoms else None, None
         if done.failure and not (base and all(map(base.has_shown, done.symptoms))):
@@ -338,8 +341,11 @@ class Stages:
         return False
 
     def _shrinking(self, job: Job, done: Done, symptom: Symptom | None) -> Job | None:
-        """Returns a job that gives a shorter report of the failure, without the base commit's bugs, or
-        None.
+        """Returns a follow-up job that reproduces the failure of `job` with a shorter report, or None if
+        there is none.
+
+        The report leaves out bugs that also occur without the patch under test. `done` is the result of
+        `job`, and `symptom` is a kind of violation that must remain.
         """
         if job[0] is stage_jobs.play_sequence:
             return (*job, symptom, SHRINK_SECONDS)
@@ -349,8 +355,11 @@ class Stages:
         return None
 
     async def _shrink(self, stage: Stage, workers: Workers, job: Job, symptom: Symptom | None) -> None:
-        """Runs the shrinking job, and replaces the stage's failure report if the job fails in the same
-        way.
+        """Runs `job`, which looks for a smaller reproduction of the stage's failure, and reports that
+        instead.
+
+        The first report is kept unless the job fails too, and with `symptom` (a kind of violation) if one is
+        given.
         """
         self._say(f"shrinking it, for {SHRINK_SECONDS:.0f} s at most")
         with suppress(HarnessError):
@@ -370,9 +379,10 @@ class Stages:
 
 
 class _Failed(Exception):
-    """Raised when a job fails, to end the other jobs of the stage.
+    """Raised when a test job fails, to end the other jobs of the same test stage.
 
-    `shrinking` is a job whose shorter report replaces the first one if it shows `symptom`.
+    `shrinking` is a follow-up job that looks for a smaller reproduction. Its report replaces the first one if
+    it shows the same kind of violation, `symptom`.
     """
 
     def __init__(self, shrinking: Job | None, symptom: Symptom | None) -> None:

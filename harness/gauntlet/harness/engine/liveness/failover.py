@@ -108,10 +108,12 @@ class FailoverWatch:
         since: float,
         is_undisturbed: bool,
     ) -> bool:
-        """Runs one failover trial on `quorum` and records it. Raises TargetError if the quorum does not
-        serve.
+        """Tests once whether the members in `quorum` serve requests despite the `active` faults, and records
+        it.
 
-        Returns False if the trial has to be repeated, as when the faults changed before it had a result.
+        Raises TargetError if they do not serve. Returns False if the test has to be repeated, as when the
+        faults changed before it had a result. The wait counts from `since`. `holds_the_fault` says that
+        `fault` lasts until the test ends, and `is_undisturbed` that this is the first attempt.
         """
         trials, deadline = self._trials, self._deadlines.election
         if not holds_the_fault and 2 * len(quorum) <= len(self._target.members):
@@ -159,11 +161,12 @@ class FailoverWatch:
     async def _ask_until(
         self, due: float, quorum: list[str], active: Collection[Fault], responses: _Responses
     ) -> tuple[_Outcome, bool, bool]:
-        """Sends requests to the quorum's members in turn, until there is an outcome or the time `due` passes.
+        """Tests failover: sends requests to the quorum's members in turn, until there is an outcome or `due`
+        passes.
 
-        Returns the outcome, whether the members made progress meanwhile, and whether at some point Gauntlet
-        had a token for none of them. Requests overlap, because one that was forwarded to the old leader is
-        lost.
+        Returns the outcome, whether the members' terms or applied indexes advanced meanwhile, and whether at
+        some point Gauntlet had an auth token for none of them. Requests overlap, because one that was
+        forwarded to the old leader is lost.
         """
         requests: list[asyncio.Task[_Outcome]] = []
         outcome, before, lacked_tokens = _Outcome.SILENT, None, False
@@ -229,8 +232,9 @@ class FailoverWatch:
         return _Outcome.SILENT
 
     def _may_lead_on(self, quorum: Sequence[str]) -> list[str]:
-        """Returns the running members outside the quorum, one of which may still be leader. Empty for
-        etcd.
+        """Returns the running members outside the quorum, one of which may still be leader.
+
+        Some stores let an isolated leader continue, so that no failover is due. etcd does not, and gets [].
         """
         if not is_another_store(self._target):
             return []

@@ -1,6 +1,7 @@
-"""What the history of a run has shown so far, as far as the audit needs it to choose its requests.
+"""A running summary of a run's history, such as the revisions, leases, users and alarms seen so far.
 
-Nothing here decides a verdict, so it may be inexact: a change counts as made as soon as it may have been.
+The audit, which searches the members for damage after faults, chooses its requests from it. Nothing here
+decides a verdict, so it may be inexact: a change counts as made as soon as it may have been.
 """
 
 from __future__ import annotations

@@ -83,7 +83,9 @@ def recording(prepared: PreparedRun, path: Path) -> Iterator[RunDirectory]:
 
 
 def schedule_fields(prepared: PreparedRun) -> dict[str, object]:
-    """Returns the fields of a saved plan that depend on which faults were drawn."""
+    """Returns the fields of a run's plan.json that depend on the randomly chosen faults, such as their
+    schedule and the command that repeats the run.
+    """
     plan, faults = prepared.plan, prepared.faults
     fields: dict[str, object] = {
         "left_out": plan.left_out,

@@ -118,10 +118,11 @@ class PacketLoss(Fault):
         self.proof.append(f"{CATCH_UP_SECONDS:g} s later something was still being sent again")
 
     async def _to_sockets(self, do: Callable[..., T], *arguments: Any) -> T:
-        """Calls `do` in a thread with the processes that own the links' sockets, and returns its result.
+        """Runs `do(processes, *arguments)` in a thread to work on the proxies' sockets, and returns its
+        result.
 
-        The call is shielded from cancellation, so that no packet filter is attached after the fault has
-        healed.
+        `processes` are those that own the sockets of the proxied links. The call is shielded from
+        cancellation, so that no filter that drops packets is attached after the fault has healed.
         """
         processes = self.target.links.processes
         try:

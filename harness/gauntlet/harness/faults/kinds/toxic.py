@@ -38,10 +38,11 @@ class PeerToxic(LinkFault):
             raise Refused(str(error)) from error
 
     async def _look(self) -> bool:
-        """Returns whether there is evidence that the toxic is in effect, and records it in `proof`.
+        """Returns whether there is evidence that this network fault (a Toxiproxy toxic) is in effect, and
+        describes the evidence in `self.proof`.
 
-        If the link is tested by a probe, and one small request might not be affected by the toxic, it is
-        enough that Toxiproxy lists the toxic.
+        Where the only test is one small request, which the toxic might not affect, it is enough that
+        Toxiproxy lists the toxic.
         """
         if self._gauntlet_use.is_counted or self._must_be_felt():
             return await super()._look()

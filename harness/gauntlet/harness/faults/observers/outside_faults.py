@@ -86,9 +86,10 @@ class _Absence:
     restarted: bool | None = None  # None while its start time does not tell
 
     def symptom(self, term: int) -> _Symptom | None:
-        """Classifies the absence as a removal, restart, silence or deposal, or returns None if none fits.
+        """Infers what happened to a member that was unavailable for a while: it was removed, restarted, went
+        silent, or lost its leadership or its leader. Returns None if nothing fits.
 
-        `term` is the cluster's current raft term. The module's table has the rules.
+        `term` is the cluster's current raft term.
         """
         was_deposed = 0 < self.led_in < term
         if self.was_removed:

@@ -12,7 +12,9 @@ from gauntlet.harness.targets.member_parts import Clock, Disk
 
 
 class Stops:
-    """A mixin for a member's disk or clock that briefly stops the member's process, and records when."""
+    """A mixin for the injectors of disk and clock faults, which have to pause a member's process briefly. It
+    records when they did.
+    """
 
     stops: Sequence[tuple[float, float]] = ()
     """The intervals from each SIGSTOP to the following SIGCONT, in the event loop's time."""
