@@ -179,8 +179,11 @@ class Loaded:
         return result
 
     def try_initials(self, values: Iterable[Hashable], verdict_of: Callable[[Loaded], Verdict]) -> None:
-        """Checks an invalid history again with these initial values, unless the user gave one, and sets
-        `valid_with` for the first that makes it valid."""
+        """Finds out whether a history failed its check only because the wrong initial value was assumed.
+
+        It tries each of `values` with `verdict_of`, and stores the first that passes in `self.valid_with`, as
+        a hint such as ``--initial 0``. Does nothing if the user gave an initial value.
+        """
         if self.options.initial is not None:
             return
         for text in map(edn.write, values):
@@ -221,11 +224,11 @@ class Loaded:
     def certified(
         self, verify: Callable[[History], tuple[Verdict, str]], check_again: Callable[[], Verdict]
     ) -> tuple[Verdict, str]:
-        """Runs `verify` on the history, and returns the verdict that the certificate proves and a sentence on
-        how.
+        """Verifies a certificate (saved evidence for a verdict) by calling `verify` on the history. Returns
+        the verdict that it proves and a sentence on how.
 
-        A certificate from an earlier release does not cover what the errors of failed operations imply. It is
-        accepted only if `check_again` gives the same verdict.
+        A certificate from an earlier release ignores what errors such as "key not found" reveal about the
+        state. It is accepted only if `check_again`, a fresh check of the history, gives the same verdict.
         """
         reason = self.missing_evidence
         if reason and (self.as_invoked is None or check_again() is not Verdict.INVALID):
@@ -242,7 +245,8 @@ class Loaded:
 
 
 def _suspected_writes(result: Result) -> Iterator[str]:
-    """Yields at most one note about a failed write whose value the unexplained operation saw.
+    """Yields at most one hint for a non-linearizable history: the operation at which the search got stuck saw
+    the value of a write that was recorded as failed.
 
     It applies only if other operations wrote that value too.
     """
@@ -257,7 +261,12 @@ def _suspected_writes(result: Result) -> Iterator[str]:
 
 
 def _reads_unwritten_value(result: Result) -> bool:
-    """Returns whether the violation is an early read of an unwritten value, and no early read saw nil."""
+    """Returns whether a violation may only mean that the register started with another value than was
+    assumed.
+
+    That is so if a read saw a value that had not been written, before any write had succeeded, and no read
+    that early saw nil.
+    """
     found, part = result.explanation, result.failed[0]
     if (
         found is None
@@ -348,7 +357,11 @@ def _configure(loaded: Loaded) -> None:
 
 
 def keys_as_tags(operations: Iterable[Operation]) -> list[Operation]:
-    """Returns the operations with each `On` call unwrapped and its key in the tag "key", as in JSON lines."""
+    """Returns the operations with each object's key moved from the call into the tags, as in a JSON lines
+    history.
+
+    The call ``On("x", ("read",))`` becomes ``("read",)`` with the tag ``{"key": "x"}``.
+    """
     return [
         replace(each, call=each.call.call, tags={**each.tags, "key": each.call.key})
         if isinstance(each.call, On)

@@ -1,10 +1,14 @@
-"""A fast search for short histories, without preprocessing, which mostly costs more than their search.
+"""A fast linearizability search for short histories. It skips preprocessing, which mostly costs more than
+their search.
 
-The rules are those of `porcupine.search` that need no preparation (1 to 3 and 5). Required operations are
-numbered by their calls; a configuration is (what is placed, state, unknown operations used). What may come
-next is found in one pass over the operations that are not placed, in the order of their calls: it ends at the
-first that was called after another of them had returned. On the way every operation that changes nothing is
-placed.
+It keeps the rules of `porcupine.search` that need no preparation: place read-only operations without
+branching, stop when all are placed, never revisit a configuration, and use an operation of unknown outcome
+only where that makes a difference.
+
+Operations that must be placed are numbered by their calls; a configuration is (what is placed, state, unknown
+operations used). What may come next is found in one pass over the operations that are not placed, in the
+order of their calls: it ends at the first that was called after another of them had returned. On the way
+every operation that changes nothing is placed.
 """
 
 from __future__ import annotations
@@ -56,8 +60,8 @@ def quick(
     """Searches for a linearization of a short history, of up to `OPERATIONS` operations, without
     preprocessing.
 
-    The verdict is unknown if that takes more than `most` configurations. `memory` limits the bytes of states,
-    as for `Interned`.
+    The verdict is unknown if that takes more than `most` configurations (points of the search). `memory`
+    limits the bytes that the model's states may take.
     """
     return _Quick(operations, model, memory).run(most)
 
@@ -178,8 +182,10 @@ class _Quick:
             order = (number, order)
 
     def _ranks(self, ends: list[float]) -> list[float]:
-        """Returns each required operation's rank, lowest tried first: the model's hint, or else its return
-        time.
+        """Returns a priority for each operation that must be linearized: the search tries the lowest first.
+
+        It is the model's hint at the operation's position, or its return time (`ends`) if the model gives no
+        hints.
         """
         model = type(self.model)
         if model.hint is Model.hint and model.sequence is Model.sequence:

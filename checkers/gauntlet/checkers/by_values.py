@@ -135,9 +135,11 @@ def _suppressed_by_revisions(run: Run) -> tuple[Suppressed, bool]:
 
 
 def _cause(contradiction: Contradiction, suppressed: Suppressed) -> str:
-    """Returns the known bug or accepted code that explains a response in `contradiction`.
+    """Returns the name of the known problem to blame for a set of non-linearizable operations
+    (`contradiction`).
 
-    If there is none, returns the first key of `suppressed`.
+    `suppressed` maps each known bug, or kind of violation that the user accepts, to the violations that it
+    explains. The one that explains a response in `contradiction` is chosen, or else the first.
     """
     named = {operation.id for operation in contradiction.operations}
     for cause, found in suppressed.items():
@@ -147,9 +149,10 @@ def _cause(contradiction: Contradiction, suppressed: Suppressed) -> str:
 
 
 def _damaging(suppressed: Suppressed) -> str:
-    """Returns a known bug or accepted code in `suppressed` that has corrupted the store's content, or "".
+    """Returns the name of a known problem that has corrupted the store's content, or "" if none has.
 
-    Such a finding may be dated long after the damage, so its time is ignored.
+    `suppressed` maps each known bug, or kind of violation that the user accepts, to the violations that it
+    explains. Those may be dated long after the damage, so their times are ignored.
     """
     for cause, found in suppressed.items():
         if any(finding.has(*_OF_THE_CONTENT) for finding in found):

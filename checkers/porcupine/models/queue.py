@@ -45,9 +45,10 @@ class _Container(Model[Elements], ABC):
 
     @cached_property
     def __names(self) -> tuple[str, str]:
-        """The names of the adding and the removing call (`puts`, `takes`).
+        """The names of the calls that add and remove an element, such as ("enqueue", "dequeue").
 
-        They are cached, because reading them through `as_meant` costs several times as much as a step.
+        They are cached, because a lookup that ignores clashing attributes of a user's subclass costs several
+        times as much as a step of the model.
         """
         meant = as_meant(self)
         return meant.puts, meant.takes

@@ -87,9 +87,10 @@ class Plan(Options):
 
     @property
     def awaited_seconds(self) -> float:
-        """The time limit for the user's command if it turns out not to be a long-running service.
+        """The time limit for a user's command that was taken for a long-running service, if it turns out not
+        to be one.
 
-        It is 0 unless the run has the default duration for services.
+        It is 0 unless the run's duration is the default that such a service gets.
         """
         if self.application and self.default_duration and self.duration == SERVICE_SECONDS and not self.until:
             return AWAITED_SECONDS
@@ -282,11 +283,11 @@ class Plan(Options):
 
 
 def for_applications(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the default options of a run with a user's command or a standing cluster, given its other
-    options.
+    """Returns the default options of a run that tests the user's own program, or keeps a cluster up for the
+    user's clients. `given` has the options that the user set.
 
-    Copies or locks suggest a service, which would never exit, so such a run gets a limited duration. The run
-    itself finds out whether the command really is a service.
+    Asking for several copies of the program, or naming its locks, suggests a service that never exits, so
+    such a run gets a limited duration. The run itself finds out whether the program really is a service.
     """
     if not given.get("application"):
         return dict(FOR_APPLICATIONS)

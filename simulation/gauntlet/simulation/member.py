@@ -86,7 +86,9 @@ class SimulatedMember(Member):
         return await version_by_http(self)
 
     async def leave(self) -> None:
-        """Kills the member's process immediately, unlike `kill`, which may first wait for a rare moment."""
+        """Kills the member's process immediately, unlike `kill`, which may wait to hit it between two network
+        sends.
+        """
         if self.simulated.running:
             self.simulated.kill()
 
@@ -129,10 +131,10 @@ class SimulatedProcess(JoiningProcess, ConfigurableProcess):
         return self.simulated.paused
 
     async def kill(self) -> None:
-        """Kills the member. If the seed chooses the machines' settings, half of the kills land between two
-        sends.
+        """Kills the simulated member, sometimes after a short wait so that it dies between two network sends.
 
-        A member whose disk has failed is killed without that wait, because it would exit by itself meanwhile.
+        Half of the kills do so, in runs whose seed chooses the machines' settings. A member whose disk has
+        failed is killed without that wait, because it would exit by itself meanwhile.
         """
         process = self.simulated
         try:

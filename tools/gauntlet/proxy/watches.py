@@ -67,7 +67,7 @@ class View(NamedTuple):
 class Events:
     """The events of one watch response, encoded once for all watchers with the same filters and options.
 
-    Implements the Rest protocol.
+    Each stream sends these shared bytes as the last field of its own message (the `Rest` protocol).
     """
 
     encoded: bytes
@@ -240,10 +240,11 @@ class Broadcast:
                 watcher.owner.progress_answered(watcher)
 
     def _merge(self, revision: int) -> None:
-        """If this shared watch has caught up, moves its watchers to another of the same range that is not
-        ahead.
+        """Merges this upstream watch into another of the same key range, so that the proxy needs fewer
+        watches at the member.
 
-        `revision` is the member's revision in its last response. This is rule 2 of the module docstring.
+        Its clients' watchers move over only if both have caught up and the other is not ahead. `revision` is
+        the member's revision in its last response.
         """
         if not self.watchers or self.next_revision <= revision:
             return

@@ -22,7 +22,8 @@ async def _stream(etcd: Client, place: Place, read: pb.RequestOp) -> None:
     """Repeats the list request `read` as RangeStream, which Kubernetes 1.37 uses, unless the member lacks
     that RPC.
 
-    Only a run with a store profile does so. In `mixed`, the workload `kv` sends that call.
+    It does so only for a store that is declared to differ from etcd (`place.traits`). In the default mix of
+    workloads, the `kv` workload already sends that call.
     """
     streams = place.shared.setdefault("range streams", RangeStreams())
     if not place.traits or not streams.may_be_offered(etcd):

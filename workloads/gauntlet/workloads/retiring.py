@@ -21,7 +21,11 @@ class Retiring:
 
     @staticmethod
     def of(workload: Workload, writes: int) -> Retiring:
-        """Returns the `Retiring` instance that all clients of `workload` share, creating it on first use."""
+        """Returns the object that replaces each key with a fresh one after `writes` writes, so that values
+        stay small.
+
+        All clients of `workload` share it. It is created on first use.
+        """
         shared: Retiring = workload.place.shared.setdefault("retiring", Retiring(writes))
         return shared
 
@@ -30,8 +34,10 @@ class Retiring:
         return f"{key}.{generation}" if generation else key
 
     def to_write(self, key: str) -> str:
-        """Returns the current key of the series for `key`, and counts one write to it, whatever that write's
-        outcome.
+        """Returns the key to write in place of `key`: KEY at first, then KEY.1, KEY.2 and so on, as each gets
+        its share of writes.
+
+        The call counts as one write, whatever that write's outcome.
         """
         current = self.current(key)
         self._attempts[key] += 1

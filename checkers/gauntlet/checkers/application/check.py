@@ -98,9 +98,10 @@ def _not_judged(guard: Guard) -> str:
 
 
 def _lapses(run: Run, tally: Tally) -> Iterator[Finding]:
-    """Yields a violation for each failure of the application to recover from a fault.
+    """Yields a violation for each time that the application under test did not recover from a fault.
 
-    The run detected these while it waited for recovery. Those marked `by_choice` only become remarks.
+    The run recorded these while it waited for recovery. Where stopping may be correct behavior, `tally` gets
+    a remark instead.
     """
     labels = {code.id: code for code in Code}
     for record in run.recovered:
@@ -130,9 +131,12 @@ def _store_violation(run: Run) -> str:
 
 
 def _result(run: Run, tally: Tally, declared: bool, has_unnamed_writers: bool) -> CheckResult:
-    """Builds the result of the check `application`, with its verdict and summary, from `tally`.
+    """Builds the verdict and summary on how the user's application used etcd, from the findings and counts in
+    `tally`.
 
-    Unlike a workload, an application need not exercise any rule to be valid.
+    `declared` is whether the user named any lock to check. `has_unnamed_writers` is whether a lock could not
+    be judged because its clients have no names. Unlike a workload, an application is valid even if it put no
+    rule to the test.
     """
     counts = [
         f"watches: {tally.checked.get(staleness.GUARANTEE, 0)}",

@@ -83,8 +83,8 @@ def recheck(head: Line, lines: Sequence[Line], run: Run) -> str:
 
 
 def still_shows(head: Line, run: Run) -> bool:
-    """Returns whether the operations named in the certificate line `head` violate the run's consistency
-    model.
+    """Returns whether the transactions that a saved proof of a violation names really violate the run's
+    consistency model. `head` is the first line of that proof (certificate).
 
     It does not matter which anomaly the check itself would report first.
     """

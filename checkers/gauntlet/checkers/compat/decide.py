@@ -1,4 +1,5 @@
-"""The function `decide` of release 00ec67c, which returns a verdict together with a linearization order.
+"""Keeps the function `decide` of Gauntlet's first release (commit 00ec67c), which returns whether a history
+is linearizable, together with the order.
 
 The `etcd` check first tries to refute the history. If it cannot, a search looks for an order, beginning with
 the writers that the check has inferred. Keep-alives, TTL reads and lists of leases are left out: etcd does

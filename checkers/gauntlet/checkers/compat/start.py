@@ -1,5 +1,6 @@
-"""Infers the store's state at the start of a history, as release 00ec67c did. That release's certificates
-start from this state.
+"""Infers the store's state at the start of a history, as Gauntlet's first release (commit 00ec67c) did.
+
+That release's certificates (saved evidence for a verdict) start from this state.
 """
 
 from __future__ import annotations

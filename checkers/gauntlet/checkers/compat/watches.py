@@ -1,4 +1,7 @@
-"""Reads and writes files of watch records as release 00ec67c did. `format1.watches` describes the lines."""
+"""Reads and writes files of recorded watches in the format of Gauntlet's first release (commit 00ec67c).
+
+The module `format1.watches` describes the lines.
+"""
 
 from __future__ import annotations
 

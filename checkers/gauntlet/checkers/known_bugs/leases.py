@@ -33,10 +33,11 @@ def _at_the_successor(line: Timeline) -> Timeline:
 
 
 def _end_at_the_deposed(deposal: Deposal, line: Timeline) -> int:
-    """Returns the earliest time at which the lease runs out by the deposed leader's timer.
+    """Returns the earliest time at which a lease runs out by the timer of a leader that was replaced while it
+    was paused or stalled. `line` is the lease's history.
 
-    That leader has seen the renewals from before it stood still, and may have applied a grant until the
-    election. Returns NEVER if it cannot have had the lease.
+    That leader has seen the renewals from before it stopped, and may have applied a grant until the election.
+    Returns NEVER if it cannot have had the lease.
     """
     lease, start = line.lease, deposal.standstill.start
     seen = (renewal for renewal in lease.renewals if renewal.sure and renewal.firm and renewal.back <= start)
@@ -80,7 +81,9 @@ def _last_sighting(line: Timeline, before: int) -> int:
 
 
 def _granted_at_an_end(line: Timeline, call: int, back: int) -> bool:
-    """Returns whether the lease may have been ended by the expiry of an earlier lease with the same ID.
+    """Returns whether a lease that was found gone too early, by a request between the times `call` and
+    `back`, may have been ended by the expiry of an earlier lease with the same ID. `line` is the history of
+    that ID.
 
     That requires that a client revoked the earlier lease at about the time when it ran out and then granted
     this one, and that this one was never seen again once the leader had had time to revoke the earlier one.

@@ -141,8 +141,11 @@ def _of_writes(run: Run, writes: list[Operation], total: list[Outage]) -> list[O
 
 
 def _stand_ins(run: Run, writes: list[Operation]) -> set[int]:
-    """Returns the IDs of Gauntlet's own successful writes that do not count as service, because the
-    workload's writes to the same member failed before and after them without a fault (rule 6).
+    """Returns the IDs of the harness's own successful writes that would hide an outage, and so are not
+    counted.
+
+    They are those before and after which the workload's writes to the same member failed, with no injected
+    fault to explain it.
     """
     if run.load is None:
         return set()
@@ -166,11 +169,11 @@ def _stand_ins(run: Run, writes: list[Operation]) -> set[int]:
 
 
 def is_full_on_purpose(*, is_managed: bool, quota_bytes: int, has_raised_the_alarm: bool) -> bool:
-    """Returns whether the run itself caused NOSPACE errors, by raising the alarm or setting a small quota
-    (rule 5). A quota of 0 means unknown.
+    """Returns whether the run itself caused NOSPACE errors, by raising the alarm or setting a small quota, so
+    that the refused writes are no outage.
 
-    The engine calls this during the run, and the check calls it afterwards. Only the check knows when an
-    alarm ended.
+    `is_managed` means that Gauntlet started the cluster. A quota of 0 means unknown. This is called during
+    the run, and by the check afterwards. Only the check knows when an alarm ended.
     """
     return has_raised_the_alarm or (is_managed and 0 < quota_bytes < DEFAULT_QUOTA)
 
@@ -184,7 +187,11 @@ def _is_refused_on_purpose(run: Run, write: Operation) -> bool:
 
 
 def _calls(run: Run) -> Iterator[Operation]:
-    """Yields the calls that need a quorum, without those of the final checks and of other epochs."""
+    """Yields the calls from which outages are measured: those that need a quorum.
+
+    It leaves out the checks at the end of the run, and calls that belong to another part (epoch) of a long
+    run.
+    """
     until = min(run.end_ns, run.load.end_ns if run.load else UNLIMITED)
     for operation in run.history:
         if not isinstance(operation.call, _WITH_A_QUORUM) or c.is_serializable(operation.call):

@@ -102,10 +102,11 @@ class Errors:
     def _states(
         self, call: c.Call, called: int, returned: int, guesses: bool
     ) -> Iterator[tuple[State, c.Call]]:
-        """Yields each (state, call) in which the call may have run.
+        """Yields (store state, call) for each state that the call may have seen between the times `called`
+        and `returned`, to test whether its error was justified.
 
         Where the keys are unknown, a txn is replaced by one that has the operations of all its possible
-        branches.
+        branches. With `guesses`, inferred revisions are treated as certain.
         """
         known, store = self._known, self._known.store
         low = 0 if c.is_serializable(call) else known.shown.reached(called)
@@ -136,8 +137,11 @@ class Errors:
     # ---- after the last revision that is known ----
 
     def _all_paths(self, call: c.Call, last: State | None) -> c.Call:
-        """Returns a txn without comparisons that has every operation `call` may have executed in a state
-        after `last`, or in any state if `last` is None. Other calls are returned unchanged.
+        """Flattens a txn whose branch is unknown into one without comparisons that has every operation it may
+        have run.
+
+        `last` is the store's last known state before the txn, or None. It decides the branch if the compared
+        keys cannot have changed since. Other calls are returned unchanged.
         """
         if not isinstance(call, c.Txn):
             return call

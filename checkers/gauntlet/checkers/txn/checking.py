@@ -114,10 +114,10 @@ def model_of(run: Run) -> str:
 
 
 def _prove_order(result: CheckResult, order: Order | NoOrder | None, asked: str, tally: Tally) -> None:
-    """Updates a result without anomalies with the outcome of the search for an order of the transactions or
-    versions.
+    """Settles the verdict of a transaction check that found no anomaly, from the search for an order of the
+    transactions or versions that fits the consistency model `asked`.
 
-    The result stays valid, with a certificate, only if an order was found. It becomes invalid if none exists,
+    `result` stays valid, with a certificate, only if an order was found. It becomes invalid if none exists,
     and unknown if the search gave up.
     """
     if isinstance(order, Order):
@@ -185,7 +185,12 @@ def _finish(reading: Reading, txns: Sequence[Txn], tally: Tally, is_late: Callab
 def _result(
     asked: str, against: set[str], txns: Txns, passes: dict[str, Pass]
 ) -> tuple[CheckResult, Anomaly | None]:
-    """Returns the check's result, and the anomaly chosen to explain it (None if the history is valid)."""
+    """Returns the transaction check's result, and the anomaly chosen to explain it (None if the history is
+    valid).
+
+    `asked` is the consistency model, and `against` the anomalies that it forbids. `passes` has the anomalies
+    that were found from the values, and those found from etcd's revisions.
+    """
     every = [found for each in passes.values() for kept in each.anomalies.values() for found in kept]
     names = {found.counts_as for found in every}
     wrong = [found for found in every if found.counts_as in against or found.name == WRONG_REVISION]

@@ -220,8 +220,11 @@ class _Search:
                         yield from (Step(node, end, kind) for kind in _bits(kinds & mask))
 
     def _beyond(self, auxiliary: int, inside: set[int]) -> Iterator[int]:
-        """Yields the transactions in `inside` that are reachable from an auxiliary node through auxiliary
-        nodes only.
+        """Yields the transactions in `inside` that the graph node `auxiliary` leads to, directly or through
+        other auxiliary nodes.
+
+        An auxiliary node is not a transaction, but a junction that saves edges where many transactions
+        precede many others.
         """
         successors, size = self.graph.successors, self.graph.size
         seen = {auxiliary}
@@ -238,8 +241,11 @@ class _Search:
     def _from(
         self, start: Step, kind: str, needs: int, allowed: int, inside: set[int], limit: int, below: int
     ) -> tuple[Cycle | None, int]:
-        """Returns the shortest cycle of the given kind that begins with the edge `start` and has fewer than
-        `below` steps (or None), and the number of search states visited.
+        """Searches for the shortest dependency cycle of the anomaly `kind` that begins with the edge `start`.
+        Returns it (or None), and the number of search states visited, which `limit` bounds.
+
+        The cycle stays within the nodes `inside` and has fewer than `below` steps. `allowed` is the mask of
+        edge types that it may use. If the mask `needs` is not 0, one edge must be of those types.
         """
         size, successors, goal = self.graph.size, self.graph.successors, start.source
         begin = _State(

@@ -81,7 +81,9 @@ _OF_FINDINGS: Final = {
 
 
 def weakened_rules(facts: Facts, run: Run) -> list[WeakenedRule]:
-    """Returns the rules that accept more than they would if all settings were known."""
+    """Returns the correctness rules that were checked less strictly because Gauntlet could not see a setting
+    of the members.
+    """
     rules = {setting: rule for setting, rule in _IF_ASSUMED.items() if facts.is_assumed(setting)}
     rules |= {setting: rule for setting, rule in _IF_UNKNOWN.items() if facts.is_unknown(setting)}
     if not rules:
@@ -131,8 +133,10 @@ def _overridden_limits(facts: Facts) -> Iterator[str]:
 
 
 def _relevant_settings(facts: Facts, run: Run) -> Iterator[str]:
-    """Yields the member settings that mattered in this run: those whose less strict rule applied to some
-    request or error.
+    """Yields the names of the member settings, such as "max_txn_ops", that mattered in this run.
+
+    A check is more lenient where Gauntlet cannot see a setting. The setting mattered if that leniency applied
+    to some request or error.
     """
     yield "gateway"  # The workloads did without it.
     for message in {failure.message for failure in run.failures}:

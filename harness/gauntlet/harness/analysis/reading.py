@@ -168,8 +168,10 @@ def _endpoints_kept_their_members(run: Run) -> bool:
 
 
 def _holders_before(epoch: RunDirectory, stored: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Returns the application's lock holders at the end of the previous epoch, or an empty list if that epoch
-    is missing or has not been checked.
+    """Returns who held the tested application's locks when the previous part (epoch) of a long run ended.
+
+    `stored` is this epoch's saved plan, which has its number. The list is empty if the previous epoch is
+    missing or has not been checked.
     """
     before = results_of(RunDirectory(epoch.path.parent.parent).epoch(stored[EPOCH_OF][1] - 1)) or Results()
     return [

@@ -96,9 +96,10 @@ def encoded(latencies: Sequence[float]) -> bytes:
 async def run_callers(
     job: Job, callers: Callers, idle: asyncio.Event, pipe: Connection, clock: Clock
 ) -> None:
-    """Lets the callers run, in turns if the job requires that, and returns when the load is over.
+    """Runs a benchmark's concurrent clients (`callers`), and returns when the load is over.
 
-    The callers set `idle` when they have finished a turn or the whole load.
+    If the job alternates between targets in short turns, each turn is started and reported over `pipe`. The
+    callers set `idle` when they have finished a turn or the whole load.
     """
     tally = callers.tally
 

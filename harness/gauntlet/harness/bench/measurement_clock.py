@@ -48,7 +48,9 @@ class Clock:
 
     @property
     def load_is_over(self) -> bool:
-        """Whether the harness has ended a load before the end of its window."""
+        """Whether the harness has told the benchmark's load generators to stop before their planned time is
+        up.
+        """
         return bool(self._shared[_LOAD_IS_OVER])
 
     @load_is_over.setter

@@ -120,7 +120,9 @@ class _SavedResults(msgspec.Struct):
 
 
 class Kind(NamedTuple):
-    """A sample's measurements for one kind of request: a step of its load, or a background load."""
+    """The metrics and latencies of one kind of request within a benchmark measurement: one of the operations
+    that the load mixes, or a background load.
+    """
 
     figures: Mapping[str, float]
     latencies: bytes
@@ -290,7 +292,9 @@ class Results:
 
     @cached_property
     def varied(self) -> set[str]:
-        """The names of the size parameters, such as the value size, that vary between the cells of a load."""
+        """The names of the size parameters, such as the value size, that were benchmarked with more than one
+        value under the same kind of load.
+        """
         seen: dict[tuple[str, str], set[int]] = {}
         for cell in self.cells:
             for name, value in cell.sizes:
@@ -299,9 +303,11 @@ class Results:
 
     @cached_property
     def by_kind(self) -> Results:
-        """The results of the compared cells, split into one cell for each kind of request.
+        """The benchmark's results broken down by kind of request, such as the reads and the writes of a mixed
+        load.
 
-        Their confidence intervals are computed separately from those of the whole cells.
+        They cover the combinations of settings on which the targets are compared. Their confidence intervals
+        are computed separately from those of the whole loads.
         """
         samples = [
             Sample(replace(sample.cell, kind=name), sample.target, sample.round, *kind)
@@ -312,30 +318,35 @@ class Results:
         return Results({**self.about, "given_rates": True}, self.targets, samples)
 
     def name_of(self, cell: Cell) -> str:
-        """Returns a label that distinguishes the cell from the other cells of these results."""
+        """Returns a label for one combination of benchmark settings (`cell`), which distinguishes it from the
+        others in these results.
+        """
         if len({other.nodes for other in self.cells}) > 1:
             return f"{cell.words(self.varied)}, {members(cell.nodes)}"
         return cell.words(self.varied)
 
     def _half(self, cells: Sequence[Cell]) -> Cell:
-        """Returns the open-loop cell whose rate is nearest to half of the best target's saturation rate.
+        """Picks the fixed request rate at which to compare the targets: the one nearest to half of the
+        highest rate that the best target kept up with.
 
-        Only the rates that were measured most often are considered.
+        `cells` are benchmark configurations with different rates. Only those that were measured most often
+        are considered.
         """
         half = max(self.saturation(cells[0], target) for target in self.targets) / 2
         measured = Counter(sample.cell for sample in self._planned())
         return min(cells, key=lambda cell: (-measured[cell], abs(cell.rate - half)))
 
     def _planned(self) -> list[Sample]:
-        """Returns the samples of the planned rounds, which measure every cell, without those of extra
-        rounds.
+        """Returns the measurements from the benchmark's planned rounds, each of which covers every
+        combination of settings. Those from extra rounds are left out.
         """
         return [sample for sample in self.samples if sample.round <= self.about.get("rounds", inf)]
 
     def saturation(self, like: Cell, target: str) -> float:
-        """Returns the highest scheduled rate that the target kept up with, as the median of the rounds.
+        """Returns the highest scheduled request rate that the target kept up with, as the median of the
+        benchmark's rounds.
 
-        It considers the cells that differ from `like` only in their rate.
+        It considers the combinations of settings that differ from `like` only in their rate.
         """
         highest: dict[int, float] = {}
         for sample in self._planned():
@@ -358,10 +369,11 @@ class Results:
         return Spread.of(values) if (values := self.values(cell, target, name)) else None
 
     def shown(self, cell: Cell, target: str, name: str) -> float | None:
-        """Returns the value to display for a figure: the median of the rounds, or the worst for those in
-        WORST.
+        """Returns the value to display for the metric `name`, such as p99, under one combination of settings
+        (`cell`).
 
-        Returns None if the figure was not measured, or is a percentile of too few latencies.
+        That is the median of the benchmark's rounds, or the worst round for the metrics "max" and "errors".
+        Returns None if the metric was not measured, or is a percentile of too few latencies.
         """
         if (spread := self.figure(cell, target, name)) is None or name in WORST:
             return spread and spread.high
@@ -395,10 +407,11 @@ class Results:
         return {sample.round for sample in self.of(cell, target) if sample.figures.get("rate") == 0}
 
     def ratio(self, cell: Cell, target: str, name: str, early: bool = False) -> Spread | None:
-        """Returns the ratio of the target's figure to the first target's, with its confidence interval.
+        """Returns the metric `name` of `target` divided by that of the benchmark's first target, with its
+        confidence interval, for one combination of settings (`cell`).
 
-        `early` gives the wider interval that decides whether the cell needs no more rounds. Returns None if
-        no round measured both targets.
+        `early` gives the wider interval that decides whether the cell needs no more rounds of measurement.
+        Returns None if no round measured both targets.
         """
         if not (ratios := self.bounded_ratios(cell, target, name)):
             return None
@@ -410,24 +423,30 @@ class Results:
         return paired(ratios, error, self._resolution(cell, target) if name == "rate" else 0.0)
 
     def _resolution(self, cell: Cell, target: str) -> float:
-        """Returns the relative error of a ratio of rates that results from the measurement's limited length.
+        """Returns the relative rounding error in the ratio of `target`'s throughput to the first target's,
+        which arises because a measurement has a limited length.
 
-        Callers that are answered together end whole batches within a measurement, so rates come in steps of
-        one latency. Two such roundings differ with a standard deviation of 0.4 steps.
+        Concurrent clients that are answered together finish in batches, one per latency, and a measurement
+        counts only whole batches. Two such roundings differ with a standard deviation of 0.4 batches.
         """
         waits = [ms for name in (self.targets[0], target) for ms in self.values(cell, name, "p50")]
         return 0.4 * median(waits or [0.0]) / 1000 / (self.about.get("seconds") or inf)
 
     def speed(self, cell: Cell, target: str, early: bool = False) -> Spread | None:
-        """Returns how many times as fast as the first target `target` was, with the confidence interval."""
+        """Returns how many times as fast `target` was as the benchmark's first target, with the confidence
+        interval, for one combination of settings (`cell`).
+
+        `early` gives the wider interval that decides whether more rounds of measurement are needed.
+        """
         ratio = self.ratio(cell, target, name := self.speed_figure(cell), early)
         return ratio.inverse() if ratio and FIGURES[name].lower else ratio
 
     def speed_figure(self, cell: Cell) -> str:
-        """Returns the name of the figure by which the targets' speed is compared in this cell.
+        """Returns the name of the metric that stands for speed when targets are compared under one
+        combination of benchmark settings (`cell`).
 
-        In an open loop it is p99, or p50 if there are too few latencies for p99. If the first target refuses
-        too many requests to have a p99, it is the rate of the requests that were served.
+        For a load at a fixed rate it is p99, or p50 if there are too few latencies for p99. If the first
+        target refuses too many requests to have a p99, it is the rate of the requests that were served.
         """
         if cell.kind:  # Its rate only follows its share of the load.
             return "p50"
@@ -446,7 +465,9 @@ class Results:
         return name in PERCENTILES and bool(values) and median_low(values) >= NEVER_MS
 
     def cost_figures(self, cell: Cell) -> list[str]:
-        """Returns the names of the figures that are compared besides the speed. For each, less is better."""
+        """Returns the names of the metrics, such as "cpu" and "memory", on which a benchmark compares its
+        targets besides speed, for one combination of settings (`cell`). For each, less is better.
+        """
         names = ["p99", "cpu", "memory"]
         if cell.beside or cell.once:  # One long stall may hold up too few requests to show in p99.
             names.insert(1, "max")
@@ -460,9 +481,10 @@ class Results:
         return sum(len(self.cost_figures(cell)) for cell in self.compared)
 
     def check_about(self, path: Path) -> None:
-        """Raises HarnessError unless the metadata in `about` has all that the tables and pages need.
+        """Raises HarnessError if the benchmark results that were loaded from `path` lack metadata that the
+        tables and HTML pages need.
 
-        Results that serve only as a baseline need none of it.
+        Results that serve only as a baseline for a comparison need none of it.
         """
         try:
             msgspec.convert(self.about, _About, strict=False)

@@ -103,7 +103,9 @@ class Outcome:
 
     @property
     def undecided(self) -> int:
-        """The number of sequences whose checks came to no verdict."""
+        """The number of generated tests (long random sequences of steps) whose checks ended with neither a
+        pass nor a failure.
+        """
         return sum(result.is_undecided for result in self.results)
 
     @property
@@ -152,9 +154,11 @@ def lease_base_of(case: Case, nonce: str) -> int:
 
 
 async def run_case(case: Case, arena: Arena, nonce: str, compared: bool = False) -> Result:
-    """Runs one case on one target and returns its result. The target's misbehaviour never raises.
+    """Runs one conformance test on the target of `arena`, and returns its result. The target's misbehaviour
+    never raises.
 
-    `compared` says that the recorded requests and responses will be compared with another target's.
+    `nonce` keeps the test's keys apart from those of other runs. `compared` says that the recorded requests
+    and responses will be compared with another target's.
     """
     if arena.confined and case.needs.plain and needs_disposable(case):
         return Result(case, Status.NOT_POSSIBLE, NEEDS_DISPOSABLE)
@@ -290,9 +294,11 @@ async def run_sequence(
     profile: Profile,
     on_failure: Tell = _quiet,
 ) -> Result:
-    """Runs a case that is a generated sequence, on clusters of its own, and returns its result.
+    """Runs a conformance test whose steps are generated from `seed`, on clusters of its own, and returns its
+    result.
 
-    The arenas are only used to learn about their targets, such as their versions.
+    `search` executes and judges the steps. `arenas` are only used to learn about the targets, such as their
+    versions. The test is not possible if `profile` declares differences from etcd.
     """
     assert case.draw is not None
     started = time.monotonic()

@@ -32,7 +32,9 @@ PROBED_CALLS: Final = (
     *("Lease/LeaseKeepAlive", "Lease/LeaseTimeToLive", "Lease/LeaseLeases", "Lock/Lock", "Election/Campaign"),
     *("Cluster/MemberList", "Maintenance/Status", "Maintenance/HashKV", AUTH_STATUS),
 )
-"""The RPCs whose support is probed when a profile is drafted. An empty request to each is harmless."""
+"""The RPCs that are tried on a store to see whether it supports them, when drafting its profile (its list of
+differences from etcd). An empty request to each is harmless.
+"""
 
 
 async def _versions(t: Talk) -> None:

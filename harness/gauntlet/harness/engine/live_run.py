@@ -43,7 +43,9 @@ class LiveRun:
     """The clock by which the history records its times."""
     recorder: Recorder
     carry: Carry | None
-    """Collects the parts of the history that the next epoch needs. None if no epoch can follow."""
+    """Collects the records that the next part (epoch) of a long run needs from this part's history. None if
+    no part can follow.
+    """
     clients: ClientPool
     connections: Connections
     load: Load
@@ -66,7 +68,9 @@ class LiveRun:
         await self.load.follow_members()
 
     def connect(self, member: str) -> Client:
-        """Returns a new client whose calls count as the load's."""
+        """Returns a new client of `member`, whose calls count as test traffic and not as the harness's
+        own.
+        """
         client = self.clients.connect(member)
         self.load.adopt(client)
         return client

@@ -48,8 +48,8 @@ class Aim:
     """
 
     first_surveys = 0.2
-    """The share of episodes that only survey which sites a stimulus reaches, while some stimulus is
-    unsurveyed.
+    """The share of a bug hunt's experiments that only record which places in etcd's code a workload step or
+    fault reaches, for as long as some step or fault has no such record.
     """
 
     def __init__(self, table: Table, plan: Plan) -> None:
@@ -75,7 +75,11 @@ class Aim:
         return replace(episode, then=self.recovery(episode), load=load, seed=self.random.randrange(1, 10**6))
 
     def experiment(self) -> Episode:
-        """Draws an episode that has actions, as opposed to a survey, which only records the sites reached."""
+        """Randomly picks a short experiment that makes a member run some code and then interrupts it, for
+        example by a kill.
+
+        The other kind of episode, a survey, only records which code is reached.
+        """
         if self.weights:
             return self.trapped(self.weights)
         roles = {Place(role_in(self.plan, at), name): at for name, at in self.routes.known}
@@ -83,9 +87,11 @@ class Aim:
         return Episode(place.site, roles[place], do=self.actions.of_kind(kind, place, place.site))
 
     def trapped(self, weights: Mapping[Place, float], stimuli: Mapping[str, float] | None = None) -> Episode:
-        """Draws an episode with a trap (a breakpoint) at one of the weighted places in etcd's code.
+        """Randomly picks a short experiment that interrupts a member at a breakpoint, at one of the places in
+        etcd's code in `weights`.
 
-        `stimuli` has further weights for the stimuli that can reach the place.
+        `stimuli` has further weights for the workload steps and faults that can lead the member to that
+        place.
         """
         place, kind = self.actions.least_tried(weights)
         routes = self.routes.to[place]
@@ -99,8 +105,10 @@ class Aim:
         return Episode(route.stimulus, route.at, place.site, on, visit, actions)
 
     def recovery(self, episode: Episode) -> str:
-        """Draws the kill, power loss or restart that comes between the episode's two audits, or "" for
-        none.
+        """Randomly picks a further kill, power loss or restart to follow a short fault experiment
+        (`episode`), or "" for none.
+
+        The cluster's state is checked before and after it.
         """
         crashes = [name for name in CRASHES if name in self.routes.faults]
         if crashes and self.random.random() < (RESTARTED_AGAIN if self.restarts(episode) else RESTARTED):
@@ -108,13 +116,16 @@ class Aim:
         return ""
 
     def restarts(self, episode: Episode) -> bool:
-        """Returns whether an action of the episode restarts its member."""
+        """Returns whether this short fault experiment (`episode`) does something that restarts the member it
+        is aimed at.
+        """
         return any(action == FAIL or self.routes.restarts(action) for action in episode.do)
 
     def share_under_load(self, episode: Episode) -> float:
-        """Returns the probability that the clients keep sending requests during this episode.
+        """Returns the probability that the clients keep sending requests during this episode (a short fault
+        experiment).
 
-        The episode must have at least one action.
+        The episode must do something to a member, such as killing or pausing it.
         """
         if episode.do[0] == "pause":
             return 1.0
@@ -145,9 +156,11 @@ class Aim:
         return Episode(name, at)
 
     def _surveys(self, name: str, at: str) -> float:
-        """Returns how many surveys have recorded which sites this stimulus reaches at the role `at`.
+        """Returns how many experiments have recorded which places in etcd's code the workload step or fault
+        `name` reaches, when it is aimed at a member in the role `at`, such as the leader.
 
-        Knowledge from a one-member cluster or from missed traps counts as half a survey.
+        Knowledge from a one-member cluster, or from experiments whose breakpoint was never hit, counts as
+        half of one.
         """
         own = self.table.stimulus(self.plan, name, at).surveys
         return own or (0.5 if self.routes.known[name, at].complete else 0.0)

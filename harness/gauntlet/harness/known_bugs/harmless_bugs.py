@@ -111,10 +111,11 @@ def _peer_request_failed(occasion: Occasion) -> bool:
 
 
 def _had_no_stream_after_a_power_loss(occasion: Occasion) -> bool:
-    """Returns whether the finding's requests came soon after a power loss of a member that dropped Raft
-    messages for lack of a stream.
+    """Returns whether a violation matches the known etcd bug in which a member, restarted after a power loss,
+    drops Raft messages because its peers have not reconnected their streams.
 
-    The member's peers keep reading their dead streams until a keep-alive probe closes them.
+    The violation's requests must have come soon after that power loss. The peers keep reading their dead
+    streams until a keep-alive probe closes them.
     """
     calls = [operation.call_time_ns for operation in occasion.operations]
     return bool(calls) and any(

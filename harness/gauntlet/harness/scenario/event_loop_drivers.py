@@ -36,7 +36,9 @@ class Driver(Protocol):
         """
 
     def close(self) -> None:
-        """Returns control of the event loop to the runner. The run must have ended."""
+        """Stops driving the run's event loop for the test, and hands the loop back to the `Runner` that owns
+        it. The run must have ended.
+        """
 
 
 def driver_for(target: Target, runner: Runner, is_async: bool) -> Driver:
@@ -93,7 +95,9 @@ class InTurns:
         return self.call(work)
 
     def close(self) -> None:
-        """Does nothing, since this driver never takes the event loop from the runner."""
+        """Does nothing: this driver runs the event loop only during each request of the test, so it has
+        nothing to release.
+        """
 
 
 class _Simulated(Protocol):

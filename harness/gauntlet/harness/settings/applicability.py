@@ -60,9 +60,10 @@ def why_unused(options: Options, name: str) -> str:
 
 
 def why_superfluous(options: Options, name: str) -> str:
-    """Returns why the option `name` has no effect if `options` are final, or "" if it has an effect.
+    """Returns why the option `name` has no effect, such as "the run has no faults", or "" if it has one.
 
-    Unlike those of `why_unused`, these reasons may cease to apply when a test's calls add options.
+    It assumes that `options` are final. Unlike the reasons of `why_unused`, these may cease to apply when a
+    test adds more options later.
     """
     if name == "avoid" and not options.strict:
         return "without --strict, a run avoids all of these bugs"

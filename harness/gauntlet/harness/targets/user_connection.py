@@ -37,9 +37,11 @@ class User(Protocol):
 
 
 class UnrecordedUser:
-    """The `User` outside a run. `name` is the target's user, whose password the connection fills in.
+    """Logs a connection in to etcd and keeps its auth token, outside a run, where logins need not be
+    recorded.
 
-    With an empty name, it never logs in.
+    `name` is the cluster's user, whose password the connection fills in. With an empty name, it never logs
+    in.
     """
 
     def __init__(self, connection: EtcdClient, name: str) -> None:

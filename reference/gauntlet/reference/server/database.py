@@ -75,7 +75,8 @@ class File:
 class MemberDatabase:
     """A member's bbolt database file, `member/snap/db`.
 
-    As in FileDisk, `clock` times the writes, `tally` collects the disk metrics, and `sync=False` skips fsync.
+    Of the constructor's arguments, `clock` times the writes, `tally` collects the disk metrics, and
+    `sync=False` skips fsync.
     """
 
     sizes = Sizes(0, 0)
@@ -99,7 +100,10 @@ class MemberDatabase:
         self._source = self._path  # of what `read` gave
 
     def load(self, index: int) -> MemoryBackend:
-        """Reads the database's contents, makes the file ready for commits, and returns the contents."""
+        """Reads the database's contents, makes the file ready for commits, and returns the contents.
+
+        `index` is the Raft index of the newest snapshot that the log records.
+        """
         backend = self.read(index)
         self.resume(backend)
         return backend

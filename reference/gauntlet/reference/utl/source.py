@@ -28,9 +28,10 @@ from gauntlet.reference.utl.log_reader import Log, read_member
 
 
 def open_database(path: Path, patience: float) -> DatabaseFile:
-    """Opens a database or snapshot for reading. Storage format 1 is first converted into a temporary file.
+    """Opens a database or snapshot for reading, waiting up to `patience` seconds for its lock (0: forever).
 
-    Raises UtlError, CorruptFileError or NewerFormatError.
+    Data in Gauntlet's older storage format 1 is first converted into a temporary file. Raises UtlError,
+    CorruptFileError or NewerFormatError.
     """
     data_dir = unmigrated_directory(path, patience)
     if data_dir is not None:
@@ -50,10 +51,11 @@ def file_format(path: Path) -> int:
 
 
 def unmigrated_directory(path: Path, patience: float, wal_dir: str = "") -> Path | None:
-    """Returns the data directory whose `member/snap/db` is `path`, if it is still in storage format 1.
+    """Returns the data directory whose `member/snap/db` is `path`, if it is still in Gauntlet's older storage
+    format 1, and otherwise None.
 
-    Such a directory has its state only in `.snap` files and the log. Returns None in any other case, and
-    raises NewerFormatError if a file's format is too new.
+    Such a directory has its state only in `.snap` files and the log. `patience` is the seconds to wait for
+    the file's lock. Raises NewerFormatError if a file's format is too new.
     """
     path = path.resolve()
     if path.parts[-3:] != ("member", "snap", "db"):

@@ -46,8 +46,11 @@ class Http1:
             self._responses()
 
     def piece(self, data: bytes) -> int:
-        """Returns the length of `data` from the member up to and including its first CRLF, which ends a line
-        or a chunk. Without a CRLF, returns the whole length.
+        """Returns how many bytes of a member's response `data` the relay should forward next, so that it can
+        withhold what follows.
+
+        The piece ends after the first CRLF, which ends a line or a chunk. Without a CRLF, it is all of
+        `data`.
         """
         return data.find(b"\r\n") + 2 if b"\r\n" in data else len(data)
 

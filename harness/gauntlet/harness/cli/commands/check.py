@@ -234,10 +234,10 @@ def _epochs(file: Path, asked: _Request) -> list[Path]:
 
 
 def _check_epochs(file: Path, epochs: Sequence[Path], asked: _Request) -> Output:
-    """Checks each epoch of a long run, and returns the worst epoch's result with the totals of all.
+    """Checks each part (epoch) of a long run, and returns the worst part's result with the totals of all.
 
-    An epoch that is undecided only because a check was not exercised is chosen only if all epochs are like
-    that.
+    `asked` has the command's options. A part that is undecided only because a check had nothing to judge is
+    chosen only if all parts are like that.
     """
 
     def gravity(output: Output) -> int:

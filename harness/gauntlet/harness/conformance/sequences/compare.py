@@ -1,6 +1,7 @@
-"""Finds the first step to which two targets responded differently.
+"""Finds the first step of a generated test to which two stores responded differently.
 
-Watches and the audit are left to the model, which judges each target by itself.
+Watches and the reads that audit the members' state are not compared. The model of etcd judges those for each
+store by itself.
 """
 
 from __future__ import annotations

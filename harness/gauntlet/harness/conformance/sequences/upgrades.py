@@ -128,10 +128,11 @@ class _Rollout:
 
 
 def upgrade(seed: int, abilities: Abilities, pairs: Pairs, release: str) -> Script:
-    """Returns a sequence that makes every state change while the cluster moves between `release` and the
-    target.
+    """Generates a test script that changes every kind of etcd state while the cluster is upgraded and
+    downgraded between the older `release` and the version under test.
 
-    `abilities.settings` must offer only flags that both releases know.
+    `pairs` chooses which faults go with which changes. `abilities.settings` must offer only flags that both
+    releases know.
     """
     nodes = Random(f"{seed}:cluster").choice(_SIZES)
     builder = Builder(seed, "upgrade", abilities, nodes)

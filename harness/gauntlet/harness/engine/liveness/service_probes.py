@@ -174,7 +174,11 @@ class Services:
         return any(etcd.user for etcd in self.at.values()) or bool(comparison and comparison.has_auth)
 
     def _avoid(self, *bugs: KnownBug) -> None:
-        """Raises Avoided if the cluster has one of these bugs, unless the run is strict."""
+        """Skips the current probe, by raising Avoided, if the cluster's etcd release has one of these known
+        bugs.
+
+        A run with `--strict` skips nothing.
+        """
         plan = self._run.plan
         versions = (*self._run.target.etcd_versions, plan.bugs_of)
         met = [bug.reference for bug in bugs if any(map(bug.affects, versions))]

@@ -13,7 +13,9 @@ class Nemesis(ABC):
     """Decides which faults come when, and has the run's injector carry them out. Use it once."""
 
     outlasts_a_crash = False
-    """Whether the load goes on until `run` returns, although a member has ended by itself."""
+    """Whether clients keep sending requests until the nemesis has finished, even if a member has crashed by
+    itself. Otherwise such a crash ends the load.
+    """
     gives_overtime = False
     """Whether the load may last `OVERTIME` seconds longer if faults kept required RPCs from succeeding."""
     ends_briefly = False

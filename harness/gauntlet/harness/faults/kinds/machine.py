@@ -229,9 +229,9 @@ class Damaging(Replacing):
             await replacement.add()
 
     async def took_effect(self) -> bool:
-        """Waits until the member serves or exits, and returns whether a file was damaged.
+        """Returns whether this fault did damage a file, after waiting until the member serves again or exits.
 
-        The wait is here because healing cannot be cancelled.
+        The wait is here, and not in the step that undoes the fault, because that step cannot be cancelled.
         """
         member = self.target.members[self.members[0]]
         if self.__stays_down:
@@ -281,9 +281,10 @@ class TornFile(Damaging):
         return await member.tear_file(self.params["file"])
 
     async def take_down(self, name: str) -> None:
-        """Kills the member, tears its file and restarts it.
+        """Kills the member `name`, leaves one of its files partly written or truncated, and restarts it.
 
-        Once the member serves, it has accepted the file, and the damage excuses nothing from then on.
+        Once the member serves, it has accepted the file, so a later failure can no longer be blamed on the
+        damage.
         """
         await super().take_down(name)
         member = self.target.members[name]

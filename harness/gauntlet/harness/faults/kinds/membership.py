@@ -33,9 +33,10 @@ class _Change:
         self._seconds = max(SECONDS, deadlines_of(context.target).restart)
 
     async def _until_done(self, step: Callable[[], Awaitable[None]], change: str) -> None:
-        """Repeats the step until it succeeds, or raises NotServing. `change` is "replaced" or "removed".
+        """Retries one step of a membership change until it succeeds, or raises NotServing on a timeout.
 
-        Healing is tried several times and cannot be cancelled, so only the first failure takes long.
+        `change` is "replaced" or "removed", for the error message. After one timeout, later calls give up
+        sooner, because undoing a fault is tried several times and cannot be cancelled.
         """
         otherwise = f"{self.member.name} cannot be {change}, because the cluster does not serve the change"
         try:
@@ -54,7 +55,8 @@ class _Change:
     async def _join(self, added: Any = None) -> None:
         """Starts the member with an empty disk, once all other members know about it.
 
-        A hasty change starts the member at once if it has just received `added`, the MemberAdd response.
+        If this membership change is set to skip such waits ("hasty") and has just received `added`, the
+        MemberAdd response, it starts the member at once.
         """
         from gauntlet.workloads.membership import cluster  # lists of faults do without
 

@@ -52,7 +52,10 @@ _PLANNED_WITH_TLS: Final = tuple(
 
 @dataclass(frozen=True, slots=True)
 class Launch:
-    """How one member is started. `flags` come after those of its plan."""
+    """The command-line flags and environment with which one member is started.
+
+    `flags` are appended to those that Gauntlet has already planned for the member.
+    """
 
     flags: list[str]
     env: dict[str, str]

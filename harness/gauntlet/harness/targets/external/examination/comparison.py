@@ -110,9 +110,11 @@ async def _read_all(readers: Sequence[StateReader], state: State) -> Reading:
 async def _unchanging(
     readers: Sequence[StateReader], state: State, first: Reading, suspects: set[Any]
 ) -> set[Any]:
-    """Rereads the items in `suspects`, and returns those that keep their first value at every member.
+    """Separates lasting differences between members from items that were only changing while they were read.
 
-    Members that respond quickly are read for as long as the slowest one is.
+    `suspects` are the items, such as leases or users, on which the members disagreed in the reading `first`.
+    It rereads them, and returns those that keep their first value at every member. Members that respond
+    quickly are read for as long as the slowest one is.
     """
     now, random = asyncio.get_running_loop().time, Random(state.value)
     left, readings = set(suspects), dict.fromkeys(first, 0)

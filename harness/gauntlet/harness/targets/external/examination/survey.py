@@ -265,9 +265,10 @@ def _one_for_each_member(contacts: Sequence[_Contact]) -> list[_Contact]:
 
 
 async def _read_again(lookout: Lookout, contacts: Sequence[_Contact]) -> None:
-    """Lists the members over each connection, and repeats the reads `ROUNDS` times on those that serve.
+    """Gathers more samples of each member's latency and state, over the open connections (`contacts`).
 
-    A round begins when the one before has ended at every member.
+    It lists the members over each connection, and repeats the status call and test reads `ROUNDS` times on
+    those that serve. A round begins when the one before has ended at every member.
     """
 
     async def look(contact: _Contact) -> None:
@@ -404,7 +405,9 @@ def _several_clusters(found: Examination, contacts: Sequence[_Contact]) -> Itera
 async def _twins(found: Examination, lookout: Lookout, contacts: Sequence[_Contact]) -> list[Problem]:
     """Returns a fatal problem for each member ID that separate servers claim.
 
-    Keys are hashed only where there is a single voter, as after a restore, and the scans cost little.
+    Such servers are detected by comparing the state behind the connections (`contacts`) that report one ID.
+    Their keys' hashes are compared too only if the cluster has a single voter, as after a restore, and the
+    database is small.
     """
 
     async def problem_of(member: ListedMember) -> Problem | None:
